@@ -10,7 +10,8 @@ mod message;
 use http::{HeaderName, HeaderValue, Request, request::Parts};
 use libfuzzer_sys::fuzz_target;
 use message::{
-    cookies, forwarded, framing::HeadScan, hashes, hops, proxy_protocol, target::Target, unreadable, variables::Values,
+    cookies, forwarded, framing::HeadScan, hashes, hops, proxy_protocol, target::Target, unreadable,
+    variables::TemplateValues,
 };
 use minipod_routing::table::Range;
 
@@ -62,9 +63,10 @@ fuzz_target!(|bytes: &[u8]| {
     assert!(cookies::find(&head.headers, "a").is_none_or(|value| !value.contains(&b';')));
     cookies::sticky_token(&head.headers, "a");
     let Ok(target) = Target::of(&head) else { return };
-    let peer = forwarded::Sender::direct([10, 0, 0, 1].into(), false);
+    let peer = forwarded::ClientIdentity::direct([10, 0, 0, 1].into(), false);
     let uri = target.unusual().unwrap_or(target.path_and_query());
-    let values = Values { target: &target, uri, sender: peer, method: &head.method, id: "", origin: "", user: "" };
+    let values =
+        TemplateValues { target: &target, uri, sender: peer, method: &head.method, id: "", origin: "", user: "" };
     assert!(!values.expand("$request_uri").starts_with("//") && !values.url().contains('\\'));
     if let Ok(path) = target.rewritten(&format!("/public/{}", target.path().get(2..).unwrap_or_default())) {
         assert!(path.path().starts_with("/public/"));

@@ -21,14 +21,14 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::{client::Entrance, worker::Shared};
+use crate::{client::EntryPoint, worker::Shared};
 
 /// The pause while the gateway cannot accept a connection.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
 /// The time between two reviews of a crowded gateway's connections. A review wakes each of them.
-const REVIEW_PERIOD: Duration = Duration::from_secs(1);
+const DEADLINE_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failure to open an inner port. A former gateway may have it for a moment.
-const OPEN_PAUSE: Duration = Duration::from_millis(200);
+const BIND_BACKOFF: Duration = Duration::from_millis(200);
 /// The connections that may wait at an inner port.
 const BACKLOG: u32 = 4_096;
 
@@ -41,7 +41,7 @@ pub struct InnerSockets {
 }
 
 /// A message for a worker. The end of the messages begins its drain.
-pub enum Order {
+pub enum WorkerCommand {
     /// A new connection.
     Serve {
         /// The connection.
@@ -49,70 +49,76 @@ pub enum Order {
         /// The client's address.
         peer: IpAddr,
         /// The port at which it has arrived.
-        entrance: Entrance,
+        entry_point: EntryPoint,
     },
     /// The gateway is crowded, so each connection must compute its deadline again.
-    Review,
+    RecheckDeadlines,
 }
 
 /// The way to a worker.
-pub struct Door {
+pub struct WorkerHandle {
     /// Takes its orders.
-    pub orders: mpsc::UnboundedSender<Order>,
+    pub commands: mpsc::UnboundedSender<WorkerCommand>,
     /// Its open connections.
     pub connections: Arc<AtomicUsize>,
 }
 
 /// The state that all listening sockets share.
 struct Dispatcher {
-    doors: Vec<Door>,
+    workers: Vec<WorkerHandle>,
     shared: Arc<Shared>,
     max_connections: usize,
-    next_review: Mutex<Instant>,
+    next_recheck: Mutex<Instant>,
 }
 
 impl Dispatcher {
-    async fn accept(self: Arc<Self>, listener: Arc<TcpListener>, entrance: Entrance) {
-        let load = |door: &Door| door.connections.load(Ordering::Relaxed);
+    async fn accept(self: Arc<Self>, listener: Arc<TcpListener>, entry_point: EntryPoint) {
+        let load = |worker_handle: &WorkerHandle| worker_handle.connections.load(Ordering::Relaxed);
         loop {
             let (stream, peer) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
                 // The process or the machine lacks files or memory. Closing unused connections helps here too.
                 Err(_) => {
-                    self.make_room().await;
+                    self.shed_idle_connections().await;
                     continue;
                 }
             };
 
-            while self.doors.iter().map(load).sum::<usize>() >= self.max_connections {
-                self.make_room().await;
+            while self.workers.iter().map(load).sum::<usize>() >= self.max_connections {
+                self.shed_idle_connections().await;
             }
 
-            self.shared.is_crowded.store(false, Ordering::Relaxed);
-            if let (Ok(stream), Some(door)) = (stream.into_std(), self.doors.iter().min_by_key(|door| load(door))) {
-                door.connections.fetch_add(1, Ordering::Relaxed);
+            self.shared.is_overloaded.store(false, Ordering::Relaxed);
+            if let (Ok(stream), Some(worker_handle)) =
+                (stream.into_std(), self.workers.iter().min_by_key(|worker_handle| load(worker_handle)))
+            {
+                worker_handle.connections.fetch_add(1, Ordering::Relaxed);
                 let peer = peer.ip().to_canonical();
-                let _ = door.orders.send(Order::Serve { stream, peer, entrance: entrance.clone() });
+                let _ = worker_handle.commands.send(WorkerCommand::Serve {
+                    stream,
+                    peer,
+                    entry_point: entry_point.clone(),
+                });
             }
         }
     }
 
-    async fn make_room(&self) {
-        self.shared.is_crowded.store(true, Ordering::Relaxed);
-        if self.take_review() {
-            for door in &self.doors {
-                let _ = door.orders.send(Order::Review);
+    async fn shed_idle_connections(&self) {
+        self.shared.is_overloaded.store(true, Ordering::Relaxed);
+        if self.try_start_recheck() {
+            for worker_handle in &self.workers {
+                let _ = worker_handle.commands.send(WorkerCommand::RecheckDeadlines);
             }
         }
-        sleep(ACCEPT_PAUSE).await;
+        sleep(ACCEPT_BACKOFF).await;
     }
 
-    fn take_review(&self) -> bool {
-        let mut next_review = lock(&self.next_review);
-        let is_due = Instant::now() >= *next_review;
+    fn try_start_recheck(&self) -> bool {
+        let mut next_recheck = lock(&self.next_recheck);
+        let is_due = Instant::now() >= *next_recheck;
         if is_due {
-            *next_review = Instant::now() + REVIEW_PERIOD;
+            *next_recheck = Instant::now() + DEADLINE_RECHECK_INTERVAL;
         }
         is_due
     }
@@ -121,14 +127,14 @@ impl Dispatcher {
 /// The task that accepts from one socket. It ends when this is dropped.
 struct Acceptor {
     listener: Arc<TcpListener>,
-    entrance: Entrance,
+    entry_point: EntryPoint,
     task: JoinHandle<()>,
 }
 
 impl Acceptor {
-    fn start(dispatcher: &Arc<Dispatcher>, listener: Arc<TcpListener>, entrance: Entrance) -> Acceptor {
-        let task = tokio::spawn(Arc::clone(dispatcher).accept(Arc::clone(&listener), entrance.clone()));
-        Acceptor { listener, entrance, task }
+    fn start(dispatcher: &Arc<Dispatcher>, listener: Arc<TcpListener>, entry_point: EntryPoint) -> Acceptor {
+        let task = tokio::spawn(Arc::clone(dispatcher).accept(Arc::clone(&listener), entry_point.clone()));
+        Acceptor { listener, entry_point, task }
     }
 }
 
@@ -141,10 +147,10 @@ impl Drop for Acceptor {
 /// All listening sockets. They close, and the workers begin to drain, when this is dropped.
 pub struct Acceptors {
     dispatcher: Arc<Dispatcher>,
-    _of_node: Vec<Acceptor>,
+    _node_acceptors: Vec<Acceptor>,
     inner_address: IpAddr,
     /// By the inner port.
-    of_gateways: HashMap<u16, Acceptor>,
+    gateway_ports: HashMap<u16, Acceptor>,
     lacks_port: bool,
 }
 
@@ -161,21 +167,21 @@ fn open(address: SocketAddr) -> io::Result<Arc<TcpListener>> {
 }
 
 impl Acceptors {
-    /// Begins to accept. `of_node` has the sockets for HTTP and for HTTPS.
+    /// Begins to accept. `node_listeners` has the sockets for HTTP and for HTTPS.
     pub fn start(
-        of_node: [Option<net::TcpListener>; 2],
+        node_listeners: [Option<net::TcpListener>; 2],
         inner: InnerSockets,
-        doors: Vec<Door>,
+        workers: Vec<WorkerHandle>,
         shared: Arc<Shared>,
     ) -> io::Result<Acceptors> {
         // A request needs a second file for its endpoint.
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
         let max_connections = shared.limits.connections.min(usize::try_from(files / 2).unwrap_or(usize::MAX));
-        let dispatcher = Arc::new(Dispatcher { doors, shared, max_connections, next_review: Instant::now().into() });
+        let dispatcher = Arc::new(Dispatcher { workers, shared, max_connections, next_recheck: Instant::now().into() });
         let mut started = Vec::new();
-        for (listener, is_tls) in of_node.into_iter().zip([false, true]) {
+        for (listener, is_tls) in node_listeners.into_iter().zip([false, true]) {
             if let Some(listener) = listener {
-                started.push(Acceptor::start(&dispatcher, adopt(listener)?, Entrance { port: None, is_tls }));
+                started.push(Acceptor::start(&dispatcher, adopt(listener)?, EntryPoint { port: None, is_tls }));
             }
         }
 
@@ -186,9 +192,9 @@ impl Acceptors {
 
         let mut acceptors = Acceptors {
             dispatcher,
-            _of_node: started,
+            _node_acceptors: started,
             inner_address: inner.address,
-            of_gateways: HashMap::new(),
+            gateway_ports: HashMap::new(),
             lacks_port: false,
         };
         acceptors.open_inner_ports(inherited);
@@ -196,11 +202,11 @@ impl Acceptors {
     }
 
     /// Opens and closes the inner ports for each new table. It never returns.
-    pub async fn follow_table(mut self) {
+    pub async fn sync_ports_with_table(mut self) {
         let table = Arc::clone(&self.dispatcher.shared.table);
         loop {
             if self.lacks_port {
-                let _ = timeout(OPEN_PAUSE, table.changed()).await;
+                let _ = timeout(BIND_BACKOFF, table.changed()).await;
             } else {
                 table.changed().await;
             }
@@ -210,18 +216,20 @@ impl Acceptors {
 
     fn open_inner_ports(&mut self, mut inherited: HashMap<u16, Arc<TcpListener>>) {
         let table = self.dispatcher.shared.table.get();
-        let mut former = std::mem::take(&mut self.of_gateways);
+        let mut former = std::mem::take(&mut self.gateway_ports);
         self.lacks_port = false;
-        let of_gateways = table.ports.iter().filter_map(|(name, port)| {
+        let gateway_ports = table.ports.iter().filter_map(|(name, port)| {
             let port = port.row.as_ref()?;
-            Some((port.inner, Entrance { port: Some(Arc::clone(name)), is_tls: port.has_tls() }))
+            Some((port.inner, EntryPoint { port: Some(Arc::clone(name)), is_tls: port.has_tls() }))
         });
 
-        let like_node = [false, true].map(|is_tls| Entrance { port: None, is_tls });
-        for (inner, entrance) in of_gateways.chain(table.settings.service_ports.into_iter().flatten().zip(like_node)) {
+        let like_node = [false, true].map(|is_tls| EntryPoint { port: None, is_tls });
+        for (inner, entry_point) in
+            gateway_ports.chain(table.settings.service_ports.into_iter().flatten().zip(like_node))
+        {
             let listener = match former.remove(&inner) {
-                Some(same) if same.entrance == entrance => {
-                    self.of_gateways.insert(inner, same);
+                Some(same) if same.entry_point == entry_point => {
+                    self.gateway_ports.insert(inner, same);
                     continue;
                 }
                 Some(changed) => Ok(Arc::clone(&changed.listener)),
@@ -230,7 +238,7 @@ impl Acceptors {
 
             match listener {
                 Ok(listener) => {
-                    self.of_gateways.insert(inner, Acceptor::start(&self.dispatcher, listener, entrance));
+                    self.gateway_ports.insert(inner, Acceptor::start(&self.dispatcher, listener, entry_point));
                 }
                 Err(error) => {
                     tracing::debug!(%error, port = inner, "the gateway cannot open an inner port yet");

@@ -13,7 +13,7 @@ use minipod_routing::HTTPS_PORT;
 use tokio::time::Instant;
 
 use crate::{
-    guards::connections::Slot,
+    access::connections::RequestSlot,
     limits::Limits,
     message::{forwarded, framing::HeadScan, proxy_protocol::Origin},
     socket::Tunnel,
@@ -24,7 +24,7 @@ const RESET_PERIOD: Duration = Duration::from_secs(10);
 
 /// The stage of a connection without an open request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum ConnectionStage {
     /// The TLS handshake runs.
     Handshake,
     /// The gateway waits for the rest of a head, or for the first head.
@@ -39,12 +39,12 @@ pub struct Pressure {
     /// The start of the drain.
     pub draining_since: Option<Instant>,
     /// Whether the gateway has too many connections.
-    pub is_crowded: bool,
+    pub is_overloaded: bool,
 }
 
 /// The port at which a client has arrived.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Entrance {
+pub struct EntryPoint {
     /// The name of a Gateway's port. `None`: a port of the node, or of the gateway's own Service.
     pub port: Option<Arc<str>>,
     /// Whether clients begin with TLS.
@@ -65,12 +65,12 @@ pub struct Client {
     pub is_https: bool,
     /// The host that the client has named in the TLS handshake.
     pub server_name: OnceCell<String>,
-    /// See [`Entrance::port`].
+    /// See [`EntryPoint::port`].
     pub port: Option<Arc<str>>,
     /// The name of the listener whose certificate the client has got.
     pub listener: OnceCell<String>,
     /// The stage and its start. They count only while no request is open.
-    pub stage: Cell<(Stage, Instant)>,
+    pub stage: Cell<(ConnectionStage, Instant)>,
     /// The time since which the socket takes no more bytes.
     pub blocked_since: Cell<Option<Instant>>,
     /// Whether bytes have moved since the tunnel has last looked.
@@ -80,7 +80,7 @@ pub struct Client {
     /// The streams that h2 has reset for an error of the client, since the connection has last looked.
     pub malformed: RefCell<Vec<u32>>,
     /// Counts the connection for its route's limit while it is a tunnel.
-    pub slot: Cell<Option<Slot>>,
+    pub slot: Cell<Option<RequestSlot>>,
     /// The other half of an upgrade.
     pub tunnel: Cell<Option<Tunnel>>,
     open_requests: Cell<usize>,
@@ -91,8 +91,8 @@ pub struct Client {
 
 impl Client {
     /// A connection that has just begun.
-    pub fn new(local: IpAddr, peer: IpAddr, entrance: Entrance) -> Client {
-        let Entrance { port, is_tls } = entrance;
+    pub fn new(local: IpAddr, peer: IpAddr, entry_point: EntryPoint) -> Client {
+        let EntryPoint { port, is_tls } = entry_point;
         let now = Instant::now();
         Client {
             local,
@@ -103,7 +103,7 @@ impl Client {
             server_name: OnceCell::new(),
             port,
             listener: OnceCell::new(),
-            stage: Cell::new((if is_tls { Stage::Handshake } else { Stage::Head }, now)),
+            stage: Cell::new((if is_tls { ConnectionStage::Handshake } else { ConnectionStage::Head }, now)),
             blocked_since: Cell::default(),
             has_traffic: Cell::default(),
             scan: Cell::default(),
@@ -118,7 +118,8 @@ impl Client {
 
     /// The same connection, for the client that a load balancer has named.
     pub fn with_origin(&self, origin: Origin) -> Client {
-        let client = Client::new(self.local, origin.client, Entrance { port: self.port.clone(), is_tls: self.is_tls });
+        let client =
+            Client::new(self.local, origin.client, EntryPoint { port: self.port.clone(), is_tls: self.is_tls });
         Client { is_https: self.is_tls || origin.port == HTTPS_PORT, ..client }
     }
 
@@ -148,12 +149,12 @@ impl Client {
 
         let (stage, since) = self.stage.get();
         let usual = match (stage, pressure.draining_since) {
-            (Stage::Handshake, _) => since + limits.handshake,
-            (Stage::Head, _) => since + limits.head,
-            (Stage::Idle, None) => since + limits.idle,
-            (Stage::Idle, Some(drain)) => (since + limits.idle).min(since.max(drain) + limits.drain_idle),
+            (ConnectionStage::Handshake, _) => since + limits.handshake,
+            (ConnectionStage::Head, _) => since + limits.head,
+            (ConnectionStage::Idle, None) => since + limits.idle,
+            (ConnectionStage::Idle, Some(drain)) => (since + limits.idle).min(since.max(drain) + limits.drain_idle),
         };
-        Some(if pressure.is_crowded { usual.min(since + limits.crowded_idle) } else { usual })
+        Some(if pressure.is_overloaded { usual.min(since + limits.overload_idle) } else { usual })
     }
 }
 
@@ -164,7 +165,7 @@ pub struct OpenRequest {
     /// Whether the head of the answer exists. Without it, the client has cancelled the request.
     pub is_answered: bool,
     /// Counts the request for its route's limit.
-    pub slot: Option<Slot>,
+    pub slot: Option<RequestSlot>,
 }
 
 impl OpenRequest {
@@ -181,7 +182,7 @@ impl Drop for OpenRequest {
         let client = &self.client;
         let now = Instant::now();
         client.open_requests.set(client.open_requests.get() - 1);
-        client.stage.set((Stage::Idle, now));
+        client.stage.set((ConnectionStage::Idle, now));
         if !self.is_answered {
             let (count, since) = client.resets.get();
             client.resets.set(if now < since + RESET_PERIOD { (count + 1, since) } else { (1, now) });
@@ -196,19 +197,20 @@ mod tests {
     #[test]
     fn each_stage_has_its_deadline() {
         let address = [127, 0, 0, 1].into();
-        let client = Rc::new(Client::new(address, address, Entrance { port: None, is_tls: true }));
+        let client = Rc::new(Client::new(address, address, EntryPoint { port: None, is_tls: true }));
         let start = Instant::now();
-        let draining = |after| Pressure { draining_since: Some(start + Duration::from_secs(after)), is_crowded: false };
-        let crowded = Pressure { draining_since: None, is_crowded: true };
+        let draining =
+            |after| Pressure { draining_since: Some(start + Duration::from_secs(after)), is_overloaded: false };
+        let crowded = Pressure { draining_since: None, is_overloaded: true };
         let seconds = |pressure| client.deadline(&Limits::default(), pressure).map(|end| (end - start).as_secs());
 
         for (stage, pressure, want) in [
-            (Stage::Handshake, Pressure::default(), 10),
-            (Stage::Head, draining(0), 30),
-            (Stage::Idle, Pressure::default(), 75),
-            (Stage::Idle, draining(20), 30),
-            (Stage::Idle, draining(70), 75),
-            (Stage::Head, crowded, 2),
+            (ConnectionStage::Handshake, Pressure::default(), 10),
+            (ConnectionStage::Head, draining(0), 30),
+            (ConnectionStage::Idle, Pressure::default(), 75),
+            (ConnectionStage::Idle, draining(20), 30),
+            (ConnectionStage::Idle, draining(70), 75),
+            (ConnectionStage::Head, crowded, 2),
         ] {
             client.stage.set((stage, start));
             assert_eq!(seconds(pressure), Some(want), "{stage:?} {pressure:?}");

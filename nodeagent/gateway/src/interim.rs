@@ -11,30 +11,30 @@ use minipod_component_base::lock;
 use crate::message::hops;
 
 /// The interim answers that one attempt of a request may pass on.
-const MAX_ANSWERS: usize = 8;
+const MAX_RESPONSES: usize = 8;
 
 /// The interim answers that the client has not got yet. They arrive while the request's own task drives the connection
 /// to the endpoint, so they wake nobody.
 #[derive(Clone, Default)]
-pub struct Interim(Arc<Mutex<Vec<Response<()>>>>);
+pub struct InterimResponses(Arc<Mutex<Vec<Response<()>>>>);
 
-impl Interim {
+impl InterimResponses {
     /// Collects the interim answers to a request. hyper reports only those of HTTP/1.
     pub fn listen<B>(&self, request: &mut Request<B>) {
         let waiting = Arc::clone(&self.0);
         let count = AtomicUsize::new(0);
         hyper::ext::on_informational(request, move |found| {
             // The gateway answers `Expect` itself.
-            if found.status() == StatusCode::CONTINUE || count.fetch_add(1, Ordering::Relaxed) >= MAX_ANSWERS {
+            if found.status() == StatusCode::CONTINUE || count.fetch_add(1, Ordering::Relaxed) >= MAX_RESPONSES {
                 return;
             }
 
-            let mut answer = Response::new(());
-            *answer.status_mut() = found.status();
-            *answer.headers_mut() = found.headers().clone();
-            answer.headers_mut().remove(header::CONTENT_LENGTH);
-            if hops::clean_response(found.status(), answer.headers_mut(), false).is_ok() {
-                lock(&waiting).push(answer);
+            let mut response = Response::new(());
+            *response.status_mut() = found.status();
+            *response.headers_mut() = found.headers().clone();
+            response.headers_mut().remove(header::CONTENT_LENGTH);
+            if hops::clean_response(found.status(), response.headers_mut(), false).is_ok() {
+                lock(&waiting).push(response);
             }
         });
     }
@@ -54,10 +54,10 @@ impl Interim {
 
     /// Takes the waiting answers in the form of HTTP/1.1. hyper's server cannot send them.
     pub fn take_as_text(&self, text: &mut Vec<u8>) {
-        for answer in self.take() {
-            let reason = answer.status().canonical_reason().unwrap_or_default();
-            text.extend(format!("HTTP/1.1 {} {reason}\r\n", answer.status().as_str()).bytes());
-            for (name, value) in answer.headers() {
+        for response in self.take() {
+            let reason = response.status().canonical_reason().unwrap_or_default();
+            text.extend(format!("HTTP/1.1 {} {reason}\r\n", response.status().as_str()).bytes());
+            for (name, value) in response.headers() {
                 text.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
             }
             text.extend(b"\r\n");

@@ -25,24 +25,24 @@
 #![forbid(unsafe_code)]
 
 mod accept;
-mod alarm;
-mod answer;
-mod back;
+mod access;
 mod client;
-mod follow;
-mod front;
-mod guards;
+mod downstream;
 mod interim;
 mod limits;
 mod lookup;
 mod message;
-mod named;
 mod report;
 mod request;
+mod response;
 mod socket;
 mod table;
+mod table_watcher;
 mod threads;
+mod timer;
 mod tls;
+mod upstream;
+mod weak_map;
 mod worker;
 
 pub use accept::InnerSockets;

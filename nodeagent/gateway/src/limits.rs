@@ -6,7 +6,7 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct Limits {
     /// The open connections of clients; at most half of the files that the process may open. At the limit, new
-    /// connections wait, and the gateway closes those that have had no request for `crowded_idle`.
+    /// connections wait, and the gateway closes those that have had no request for `overload_idle`.
     pub connections: usize,
     /// The bytes of the head of a request or of an answer. A request over HTTP/1 also has at most 100 headers.
     pub head_bytes: usize,
@@ -26,7 +26,7 @@ pub struct Limits {
     /// The time for which a client's connection stays open without a request.
     pub idle: Duration,
     /// Replaces `idle`, `head` and `handshake` while the gateway has too many connections.
-    pub crowded_idle: Duration,
+    pub overload_idle: Duration,
     /// The time for which a client may send nothing of its body, or take nothing of the answer.
     pub stall: Duration,
     /// The time in which an endpoint must accept a connection, while another endpoint is left to try.
@@ -40,12 +40,12 @@ pub struct Limits {
     /// The time for which a backend may take nothing of a request.
     pub send: Duration,
     /// Replaces `read` for upgraded connections, gRPC calls and bodies of answers without a length.
-    pub stream_silence: Duration,
+    pub stream_idle: Duration,
     /// The time for which the gateway keeps an unused connection to an endpoint. The gateway must close it before the
     /// endpoint does: Gunicorn waits 2 seconds, Node.js and Apache 5.
     pub backend_idle: Duration,
     /// The wait of an ignored request for a table that says that the refusing pods are frozen.
-    pub sleep_news: Duration,
+    pub sleep_confirmation: Duration,
     /// The time for which a gateway that ends serves its open connections.
     pub drain: Duration,
     /// Replaces `idle` during the drain. A request in this time gets its answer with `Connection: close`.
@@ -64,16 +64,16 @@ impl Default for Limits {
             handshake: Duration::from_secs(10),
             head: Duration::from_secs(30),
             idle: Duration::from_secs(75),
-            crowded_idle: Duration::from_secs(2),
+            overload_idle: Duration::from_secs(2),
             stall: Duration::from_secs(60),
             connect: Duration::from_secs(1),
             last_connect: Duration::from_secs(5),
             avoid: Duration::from_secs(5),
             read: Duration::from_secs(60),
             send: Duration::from_secs(60),
-            stream_silence: Duration::from_secs(3_600),
+            stream_idle: Duration::from_secs(3_600),
             backend_idle: Duration::from_millis(1_500),
-            sleep_news: Duration::from_secs(5),
+            sleep_confirmation: Duration::from_secs(5),
             drain: Duration::from_secs(600),
             drain_idle: Duration::from_secs(10),
         }

@@ -15,19 +15,21 @@ use rustls::{SignatureScheme, sign::CertifiedKey};
 
 use crate::{
     client::Client,
-    message::{refusal::Refusal, target::Target},
+    message::{local_reply::LocalReply, target::Target},
     table::{CountedRoute, Site, Table},
 };
 
-const NO_HOST: Refusal = Refusal::new(StatusCode::NOT_FOUND, "no route has this host");
-const NO_PATH: Refusal = Refusal::new(StatusCode::NOT_FOUND, "no route of this host has this path");
-const UNREADABLE: Refusal = Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the gateway cannot read this host's routes");
+const NO_HOST: LocalReply = LocalReply::new(StatusCode::NOT_FOUND, "no route has this host");
+const NO_PATH: LocalReply = LocalReply::new(StatusCode::NOT_FOUND, "no route of this host has this path");
+const UNREADABLE: LocalReply =
+    LocalReply::new(StatusCode::SERVICE_UNAVAILABLE, "the gateway cannot read this host's routes");
 /// A browser uses one connection for all hosts of a certificate. After this answer it opens another one.
-const MISDIRECTED: Refusal = Refusal::new(StatusCode::MISDIRECTED_REQUEST, "this host needs a connection of its own");
+const MISDIRECTED: LocalReply =
+    LocalReply::new(StatusCode::MISDIRECTED_REQUEST, "this host needs a connection of its own");
 
 /// A route, and its place in its site.
 #[derive(Clone, Copy)]
-pub struct Found<'a> {
+pub struct MatchedRoute<'a> {
     /// The site.
     pub site: &'a Site,
     /// The position in the site.
@@ -40,7 +42,7 @@ pub struct Found<'a> {
     is_first_site: bool,
 }
 
-impl Found<'_> {
+impl MatchedRoute<'_> {
     fn may_keep(&self, request: &Request<'_>, sent: &str) -> bool {
         fn segments(path: &str) -> impl Iterator<Item = &str> {
             path.split('/').filter(|segment| !segment.is_empty())
@@ -57,17 +59,17 @@ impl Found<'_> {
     }
 
     /// The path and the query for the backend: the client's own spelling if that is safe, else the normal form.
-    pub fn spelling<'t>(&self, target: &'t Target, request: &Request<'_>) -> Result<&'t PathAndQuery, Refusal> {
+    pub fn upstream_path<'t>(&self, target: &'t Target, request: &Request<'_>) -> Result<&'t PathAndQuery, LocalReply> {
         match target.unusual() {
             Some(sent) if self.may_keep(request, sent.path()) => Ok(sent),
-            Some(_) if has_dots(target.path()) => Err(Refusal::bad(PathError::HiddenDots.text())),
+            Some(_) if has_dots(target.path()) => Err(LocalReply::bad(PathError::HiddenDots.text())),
             _ => Ok(target.path_and_query()),
         }
     }
 }
 
 /// The usual port for the protocol of a client's connection. The nodes have these ports.
-pub fn usual_port(client: &Client) -> u16 {
+pub fn default_port(client: &Client) -> u16 {
     if client.is_tls { HTTPS_PORT } else { HTTP_PORT }
 }
 
@@ -76,12 +78,17 @@ pub fn usual_port(client: &Client) -> u16 {
 pub fn gateway_port<'a>(table: &'a Table, client: &Client, host: &str) -> Option<&'a Port> {
     match &client.port {
         Some(name) => table.port(name),
-        None => table.port(&Port::name_of(table.site(host)?.row.as_ref()?.gateway.as_ref()?, usual_port(client))),
+        None => table.port(&Port::name_of(table.site(host)?.row.as_ref()?.gateway.as_ref()?, default_port(client))),
     }
 }
 
 /// The route for a request.
-pub fn route<'a>(table: &'a Table, client: &Client, host: &str, request: &Request<'_>) -> Result<Found<'a>, Refusal> {
+pub fn route<'a>(
+    table: &'a Table,
+    client: &Client,
+    host: &str,
+    request: &Request<'_>,
+) -> Result<MatchedRoute<'a>, LocalReply> {
     if client.port.is_none() {
         let site = table.site(host).ok_or(NO_HOST)?.row.as_ref().ok_or(UNREADABLE)?;
         if site.gateway.is_none() {
@@ -110,11 +117,11 @@ pub fn in_listener<'a>(
     listener: &Listener,
     host: &str,
     request: &Request<'_>,
-) -> Result<Found<'a>, Refusal> {
+) -> Result<MatchedRoute<'a>, LocalReply> {
     let mut is_first_site = true;
     for site in listener.sites(host).filter_map(|name| table.sites.get(name.as_str())) {
         if let Some(found) = in_site(site.row.as_ref().ok_or(UNREADABLE)?, request, port.number)? {
-            return Ok(Found { is_first_site, ..found });
+            return Ok(MatchedRoute { is_first_site, ..found });
         }
         is_first_site = false;
     }
@@ -122,7 +129,7 @@ pub fn in_listener<'a>(
 }
 
 /// The route of a site at the node's ports.
-fn at_node<'a>(site: &'a Site, client: &Client, request: &Request<'_>) -> Result<Found<'a>, Refusal> {
+fn at_node<'a>(site: &'a Site, client: &Client, request: &Request<'_>) -> Result<MatchedRoute<'a>, LocalReply> {
     // The backend may check the client's certificate, so no request may go around its TLS.
     if client.is_tls && site.passthrough_at(client.local).is_some() {
         return Err(MISDIRECTED);
@@ -131,19 +138,19 @@ fn at_node<'a>(site: &'a Site, client: &Client, request: &Request<'_>) -> Result
         return Err(NO_HOST);
     }
 
-    let first = in_site(site, request, usual_port(client))?.ok_or(NO_PATH)?;
+    let first = in_site(site, request, default_port(client))?.ok_or(NO_PATH)?;
     let mut routes = site.routes.iter().enumerate().skip(first.index);
     let here = routes.find(|(_, other)| other.is_at(client.local) && other.route.path == first.counted.route.path);
-    here.map(|(index, counted)| Found { index, counted, ..first }).ok_or(NO_PATH)
+    here.map(|(index, counted)| MatchedRoute { index, counted, ..first }).ok_or(NO_PATH)
 }
 
-fn in_site<'a>(site: &'a Site, request: &Request<'_>, port: u16) -> Result<Option<Found<'a>>, Refusal> {
+fn in_site<'a>(site: &'a Site, request: &Request<'_>, port: u16) -> Result<Option<MatchedRoute<'a>>, LocalReply> {
     match site.matcher.choose_for(request) {
         RouteMatch::Route(index) => {
-            Ok(Some(Found { site, index, counted: &site.routes[index], port, is_first_site: true }))
+            Ok(Some(MatchedRoute { site, index, counted: &site.routes[index], port, is_first_site: true }))
         }
         RouteMatch::None => Ok(None),
-        RouteMatch::Ambiguous => Err(Refusal::bad("a backend could read the path as that of a guarded route")),
+        RouteMatch::Ambiguous => Err(LocalReply::bad("a backend could read the path as that of a guarded route")),
     }
 }
 

@@ -15,33 +15,33 @@ use minipod_routing::{
 };
 
 use crate::{
-    answer::{self, Answer, Content},
-    back::{
-        choice,
-        exchange::{Exchange, LONGEST_MS, Times},
+    access::{self, connections::RequestSlot, external},
+    client::{Client, OpenRequest},
+    interim::InterimResponses,
+    lookup::{self, MatchedRoute},
+    message::{
+        cookies, cors, edits,
+        forwarded::{self, ClientIdentity, REQUEST_ID},
+        hops,
+        local_reply::LocalReply,
+        target::{self, Target},
+        unreadable,
+        variables::TemplateValues,
+    },
+    report::{
+        log_buffer::LogDetails,
+        stats::{RequestOutcome, RequestRecord, Stats},
+    },
+    response::{self, BodyContent, ResponseBody},
+    table::Table,
+    upstream::{
+        balancing,
+        exchange::{Exchange, MAX_TIMEOUT_MS, Timeouts},
         ignored,
-        source::Source,
+        request_body::RequestBody,
         upload::Upload,
         wake,
     },
-    client::{Client, OpenRequest},
-    guards::{self, connections::Slot, external},
-    interim::Interim,
-    lookup::{self, Found},
-    message::{
-        cookies, cors, edits,
-        forwarded::{self, REQUEST_ID, Sender},
-        hops,
-        refusal::Refusal,
-        target::{self, Target},
-        unreadable,
-        variables::Values,
-    },
-    report::{
-        lines::Details,
-        stats::{Outcome, Record, Stats},
-    },
-    table::Table,
     worker::Worker,
 };
 
@@ -54,20 +54,20 @@ pub async fn handle(
     worker: Rc<Worker>,
     mut open: OpenRequest,
     mut head: Parts,
-    body: Source,
-    interim: Interim,
-) -> Result<Response<Answer>, Infallible> {
+    body: RequestBody,
+    interim: InterimResponses,
+) -> Result<Response<ResponseBody>, Infallible> {
     let is_http1 = head.version < Version::HTTP_2;
     let client = &*open.client;
     let shared = &worker.shared;
     let target = check_size(&head, shared.limits.head_bytes)
         .and_then(|()| hops::check_framing(&head, client.scan.take()))
         .and_then(|()| Target::of(&head));
-    let is_malformed = target.as_ref().is_err_and(|refusal| !refusal.status.is_success());
+    let is_malformed = target.as_ref().is_err_and(|local_reply| !local_reply.status.is_success());
     let mut response = match target {
         Ok(ref target) => {
             let table = shared.table.get();
-            let mut visit = Visit {
+            let mut context = RequestContext {
                 worker: &worker,
                 table: &table,
                 client,
@@ -76,26 +76,26 @@ pub async fn handle(
                 uri: target.path_and_query(),
                 method: head.method.clone(),
                 id: forwarded::request_id(&head.headers, fastrand::u128(..)),
-                sender: Sender::direct(client.peer, client.is_https),
+                sender: ClientIdentity::direct(client.peer, client.is_https),
                 interim: (head.version > Version::HTTP_10).then_some(&interim),
                 hsts: None,
                 origin: None,
-                proxy_login: None,
+                proxy_authorization: None,
                 user: String::new(),
                 slot: &mut open.slot,
                 began: Instant::now(),
                 stats: &shared.unrouted,
-                outcome: Outcome::CLIENT_GONE,
-                details: table.settings.access_log.map(|_| Box::new(Details::of(&head))),
+                outcome: RequestOutcome::CLIENT_GONE,
+                details: table.settings.access_log.map(|_| Box::new(LogDetails::of(&head))),
             };
-            let result = visit.route(&mut head, body).await;
-            visit.conclude(result)
+            let result = context.route(&mut head, body).await;
+            context.conclude(result)
         }
-        Err(refusal) => {
+        Err(local_reply) => {
             let authority = target::authority_of(&head).ok();
             let host = authority.as_ref().and_then(|it| it.to_str().ok()).unwrap_or_default();
-            shared.record_early(client, [head.method.as_str(), host, head.uri.path()], &refusal);
-            answer::refused(refusal)
+            shared.record_early(client, [head.method.as_str(), host, head.uri.path()], &local_reply);
+            response::from_local_reply(local_reply)
         }
     };
 
@@ -107,25 +107,25 @@ pub async fn handle(
 
     // hyper leaves out the body of an answer to HEAD, but h2 does not.
     if !is_http1 && head.method == Method::HEAD {
-        *response.body_mut() = Content::Text(Bytes::new());
+        *response.body_mut() = BodyContent::Text(Bytes::new());
     }
 
     open.is_answered = true;
-    Ok(response.map(|content| Answer { content, _open: open }))
+    Ok(response.map(|content| ResponseBody { content, _open: open }))
 }
 
 /// Refuses a large head of HTTP/2. h2 could do that too, but the access log would not have the request.
-fn check_size(head: &Parts, limit: usize) -> Result<(), Refusal> {
+fn check_size(head: &Parts, limit: usize) -> Result<(), LocalReply> {
     let headers = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_OVERHEAD);
     let path = head.uri.path_and_query().map(|path| path.as_str().len());
     if head.version == Version::HTTP_2 && headers.chain(path).sum::<usize>() > limit {
-        return Err(Refusal::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, unreadable::TOO_LARGE));
+        return Err(LocalReply::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, unreadable::TOO_LARGE));
     }
     Ok(())
 }
 
 /// One request up to the head of its answer. It is counted when it is dropped, so also when the client leaves.
-struct Visit<'a> {
+struct RequestContext<'a> {
     worker: &'a Worker,
     table: &'a Table,
     client: &'a Client,
@@ -136,22 +136,22 @@ struct Visit<'a> {
     method: Method,
     id: HeaderValue,
     origin: Option<HeaderValue>,
-    proxy_login: Option<HeaderValue>,
+    proxy_authorization: Option<HeaderValue>,
     user: String,
-    sender: Sender,
-    interim: Option<&'a Interim>,
+    sender: ClientIdentity,
+    interim: Option<&'a InterimResponses>,
     /// It is taken before the route changes the answer's headers, so that the route has the last word.
     hsts: Option<&'a HeaderValue>,
-    slot: &'a mut Option<Slot>,
+    slot: &'a mut Option<RequestSlot>,
     began: Instant,
     stats: &'a Arc<Stats>,
-    outcome: Outcome,
-    details: Option<Box<Details>>,
+    outcome: RequestOutcome,
+    details: Option<Box<LogDetails>>,
 }
 
-impl Drop for Visit<'_> {
+impl Drop for RequestContext<'_> {
     fn drop(&mut self) {
-        let record = Record {
+        let record = RequestRecord {
             client: self.sender.address,
             texts: [self.method.as_str(), self.host, self.target.path()],
             id: self.id.to_str().unwrap_or_default(),
@@ -162,11 +162,11 @@ impl Drop for Visit<'_> {
     }
 }
 
-impl<'a> Visit<'a> {
-    fn values(&self) -> Values<'_> {
+impl<'a> RequestContext<'a> {
+    fn values(&self) -> TemplateValues<'_> {
         let id = self.id.to_str().unwrap_or_default();
         let origin = self.origin.as_ref().and_then(|origin| origin.to_str().ok()).unwrap_or_default();
-        Values {
+        TemplateValues {
             target: self.target,
             uri: self.uri,
             sender: self.sender,
@@ -177,12 +177,12 @@ impl<'a> Visit<'a> {
         }
     }
 
-    fn conclude(&mut self, result: Result<Response<Content>, Refusal>) -> Response<Content> {
-        let mut response = result.unwrap_or_else(|refusal| {
-            self.outcome.reason = refusal.reason;
+    fn conclude(&mut self, result: Result<Response<BodyContent>, LocalReply>) -> Response<BodyContent> {
+        let mut response = result.unwrap_or_else(|local_reply| {
+            self.outcome.reason = local_reply.reason;
             // A change of the answer's headers may fail after an upgrade.
             self.client.tunnel.take();
-            answer::refused(refusal.with(REQUEST_ID.clone(), self.id.clone()))
+            response::from_local_reply(local_reply.with(REQUEST_ID.clone(), self.id.clone()))
         });
         self.outcome.status = response.status().as_u16();
         if let Some(hsts) = self.hsts.take() {
@@ -195,15 +195,15 @@ impl<'a> Visit<'a> {
         response
     }
 
-    async fn route(&mut self, head: &mut Parts, body: Source) -> Result<Response<Content>, Refusal> {
+    async fn route(&mut self, head: &mut Parts, body: RequestBody) -> Result<Response<BodyContent>, LocalReply> {
         let host = self.host;
         if let Some(token) = self.target.path().strip_prefix(CHALLENGE_PATH)
             && let Some(challenge) = self.table.challenge(host).filter(|it| !token.is_empty() && it.token == token)
         {
             self.outcome.reason = "the gateway answers the challenge of a certificate authority";
-            return Ok(answer::text(StatusCode::OK, challenge.answer.clone().into()));
+            return Ok(response::text(StatusCode::OK, challenge.answer.clone().into()));
         }
-        self.proxy_login = head.headers.remove(header::PROXY_AUTHORIZATION);
+        self.proxy_authorization = head.headers.remove(header::PROXY_AUTHORIZATION);
         // This comes before the choice of the route, so that no condition believes a client's `X-Forwarded-*`.
         let upgrade = hops::clean_request(head);
         let trusted = &self.table.settings.trusted_proxies;
@@ -220,10 +220,10 @@ impl<'a> Visit<'a> {
             _ => edits::joined(head.headers.get_all(name)),
         };
         let query = self.target.path_and_query().query().unwrap_or_default();
-        let question =
+        let inquiry =
             conditions::Request { method: self.method.as_str(), path: self.target.path(), query, header: &header };
-        let found = lookup::route(self.table, self.client, host, &question).inspect_err(|refusal| {
-            if refusal.status == StatusCode::BAD_REQUEST
+        let found = lookup::route(self.table, self.client, host, &inquiry).inspect_err(|local_reply| {
+            if local_reply.status == StatusCode::BAD_REQUEST
                 && let Some(nearest) = lookup::nearest(self.table, self.client, host, "/")
             {
                 self.stats = &nearest.stats;
@@ -231,7 +231,7 @@ impl<'a> Visit<'a> {
         })?;
         let route = &found.counted.route;
         self.stats = &found.counted.stats;
-        self.uri = found.spelling(self.target, &question)?;
+        self.uri = found.upstream_path(self.target, &inquiry)?;
         forwarded::add_via(&mut head.headers, head.version);
 
         let span = self.worker.shared.tracer.as_ref().map(|tracer| tracer(&mut head.headers, &route.source));
@@ -258,34 +258,34 @@ impl<'a> Visit<'a> {
 
     async fn serve(
         &mut self,
-        found: Found<'a>,
+        found: MatchedRoute<'a>,
         head: &mut Parts,
-        body: Source,
+        body: RequestBody,
         upgrade: Option<HeaderValue>,
-    ) -> Result<Response<Content>, Refusal> {
+    ) -> Result<Response<BodyContent>, LocalReply> {
         let route = &found.counted.route;
         if route.needs_https && !self.sender.is_https {
             let location = self.values().expand("https://$host$request_uri");
-            return Err(Refusal::redirect(308, &location, "the route needs HTTPS"));
+            return Err(LocalReply::redirect(308, &location, "the route needs HTTPS"));
         }
 
-        let must_log_in = guards::check_ranges(&route.guards, self.sender.address)?;
+        let must_authenticate = access::check_ranges(&route.guards, self.sender.address)?;
         *self.slot = self.worker.shared.admit(route, self.sender.address)?;
         if let Some(preflight) = route.cors.as_ref().and_then(|cors| cors::preflight(cors, head)) {
             return Err(preflight);
         }
 
         // The box keeps the state of this rare step out of each connection's memory.
-        let new_cookies = if must_log_in { Box::pin(self.log_in(route, head)).await? } else { None };
+        let new_cookies = if must_authenticate { Box::pin(self.authenticate(route, head)).await? } else { None };
         if let Some(auth) = route.guards.external.as_ref().filter(|_| new_cookies.is_none()) {
-            external::remove_claims(auth, &mut head.headers);
+            external::remove_identity_headers(auth, &mut head.headers);
         }
         if route.guards.basic.is_some() {
             // The password is for the gateway. The backend must not learn it.
             head.headers.remove(header::AUTHORIZATION);
         }
 
-        let (action, changes) = choice::action(&route.action);
+        let (action, changes) = balancing::action(&route.action);
         head.headers.insert(header::HOST, self.target.authority().clone());
         for change in &changes {
             edits::apply(&change.request, &mut head.headers)?;
@@ -297,19 +297,22 @@ impl<'a> Visit<'a> {
         let result = match action {
             Action::Forward(forward) => self.forward(found, forward, head, body, upgrade).await,
             Action::Redirect { status, location } => {
-                Err(Refusal::redirect(*status, &self.values().expand(location), "the route redirects"))
+                Err(LocalReply::redirect(*status, &self.values().expand(location), "the route redirects"))
             }
             Action::Relocate(to) => self
                 .values()
-                .relocated(to, Some(found.port).filter(|port| *port != lookup::usual_port(self.client)))
-                .and_then(|location| Err(Refusal::redirect(to.status, &location, "the route redirects"))),
+                .relocated(to, Some(found.port).filter(|port| *port != lookup::default_port(self.client)))
+                .and_then(|location| Err(LocalReply::redirect(to.status, &location, "the route redirects"))),
             Action::Fail { status, .. } => {
                 let status = StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
                 let broken = "the route has no valid backend, or a filter that the gateway lacks";
-                Err(Refusal::new(status, if status.is_server_error() { broken } else { "the route denies this path" }))
+                Err(LocalReply::new(
+                    status,
+                    if status.is_server_error() { broken } else { "the route denies this path" },
+                ))
             }
             Action::Refuse | Action::Split(_) | Action::Edit(_) => {
-                Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the route is not safe to serve"))
+                Err(LocalReply::new(StatusCode::SERVICE_UNAVAILABLE, "the route is not safe to serve"))
             }
         };
         let mut response = self.conclude(result);
@@ -324,12 +327,12 @@ impl<'a> Visit<'a> {
     }
 
     /// Checks the password, and asks the login server. Returns that server's cookies if it has decided.
-    async fn log_in(&mut self, route: &Route, head: &mut Parts) -> Result<Option<Vec<HeaderValue>>, Refusal> {
+    async fn authenticate(&mut self, route: &Route, head: &mut Parts) -> Result<Option<Vec<HeaderValue>>, LocalReply> {
         let shared = &self.worker.shared;
         let mut challenge = None;
         if let Some(basic) = &route.guards.basic {
             match shared.passwords.check(basic, &route.source, &head.headers).await {
-                Err(refusal) if route.guards.is_any_enough => challenge = Some(refusal),
+                Err(local_reply) if route.guards.is_any_enough => challenge = Some(local_reply),
                 user => self.user = user?,
             }
             if route.guards.is_any_enough && challenge.is_none() {
@@ -338,25 +341,28 @@ impl<'a> Visit<'a> {
         }
 
         let Some(auth) = &route.guards.external else { return challenge.map_or(Ok(None), Err) };
-        let woken = wake::table_after(&shared.table, self.table, &auth.backend).await?;
+        let woken = wake::wait_until_awake(&shared.table, self.table, &auth.backend).await?;
         let backend = woken.as_deref().unwrap_or(self.table).backend(&auth.backend);
-        let proxy_login = self.proxy_login.take();
-        let question = external::Question { auth, backend, proxy_login, values: self.values(), stats: self.stats };
-        let cookies = question.ask(&self.worker.pools, head).await;
-        cookies.map(Some).map_err(|refusal| challenge.filter(|_| refusal.status.is_client_error()).unwrap_or(refusal))
+        let proxy_authorization = self.proxy_authorization.take();
+        let inquiry =
+            external::AuthRequest { auth, backend, proxy_authorization, values: self.values(), stats: self.stats };
+        let cookies = inquiry.authorize(&self.worker.pools, head).await;
+        cookies
+            .map(Some)
+            .map_err(|local_reply| challenge.filter(|_| local_reply.status.is_client_error()).unwrap_or(local_reply))
     }
 
     async fn forward(
         &mut self,
-        found: Found<'a>,
+        found: MatchedRoute<'a>,
         forward: &Forward,
         head: &mut Parts,
-        body: Source,
+        body: RequestBody,
         upgrade: Option<HeaderValue>,
-    ) -> Result<Response<Content>, Refusal> {
+    ) -> Result<Response<BodyContent>, LocalReply> {
         let max_bytes = forward.max_body_bytes.unwrap_or(u64::MAX);
         if body.length().is_some_and(|length| length > max_bytes) {
-            return Err(Refusal::too_large());
+            return Err(LocalReply::too_large());
         }
         let path = match (&forward.rewrite, &forward.new_path) {
             (Some(to), _) => self.target.rewritten(&found.site.matcher.rewrite(found.index, self.target.path(), to))?,
@@ -365,23 +371,23 @@ impl<'a> Visit<'a> {
         };
         if let Some(prefix) = &forward.forwarded_prefix {
             let prefix = found.site.matcher.rewrite(found.index, self.target.path(), prefix);
-            head.headers.insert("x-forwarded-prefix", prefix.try_into().map_err(|_| Refusal::misconfigured())?);
+            head.headers.insert("x-forwarded-prefix", prefix.try_into().map_err(|_| LocalReply::misconfigured())?);
         }
         if let Some(host) = &forward.host {
-            head.headers.insert(header::HOST, HeaderValue::from_str(host).map_err(|_| Refusal::misconfigured())?);
+            head.headers.insert(header::HOST, HeaderValue::from_str(host).map_err(|_| LocalReply::misconfigured())?);
         }
 
         let token = forward.sticky.as_ref().and_then(|sticky| cookies::sticky_token(&head.headers, &sticky.name));
         let mut backend = &forward.backend;
-        if let Some(canary) = choice::canary(forward, self.table, &head.headers, token) {
+        if let Some(canary) = balancing::canary(forward, self.table, &head.headers, token) {
             backend = &canary.backend;
             self.stats = found.counted.canary_stats.as_ref().unwrap_or(self.stats);
         }
         let shared = &self.worker.shared;
         let row = self.table.backend(backend);
         let is_ignored = ignored::is_ignored(row, self.sender.address, self.target.path());
-        let woken = if is_ignored { None } else { wake::table_after(&shared.table, self.table, backend).await? };
-        let times = Times::new(&shared.limits, Some(forward), hops::is_grpc(&head.headers));
+        let woken = if is_ignored { None } else { wake::wait_until_awake(&shared.table, self.table, backend).await? };
+        let timeouts = Timeouts::new(&shared.limits, Some(forward), hops::is_grpc(&head.headers));
         let protocol = match forward.protocol {
             // Only HTTP/1.1 has upgrades. Servers with both gRPC and WebSocket speak both versions at one port.
             Protocol::H2c if upgrade.is_some() => Protocol::Http,
@@ -391,13 +397,13 @@ impl<'a> Visit<'a> {
         let row = woken.as_deref().map_or(row, |table| table.backend(backend));
         let hashed = row
             .filter(|_| !forward.hash_by.is_empty())
-            .and_then(|row| choice::hashed(&row.endpoints, &forward.hash_by, &self.values(), &head.headers));
+            .and_then(|row| balancing::hashed(&row.endpoints, &forward.hash_by, &self.values(), &head.headers));
         let mut exchange = Exchange {
             pools: &self.worker.pools,
             backend: row,
             protocol,
             token: token.or(hashed),
-            times,
+            timeouts,
             stats: self.stats,
             method: &self.method,
             path,
@@ -409,8 +415,9 @@ impl<'a> Visit<'a> {
         let (mut response, endpoint) = match forward.answer_timeout_ms {
             None if !is_ignored => exchange.run().await?,
             limit_ms => {
-                let deadline = self.began + Duration::from_millis(limit_ms.unwrap_or(LONGEST_MS).min(LONGEST_MS));
-                let late = Refusal::new(StatusCode::GATEWAY_TIMEOUT, "the route's timeout has passed");
+                let deadline =
+                    self.began + Duration::from_millis(limit_ms.unwrap_or(MAX_TIMEOUT_MS).min(MAX_TIMEOUT_MS));
+                let late = LocalReply::new(StatusCode::GATEWAY_TIMEOUT, "the route's timeout has passed");
                 let run = async {
                     if is_ignored {
                         return Box::pin(ignored::run(&mut exchange, &shared.table, backend)).await;
@@ -423,8 +430,8 @@ impl<'a> Visit<'a> {
         self.outcome.endpoint = Some(endpoint.address);
         self.outcome.reason = "";
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let broken = Refusal::new(StatusCode::BAD_GATEWAY, "the endpoint has not completed the upgrade");
-            self.client.tunnel.set(Some(response.body_mut().take_tunnel(times.stream).ok_or(broken)?));
+            let broken = LocalReply::new(StatusCode::BAD_GATEWAY, "the endpoint has not completed the upgrade");
+            self.client.tunnel.set(Some(response.body_mut().take_tunnel(timeouts.stream).ok_or(broken)?));
             self.client.slot.set(self.slot.take());
         }
         if let Some(sticky) = forward.sticky.as_ref().filter(|_| token != Some(endpoint.token))
@@ -432,6 +439,6 @@ impl<'a> Visit<'a> {
         {
             response.headers_mut().append(header::SET_COOKIE, cookie);
         }
-        Ok(response.map(|download| Content::Backend(Box::new(download))))
+        Ok(response.map(|download| BodyContent::Backend(Box::new(download))))
     }
 }

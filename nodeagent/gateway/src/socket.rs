@@ -20,5 +20,5 @@ pub struct Tunnel {
     /// The bytes that came with the head of the answer.
     pub unread: Bytes,
     /// The time for which both sides may be silent.
-    pub silence: Duration,
+    pub idle_timeout: Duration,
 }

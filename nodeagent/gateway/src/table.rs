@@ -237,9 +237,9 @@ impl Table {
 }
 
 /// Why a row cannot be compiled. The text never has a part of the row, because rows have keys and hashes of passwords.
-type Problem = &'static str;
+type RowError = &'static str;
 
-const OTHER_KIND: Problem = "its key does not fit its kind";
+const OTHER_KIND: RowError = "its key does not fit its kind";
 
 struct Line<'a> {
     key: &'a str,
@@ -248,7 +248,7 @@ struct Line<'a> {
 }
 
 impl Line<'_> {
-    fn add<T>(&self, name: &str, old: &Rows<T>, new: &mut Rows<T>, compile: impl FnOnce(Row) -> Result<T, Problem>) {
+    fn add<T>(&self, name: &str, old: &Rows<T>, new: &mut Rows<T>, compile: impl FnOnce(Row) -> Result<T, RowError>) {
         if let Some((name, same)) = old.get_key_value(name).filter(|(_, old)| old.hash == self.hash) {
             new.insert(Arc::clone(name), Arc::clone(same));
             return;
@@ -263,7 +263,7 @@ impl Line<'_> {
     }
 }
 
-fn site(row: Row, registry: &Arc<Registry>) -> Result<Site, Problem> {
+fn site(row: Row, registry: &Arc<Registry>) -> Result<Site, RowError> {
     let Row::Site(site) = row else { return Err(OTHER_KIND) };
     let matcher = Matcher::new(&site.routes).map_err(|_| "a pattern is invalid")?;
     let counted = |route: Route| {
@@ -279,11 +279,11 @@ fn site(row: Row, registry: &Arc<Registry>) -> Result<Site, Problem> {
     Ok(Site { certificate: site.certificate, gateway: site.gateway, matcher, routes, hsts, passthrough })
 }
 
-fn port(row: Row) -> Result<Port, Problem> {
+fn port(row: Row) -> Result<Port, RowError> {
     if let Row::Port(port) = row { Ok(port) } else { Err(OTHER_KIND) }
 }
 
-fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, Problem> {
+fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, RowError> {
     let Row::Backend(backend) = row else { return Err(OTHER_KIND) };
     let endpoint = |address: &SocketAddr| {
         let hash = digest(&SHA256, format!("{} {address}", backend.name).as_bytes());
@@ -295,7 +295,7 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, Problem> {
     Ok(Backend { endpoints, turn, wake: backend.wake, ignored: backend.ignored })
 }
 
-fn certificate(row: Row) -> Result<Certificate, Problem> {
+fn certificate(row: Row) -> Result<Certificate, RowError> {
     let Row::Certificate(certificate) = row else { return Err(OTHER_KIND) };
     let key = certified_key(&certificate)?;
     if matches!(key.keys_match(), Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch))) {
@@ -313,14 +313,14 @@ fn certificate(row: Row) -> Result<Certificate, Problem> {
     Ok(Certificate { key, not_after, names })
 }
 
-fn challenge(row: Row) -> Result<Challenge, Problem> {
+fn challenge(row: Row) -> Result<Challenge, RowError> {
     let Row::Challenge(challenge) = row else { return Err(OTHER_KIND) };
     let key = challenge.certificate.as_ref().map(certified_key).transpose()?;
     Ok(Challenge { token: challenge.token, answer: challenge.answer, key })
 }
 
 /// Does not parse the certificate, because rustls refuses the critical extension of TLS-ALPN-01.
-fn certified_key(certificate: &rows::Certificate) -> Result<Arc<CertifiedKey>, Problem> {
+fn certified_key(certificate: &rows::Certificate) -> Result<Arc<CertifiedKey>, RowError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.chain.as_bytes()).collect();
     let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or("the certificate is not PEM")?;
     let key = PrivateKeyDer::from_pem_slice(certificate.key.as_bytes()).map_err(|_| "the key is not PEM")?;

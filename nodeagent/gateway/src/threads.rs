@@ -22,14 +22,14 @@ use tokio::{
 };
 
 use crate::{
-    accept::{Acceptors, Door, InnerSockets, Order},
-    back::pool::Pools,
-    follow::Follower,
-    front::{self, roster::Roster},
+    accept::{Acceptors, InnerSockets, WorkerCommand, WorkerHandle},
+    downstream::{self, tracker::ConnectionTracker},
     limits::Limits,
     report::{control, stats::Registry},
     table::CurrentTable,
+    table_watcher::TableWatcher,
     tls,
+    upstream::pool::Pools,
     worker::{Shared, Tracer, Worker},
 };
 
@@ -59,10 +59,10 @@ pub struct Config {
 ///
 /// # Errors
 /// When the table's file cannot be read at the start, or a thread cannot start.
-pub fn run(config: Config, ready: impl FnOnce(), ending: impl Future<Output = ()>) -> io::Result<()> {
+pub fn run(config: Config, ready: impl FnOnce(), shutdown: impl Future<Output = ()>) -> io::Result<()> {
     let table = Arc::new(CurrentTable::default());
     let registry = Arc::new(Registry::default());
-    let follower = Follower::start(config.table, Arc::clone(&table), Arc::clone(&registry))?;
+    let watcher = TableWatcher::start(config.table, Arc::clone(&table), Arc::clone(&registry))?;
     let shared = Arc::new(Shared {
         spare_window: Semaphore::new(config.limits.h2_spare_bytes),
         limits: config.limits,
@@ -75,38 +75,39 @@ pub fn run(config: Config, ready: impl FnOnce(), ending: impl Future<Output = ()
         lines: Default::default(),
         passwords: Default::default(),
         tracer: config.tracer,
-        is_crowded: AtomicBool::new(false),
+        is_overloaded: AtomicBool::new(false),
     });
     Builder::new_current_thread().enable_all().build()?.block_on(async {
         config.control.set_nonblocking(true)?;
         let control = UnixListener::from_std(config.control)?;
         let (alive, mut all_ended) = mpsc::channel::<()>(1);
-        let doors: io::Result<Vec<Door>> = (0..config.threads.max(1)).map(|_| start_worker(&shared, &alive)).collect();
-        let doors = doors?;
+        let workers: io::Result<Vec<WorkerHandle>> =
+            (0..config.threads.max(1)).map(|_| start_worker(&shared, &alive)).collect();
+        let workers = workers?;
         drop(alive);
 
-        let connections = doors.iter().map(|door| Arc::clone(&door.connections)).collect();
-        let sources = control::Sources { shared: Arc::clone(&shared), connections };
-        let acceptors = Acceptors::start([config.http, config.https], config.inner, doors, Arc::clone(&shared))?;
-        tokio::spawn(follower.follow());
+        let connections = workers.iter().map(|worker_handle| Arc::clone(&worker_handle.connections)).collect();
+        let sources = control::ControlState { shared: Arc::clone(&shared), connections };
+        let acceptors = Acceptors::start([config.http, config.https], config.inner, workers, Arc::clone(&shared))?;
+        tokio::spawn(watcher.reload_on_change());
         ready();
         tokio::select! {
-            () = acceptors.follow_table() => {}
+            () = acceptors.sync_ports_with_table() => {}
             () = control::serve(control, sources) => {}
-            () = ending => {}
+            () = shutdown => {}
         }
-        shared.is_crowded.store(false, Ordering::Relaxed);
+        shared.is_overloaded.store(false, Ordering::Relaxed);
         all_ended.recv().await;
         Ok(())
     })
 }
 
 /// The thread keeps a clone of `alive` until it has closed all its connections.
-fn start_worker(shared: &Arc<Shared>, alive: &mpsc::Sender<()>) -> io::Result<Door> {
-    let (orders, inbox) = mpsc::unbounded_channel();
-    let door = Door { orders, connections: Arc::default() };
+fn start_worker(shared: &Arc<Shared>, alive: &mpsc::Sender<()>) -> io::Result<WorkerHandle> {
+    let (commands, inbox) = mpsc::unbounded_channel();
+    let worker_handle = WorkerHandle { commands, connections: Arc::default() };
     let shared = Arc::clone(shared);
-    let connections = Arc::clone(&door.connections);
+    let connections = Arc::clone(&worker_handle.connections);
     let alive = alive.clone();
     let connector = tls::Connectors::new().map_err(io::Error::other)?;
     let (started, outcome) = std::sync::mpsc::channel();
@@ -116,28 +117,28 @@ fn start_worker(shared: &Arc<Shared>, alive: &mpsc::Sender<()>) -> io::Result<Do
                 let _ = started.send(Ok(()));
                 let pools = Rc::new(Pools::new(shared.limits.clone(), connector));
                 let worker = Worker { shared, pools, draining_since: Cell::new(None) };
-                runtime.block_on(work(Rc::new(worker), inbox, Rc::new(Roster::new(connections))));
+                runtime.block_on(work(Rc::new(worker), inbox, Rc::new(ConnectionTracker::new(connections))));
             }
             Err(error) => drop(started.send(Err(error))),
         }
         drop(alive);
     })?;
     outcome.recv().map_err(io::Error::other)??;
-    Ok(door)
+    Ok(worker_handle)
 }
 
-async fn work(worker: Rc<Worker>, mut inbox: mpsc::UnboundedReceiver<Order>, roster: Rc<Roster>) {
+async fn work(worker: Rc<Worker>, mut inbox: mpsc::UnboundedReceiver<WorkerCommand>, tracker: Rc<ConnectionTracker>) {
     spawn_local(Rc::clone(&worker.pools).sweep());
-    while let Some(order) = inbox.recv().await {
-        match order {
-            Order::Serve { stream, peer, entrance } => {
-                spawn_local(front::serve(Rc::clone(&worker), roster.enter(), stream, peer, entrance));
+    while let Some(command) = inbox.recv().await {
+        match command {
+            WorkerCommand::Serve { stream, peer, entry_point } => {
+                spawn_local(downstream::serve(Rc::clone(&worker), tracker.register(), stream, peer, entry_point));
             }
-            Order::Review => roster.wake_all(),
+            WorkerCommand::RecheckDeadlines => tracker.wake_all(),
         }
     }
 
     worker.draining_since.set(Some(Instant::now()));
-    roster.wake_all();
-    let _ = timeout(worker.shared.limits.drain, roster.emptied()).await;
+    tracker.wake_all();
+    let _ = timeout(worker.shared.limits.drain, tracker.emptied()).await;
 }

@@ -14,22 +14,22 @@ use minipod_routing::{matching::host_name, route::Route};
 use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{
-    back::pool::Pools,
-    client::{Client, Pressure},
-    guards::{
-        basic::Passwords,
-        connections::{Slot, Slots},
-        rate::Buckets,
+    access::{
+        basic::PasswordVerifier,
+        connections::{ConcurrencyLimiter, RequestSlot},
+        rate::RateLimiter,
     },
+    client::{Client, Pressure},
     limits::Limits,
     lookup,
-    message::refusal::Refusal,
+    message::local_reply::LocalReply,
     report::{
-        lines::{Details, Lines},
-        stats::{Outcome, Record, Registry, Stats},
+        log_buffer::{LogBuffer, LogDetails},
+        stats::{Registry, RequestOutcome, RequestRecord, Stats},
     },
     table::{CurrentTable, Table},
     tls,
+    upstream::pool::Pools,
 };
 
 /// Makes the span of a request that has a route. It gets the headers for the backend, and the source of the
@@ -50,24 +50,24 @@ pub struct Shared {
     /// The counters of the requests without a route.
     pub unrouted: Arc<Stats>,
     /// The state of all rate limits.
-    pub buckets: Buckets,
+    pub buckets: RateLimiter,
     /// The state of all limits of open requests.
-    pub slots: Slots,
+    pub slots: ConcurrencyLimiter,
     /// The lines for the file with all requests.
-    pub lines: Lines,
+    pub lines: LogBuffer,
     /// The unused bytes of [`Limits::h2_spare_bytes`].
     pub spare_window: Semaphore,
     /// Checks passwords.
-    pub passwords: Passwords,
+    pub passwords: PasswordVerifier,
     /// Makes spans.
     pub tracer: Option<Tracer>,
     /// Whether the gateway cannot accept another connection.
-    pub is_crowded: AtomicBool,
+    pub is_overloaded: AtomicBool,
 }
 
 impl Shared {
     /// Counts a request for the limits of its route, or refuses it.
-    pub fn admit(&self, route: &Route, client: IpAddr) -> Result<Option<Slot>, Refusal> {
+    pub fn admit(&self, route: &Route, client: IpAddr) -> Result<Option<RequestSlot>, LocalReply> {
         if let Some(rate) = &route.guards.rate {
             self.buckets.admit(rate, &route.source, client)?;
         }
@@ -75,19 +75,24 @@ impl Shared {
     }
 
     /// Counts a request, and adds it to the logs.
-    pub fn record(&self, table: &Table, stats: &Stats, record: &Record<'_>, details: Option<&Details>) {
+    pub fn record(&self, table: &Table, stats: &Stats, record: &RequestRecord<'_>, details: Option<&LogDetails>) {
         stats.record(record);
         if let Some(format) = table.settings.access_log {
-            self.lines.add(format, stats.source(), record, details.unwrap_or(&Details::default()));
+            self.lines.add(format, stats.source(), record, details.unwrap_or(&LogDetails::default()));
         }
     }
 
     /// Records a request that has ended before the choice of a route. Its method, host and path may be empty.
-    pub fn record_early(&self, client: &Client, [method, host, path]: [&str; 3], refusal: &Refusal) {
+    pub fn record_early(&self, client: &Client, [method, host, path]: [&str; 3], local_reply: &LocalReply) {
         let table = self.table.get();
         let host = host_name(client.server_name.get().filter(|_| host.is_empty()).map_or(host, String::as_str));
         let stats = lookup::nearest(&table, client, &host, path).map_or(&self.unrouted, |route| &route.stats);
-        self.record(&table, stats, &Record::brief(client.peer, [method, &host, path], Outcome::of(refusal)), None);
+        self.record(
+            &table,
+            stats,
+            &RequestRecord::brief(client.peer, [method, &host, path], RequestOutcome::of(local_reply)),
+            None,
+        );
     }
 }
 
@@ -104,7 +109,7 @@ pub struct Worker {
 impl Worker {
     /// The reasons to close unused connections sooner.
     pub fn pressure(&self) -> Pressure {
-        let is_crowded = self.shared.is_crowded.load(Ordering::Relaxed);
-        Pressure { draining_since: self.draining_since.get(), is_crowded }
+        let is_overloaded = self.shared.is_overloaded.load(Ordering::Relaxed);
+        Pressure { draining_since: self.draining_since.get(), is_overloaded }
     }
 }

@@ -25,32 +25,35 @@ async fn ambiguous_framing_reaches_no_backend() {
         "Transfer-Encoding : chunked",
         "Transfer-Encoding:\r\n chunked",
     ] {
-        let answer = raw(gateway.http, request(framing)).await;
-        assert!(answer.starts_with("HTTP/1.1 400 ") && answer.matches("HTTP/1.1").count() == 1, "{framing}: {answer}");
+        let response = raw(gateway.http, request(framing)).await;
+        assert!(
+            response.starts_with("HTTP/1.1 400 ") && response.matches("HTTP/1.1").count() == 1,
+            "{framing}: {response}"
+        );
     }
     assert_eq!(count(&backend.counts.requests), 0);
 
     let harmless = "GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n";
     let mut stream = tcp(gateway.http).await;
     stream.write_all(harmless.as_bytes()).await.expect("a request");
-    soon(read_head(&mut stream)).await.expect("an answer");
+    with_timeout(read_head(&mut stream)).await.expect("an answer");
     stream.write_all(request(both).as_bytes()).await.expect("a second request");
     assert!(rest(&mut stream).await.contains("HTTP/1.1 400 "));
 
     // In a pipeline, hyper drops the length, and ends the connection after this request.
-    let answers = raw(gateway.http, format!("{harmless}{}", request(both))).await;
-    assert!(!answers.contains("smuggled") && !answers.contains("content-length: 48\n"), "{answers}");
+    let responses = raw(gateway.http, format!("{harmless}{}", request(both))).await;
+    assert!(!responses.contains("smuggled") && !responses.contains("content-length: 48\n"), "{responses}");
 
     let bad_chunk = "POST / HTTP/1.1\r\nHost: shop.test\r\nTransfer-Encoding: chunked\r\n\r\n2\nhi\r\n0\r\n\r\n";
     assert!(raw(gateway.http, bad_chunk).await.starts_with("HTTP/1.1 400 "));
 }
 
 #[tokio::test]
-async fn a_head_has_a_size() {
+async fn the_request_head_size_is_limited() {
     let backend = Backend::start("a");
     let gateway = Gateway::start(&shop([route("/", web())], &[backend.address])).await;
     for (bytes, want) in [(60_000, 200), (70_000, 431)] {
-        assert_eq!(gateway.ask(get("/").header("large", "a".repeat(bytes))).await.status, want);
+        assert_eq!(gateway.fetch(get("/").header("large", "a".repeat(bytes))).await.status, want);
     }
 
     let many = format!("GET / HTTP/1.1\r\nHost: shop.test\r\n{}\r\n", "A: b\r\n".repeat(100));
@@ -83,7 +86,7 @@ async fn no_spelling_of_a_path_passes_its_guard() {
         ("/admin%00", 400),
     ] {
         for mut connection in [Connection::http1(gateway.http).await, Connection::http2(gateway.http).await] {
-            assert_eq!(connection.ask(get(path)).await.status, want, "{path}");
+            assert_eq!(connection.fetch(get(path)).await.status, want, "{path}");
         }
     }
 
@@ -112,8 +115,8 @@ async fn a_flood_of_resets_ends_its_connection() {
                 stream.send_reset(h2::Reason::CANCEL);
             }
         };
-        soon(flood).await;
-        assert_eq!(gateway.ask(get("/")).await.status, 200);
+        with_timeout(flood).await;
+        assert_eq!(gateway.fetch(get("/")).await.status, 200);
     }
 
     until(async || gateway.metric("open_connections").await == Some(0.0)).await;
@@ -139,7 +142,7 @@ async fn idle_connections_and_a_hanging_backend_do_not_stop_others() {
 
     until(async || count(&backend.counts.requests) == 100).await;
     until(async || gateway.metric("open_connections").await == Some(connections as f64)).await;
-    assert_eq!(gateway.ask(get("/")).await.status, 200);
+    assert_eq!(gateway.fetch(get("/")).await.status, 200);
 
     drop(streams);
     until(async || count(&backend.counts.closed_connections) >= 100).await;
@@ -149,7 +152,7 @@ async fn idle_connections_and_a_hanging_backend_do_not_stop_others() {
 #[tokio::test]
 async fn at_the_limit_idle_connections_make_room_and_busy_ones_stay() {
     let backend = Backend::start("a");
-    let limits = Limits { connections: 10, head: NEVER, idle: NEVER, crowded_idle: SHORT, ..Limits::default() };
+    let limits = Limits { connections: 10, head: NEVER, idle: NEVER, overload_idle: SHORT, ..Limits::default() };
     let gateway = Gateway::with_limits(&shop([route("/", web())], &[backend.address]), limits).await;
     let mut tunnel = websocket(gateway.http).await;
     let mut idle = Vec::new();
@@ -158,7 +161,7 @@ async fn at_the_limit_idle_connections_make_room_and_busy_ones_stay() {
     }
 
     assert!(gateway.metric("open_connections").await.is_some_and(|open| open <= 10.0));
-    let answer = raw(gateway.http, "GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    let response = raw(gateway.http, "GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     assert_echoes(&mut tunnel).await;
 }

@@ -29,7 +29,7 @@ async fn only_a_named_balancer_names_the_client_and_it_must() {
         [shop([guarded("/", guards)], &[backend.address]), more].concat()
     };
     let gateway = Gateway::start(&rows("127.0.0.1")).await;
-    let ask = async |words: &str| raw(gateway.http, format!("PROXY {words}\r\n{REQUEST}")).await;
+    let fetch = async |words: &str| raw(gateway.http, format!("PROXY {words}\r\n{REQUEST}")).await;
     for (words, want) in [
         ("TCP4 192.0.2.9 192.0.2.1 5000 80", "x-forwarded-proto: http\n"),
         ("TCP4 192.0.2.9 192.0.2.1 5000 443", "x-forwarded-proto: https\n"),
@@ -38,8 +38,8 @@ async fn only_a_named_balancer_names_the_client_and_it_must() {
         ("UNKNOWN", "HTTP/1.1 403 "),
         ("UNKNOWN\r\nPROXY TCP4 192.0.2.9 192.0.2.1 5000 80", "HTTP/1.1 400 "),
     ] {
-        let answer = ask(words).await;
-        assert!(answer.contains(want), "{words}: {answer}");
+        let response = fetch(words).await;
+        assert!(response.contains(want), "{words}: {response}");
     }
     let last_reason = async || gateway.log("", "").await.entries.pop().expect("an entry").reason;
     assert_eq!(raw(gateway.http, REQUEST).await, "");
@@ -51,11 +51,11 @@ async fn only_a_named_balancer_names_the_client_and_it_must() {
         tokio::time::sleep(SHORT / 20).await;
     }
     let connector = TlsConnector::from(Arc::new(trusting(&[&certificate], "h2")));
-    let stream = soon(connector.connect(HOST.try_into().expect("a name"), stream)).await.expect("TLS");
-    assert_eq!(Connection::over(stream, true).await.ask(get("/")).await.seen("x-forwarded-for"), ["192.0.2.9"]);
+    let stream = with_timeout(connector.connect(HOST.try_into().expect("a name"), stream)).await.expect("TLS");
+    assert_eq!(Connection::over(stream, true).await.fetch(get("/")).await.seen("x-forwarded-for"), ["192.0.2.9"]);
 
     gateway.write(&rows("192.0.2.1"), "");
-    until(async || ask("TCP4 192.0.2.9 192.0.2.1 5000 80").await.starts_with("HTTP/1.1 400 ")).await;
+    until(async || fetch("TCP4 192.0.2.9 192.0.2.1 5000 80").await.starts_with("HTTP/1.1 400 ")).await;
     let log = gateway.log("team/shop", "").await;
     assert!(log.entries.last().is_some_and(|entry| entry.reason.contains("does not name it")), "{log:?}");
 }

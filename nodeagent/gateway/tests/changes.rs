@@ -23,13 +23,13 @@ use crate::support::{backend::*, client::*, *};
 /// Clients that send requests without a pause. A failed request ends its client with a panic.
 struct Load {
     clients: JoinSet<()>,
-    answers: Arc<AtomicUsize>,
-    must_end: Arc<AtomicBool>,
+    responses: Arc<AtomicUsize>,
+    must_stop: Arc<AtomicBool>,
 }
 
 /// The habits of one client.
 #[derive(Clone)]
-struct Habits {
+struct ClientBehaviour {
     address: SocketAddr,
     tls: Option<Arc<ClientConfig>>,
     is_h2: bool,
@@ -39,12 +39,13 @@ struct Habits {
 
 impl Load {
     fn start(gateway: &Gateway, trusted: &[&Certificate], may_drain: bool) -> Load {
-        let mut load = Load { clients: JoinSet::new(), answers: Arc::default(), must_end: Arc::default() };
+        let mut load = Load { clients: JoinSet::new(), responses: Arc::default(), must_stop: Arc::default() };
         for (is_h2, protocol) in [(false, "http/1.1"), (true, "h2")] {
             for (address, tls) in [(gateway.http, None), (gateway.https, Some(trusting(trusted, protocol).into()))] {
                 for requests_of_connection in [5, usize::MAX] {
-                    let habits = Habits { address, tls: tls.clone(), is_h2, may_drain, requests_of_connection };
-                    load.clients.spawn(habits.run(Arc::clone(&load.answers), Arc::clone(&load.must_end)));
+                    let behaviour =
+                        ClientBehaviour { address, tls: tls.clone(), is_h2, may_drain, requests_of_connection };
+                    load.clients.spawn(behaviour.run(Arc::clone(&load.responses), Arc::clone(&load.must_stop)));
                 }
             }
         }
@@ -53,15 +54,15 @@ impl Load {
     }
 
     /// Waits for more answers.
-    async fn go_on(&mut self, answers: usize) {
-        let goal = count(&self.answers) + answers;
-        until(async || count(&self.answers) >= goal).await;
+    async fn wait_for_responses(&mut self, responses: usize) {
+        let goal = count(&self.responses) + responses;
+        until(async || count(&self.responses) >= goal).await;
         assert!(self.clients.try_join_next().is_none(), "a request has failed");
     }
 
     async fn end(self) {
-        self.must_end.store(true, Ordering::SeqCst);
-        soon(self.clients.join_all()).await;
+        self.must_stop.store(true, Ordering::SeqCst);
+        with_timeout(self.clients.join_all()).await;
     }
 }
 
@@ -71,20 +72,20 @@ fn is_after_goaway(error: &hyper::Error) -> bool {
     error.is_canceled() || h2.is_some_and(|h2| h2.is_go_away() && h2.reason() == Some(h2::Reason::NO_ERROR))
 }
 
-impl Habits {
-    async fn run(self, answers: Arc<AtomicUsize>, must_end: Arc<AtomicBool>) {
-        while !must_end.load(Ordering::SeqCst) {
+impl ClientBehaviour {
+    async fn run(self, responses: Arc<AtomicUsize>, must_stop: Arc<AtomicBool>) {
+        while !must_stop.load(Ordering::SeqCst) {
             let mut connection = match &self.tls {
                 Some(config) => Connection::over(tls(self.address, HOST, config).await.expect("TLS"), self.is_h2).await,
                 None => Connection::over(tcp(self.address).await, self.is_h2).await,
             };
-            for number in (0..self.requests_of_connection).take_while(|_| !must_end.load(Ordering::SeqCst)) {
+            for number in (0..self.requests_of_connection).take_while(|_| !must_stop.load(Ordering::SeqCst)) {
                 let reply = match connection.send(Request::post(["/", "/h2"][number % 2]), full("hi")).await {
                     Err(error) if self.is_h2 && self.may_drain && number > 0 && is_after_goaway(&error) => break,
                     answer => Reply::of(answer.expect("an answer")).await,
                 };
                 assert_eq!((reply.status, reply.seen(":body")), (200, vec!["hi"]), "{reply:?}");
-                answers.fetch_add(1, Ordering::SeqCst);
+                responses.fetch_add(1, Ordering::SeqCst);
                 if reply.header("connection") == "close" {
                     break;
                 }
@@ -123,7 +124,7 @@ async fn no_request_fails_while_routes_certificates_and_endpoints_change() {
         let leaving = (version % 10 == 0).then(|| backends.remove(0));
         backends.resize_with(2, || Backend::start("a"));
         gateway.change(&rows(if version < 50 { old } else { new }, version, &addresses(&backends)), "").await;
-        load.go_on(40).await;
+        load.wait_for_responses(40).await;
 
         if let Some(leaving) = leaving {
             ending.spawn(async move {
@@ -135,8 +136,8 @@ async fn no_request_fails_while_routes_certificates_and_endpoints_change() {
         }
     }
 
-    soon(ending.join_all()).await;
-    load.go_on(100).await;
+    with_timeout(ending.join_all()).await;
+    load.wait_for_responses(100).await;
     load.end().await;
     assert_echoes(&mut tunnel).await;
     tls(gateway.https, HOST, &trusting(&[new], "h2").into()).await.expect("the new certificate");
@@ -147,25 +148,25 @@ async fn no_get_fails_when_an_endpoint_ends_before_the_table_says_so() {
     let mut backends: Vec<_> = (0..5).map(|_| Backend::start("a")).collect();
     let addresses: Vec<_> = backends.iter().map(|backend| backend.address).collect();
     let gateway = Gateway::start(&rows(&certificate("team/tls", HOST), 0, &addresses)).await;
-    let answers = Arc::new(AtomicUsize::new(0));
+    let responses = Arc::new(AtomicUsize::new(0));
     let mut clients = JoinSet::new();
 
     for path in ["/", "/h2", "/", "/h2", "/", "/h2"] {
         let mut connection = Connection::http1(gateway.http).await;
-        let answers = Arc::clone(&answers);
+        let responses = Arc::clone(&responses);
         clients.spawn(async move {
-            while answers.fetch_add(1, Ordering::SeqCst) < 1_500 {
-                let reply = connection.ask(get(path)).await;
+            while responses.fetch_add(1, Ordering::SeqCst) < 1_500 {
+                let reply = connection.fetch(get(path)).await;
                 assert_eq!(reply.status, 200, "{path}: {reply:?}");
             }
         });
     }
 
     for step in 1..5 {
-        until(async || count(&answers) > step * 300).await;
+        until(async || count(&responses) > step * 300).await;
         backends.pop();
     }
-    soon(clients.join_all()).await;
+    with_timeout(clients.join_all()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -182,14 +183,14 @@ async fn no_request_fails_while_a_second_gateway_takes_over() {
     let mut load = Load::start(&gateway, &[&certificate], true);
 
     for _ in 0..3 {
-        load.go_on(300).await;
+        load.wait_for_responses(300).await;
         let mut old = std::mem::replace(&mut gateway, Gateway::with(&rows, setup()).await);
-        load.go_on(100).await;
+        load.wait_for_responses(100).await;
         old.begin_drain();
         old.ended().await;
     }
 
-    load.go_on(100).await;
+    load.wait_for_responses(100).await;
     load.end().await;
 }
 
@@ -205,10 +206,10 @@ async fn a_draining_gateway_serves_open_connections_from_the_newest_table() {
         kept.push(Connection::http1(gateway.http).await);
     }
     for connection in &mut kept {
-        assert_eq!(connection.ask(get("/")).await.header("connection"), "");
+        assert_eq!(connection.fetch(get("/")).await.header("connection"), "");
     }
     let mut h2 = Connection::http2(gateway.http).await;
-    assert_eq!(h2.ask(get("/")).await.status, 200);
+    assert_eq!(h2.fetch(get("/")).await.status, 200);
 
     gateway.begin_drain();
     until(async || tokio::net::TcpStream::connect(gateway.http).await.is_err()).await;
@@ -216,7 +217,7 @@ async fn a_draining_gateway_serves_open_connections_from_the_newest_table() {
     gateway.write(&rows(&b), "");
     // Each look at the table costs a connection.
     loop {
-        let reply = kept.pop().expect("the new table in time").ask(get("/")).await;
+        let reply = kept.pop().expect("the new table in time").fetch(get("/")).await;
         assert_eq!(reply.status, 200);
         if [reply.header("backend"), reply.header("connection")] == ["b", "close"] {
             break;
@@ -229,7 +230,7 @@ async fn a_draining_gateway_serves_open_connections_from_the_newest_table() {
 }
 
 #[tokio::test]
-async fn a_drain_has_an_end() {
+async fn a_drain_times_out() {
     let backend = Backend::start("a");
     let rows = shop([route("/", web())], &[backend.address]);
     let mut gateway = Gateway::with_limits(&rows, Limits { drain: SHORT, ..Limits::default() }).await;
@@ -240,7 +241,7 @@ async fn a_drain_has_an_end() {
 
     let mut gateway = Gateway::with_limits(&rows, Limits { drain_idle: SHORT, ..Limits::default() }).await;
     let mut idle = Connection::http1(gateway.http).await;
-    assert_eq!(idle.ask(get("/")).await.status, 200);
+    assert_eq!(idle.fetch(get("/")).await.status, 200);
     gateway.begin_drain();
     gateway.ended().await;
 }
@@ -250,11 +251,11 @@ async fn an_unreadable_site_serves_nothing_and_a_missing_file_changes_nothing() 
     let backend = Backend::start("a");
     let rows = [site("*.test", [route("/", web())]), endpoints("web", &[backend.address])];
     let gateway = Gateway::start(&rows).await;
-    assert_eq!(gateway.ask(get("/")).await.status, 200);
+    assert_eq!(gateway.fetch(get("/")).await.status, 200);
     let newer = r#"site/shop.test {"site":{"host":"shop.test","routes":[{"guards":{"fingerprint":true}}]}}"#;
     gateway.change(&rows, &format!("{newer}\nfuture/a {{}}\nnonsense\n")).await;
     let statuses =
-        async || [gateway.ask(get("/")).await.status, gateway.ask(get("/").header("host", "a.test")).await.status];
+        async || [gateway.fetch(get("/")).await.status, gateway.fetch(get("/").header("host", "a.test")).await.status];
     assert_eq!(statuses().await, [503, 200]);
     assert_eq!(gateway.metric("unreadable_sites").await, Some(1.0));
 
@@ -274,7 +275,7 @@ async fn the_agent_learns_why_a_new_table_cannot_be_read() {
     std::fs::remove_file(gateway.table()).expect("no file");
     std::fs::create_dir(gateway.table()).expect("a directory in its place");
     until(async || gateway.control(&GatewayQuery::Problem).await.contains("directory")).await;
-    assert_eq!(gateway.ask(get("/")).await.status, 200);
+    assert_eq!(gateway.fetch(get("/")).await.status, 200);
 
     std::fs::remove_dir(gateway.table()).expect("no directory");
     gateway.write(&[], "");

@@ -24,7 +24,7 @@ async fn steady(rows: &[Row]) -> Gateway {
 }
 
 #[tokio::test]
-async fn endpoints_take_turns_over_kept_connections_across_changes() {
+async fn round_robin_reuses_pooled_connections_across_changes() {
     for protocol in [Protocol::Http, Protocol::H2c] {
         let backends = ["a", "b", "c"].map(Backend::start);
         let routes = [route("/", Forward { protocol, ..web() })];
@@ -32,7 +32,7 @@ async fn endpoints_take_turns_over_kept_connections_across_changes() {
         let gateway = steady(&shop(routes.clone(), &addresses)).await;
         let mut order = String::new();
         for _ in 0..9 {
-            let reply = Connection::http1(gateway.http).await.ask_with(Request::post("/"), full("hi")).await;
+            let reply = Connection::http1(gateway.http).await.fetch_with(Request::post("/"), full("hi")).await;
             order += reply.header("backend");
             gateway.change(&shop(routes.clone(), &addresses), "").await;
         }
@@ -47,7 +47,7 @@ async fn the_gateway_closes_unused_connections() {
     for protocol in [Protocol::Http, Protocol::H2c] {
         let backend = Backend::start("a");
         let gateway = Gateway::start(&shop([route("/", Forward { protocol, ..web() })], &[backend.address])).await;
-        assert_eq!(gateway.ask(get("/")).await.status, 200);
+        assert_eq!(gateway.fetch(get("/")).await.status, 200);
         until(async || count(&backend.counts.closed_connections) == 1).await;
     }
 }
@@ -65,7 +65,7 @@ async fn an_endpoint_that_refuses_or_never_accepts_is_left_out() {
     for bad in [refusing, silent] {
         let gateway = steady(&shop([route("/", web())], &[bad, backend.address])).await;
         for _ in 0..6 {
-            let reply = Connection::http1(gateway.http).await.ask_with(Request::post("/"), full("hi")).await;
+            let reply = Connection::http1(gateway.http).await.fetch_with(Request::post("/"), full("hi")).await;
             assert_eq!(reply.seen(":body"), ["hi"]);
         }
         assert_eq!(gateway.metric(RETRIES).await, Some(1.0));
@@ -74,12 +74,12 @@ async fn an_endpoint_that_refuses_or_never_accepts_is_left_out() {
     for (addresses, want) in [(&[][..], 503), (&[refusing], 502), (&[silent], 504)] {
         let connect_timeout_ms = (want == 504).then_some(200);
         let gateway = steady(&shop([route("/", Forward { connect_timeout_ms, ..web() })], addresses)).await;
-        assert_eq!(gateway.ask(get("/")).await.status, want);
+        assert_eq!(gateway.fetch(get("/")).await.status, want);
     }
 }
 
 #[tokio::test]
-async fn only_a_harmless_request_is_repeated_after_a_close_without_an_answer() {
+async fn only_a_safe_request_is_retried_after_a_close_without_a_response() {
     for (method, body, want, heads) in [("GET", "", 200, 3), ("POST", "", 502, 2), ("PUT", "hi", 502, 2)] {
         let seen = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&seen);
@@ -95,25 +95,25 @@ async fn only_a_harmless_request_is_repeated_after_a_close_without_an_answer() {
         });
         let gateway = steady(&shop([route("/", web())], &[address])).await;
         let mut connection = Connection::http1(gateway.http).await;
-        assert_eq!(connection.ask(get("/")).await.status, 200);
+        assert_eq!(connection.fetch(get("/")).await.status, 200);
 
-        let reply = connection.ask_with(get("/").method(method), full(body)).await;
+        let reply = connection.fetch_with(get("/").method(method), full(body)).await;
         assert_eq!((reply.status, count(&seen)), (want, heads), "{method}");
     }
 }
 
 #[tokio::test]
-async fn a_kept_connection_that_its_endpoint_has_closed_fails_no_request() {
+async fn a_pooled_connection_closed_by_its_endpoint_fails_no_request() {
     let a = Backend::start("a");
     let b = Backend::start("b");
     let gateway = steady(&shop([route("/", web())], &[a.address, b.address])).await;
-    assert_eq!(gateway.ask(get("/")).await.header("backend"), "a");
+    assert_eq!(gateway.fetch(get("/")).await.header("backend"), "a");
 
     let counts = Arc::clone(&a.counts);
     drop(a);
     until(async || count(&counts.closed_connections) == 1).await;
     for _ in 0..4 {
-        let reply = Connection::http1(gateway.http).await.ask_with(Request::post("/"), full("hi")).await;
+        let reply = Connection::http1(gateway.http).await.fetch_with(Request::post("/"), full("hi")).await;
         assert_eq!([reply.header("backend"), &reply.seen(":body").concat()], ["b", "hi"]);
     }
 }
@@ -133,7 +133,7 @@ async fn a_refused_stream_goes_to_another_endpoint_with_its_body() {
 
     let routes = [route("/", Forward { protocol: Protocol::H2c, ..web() })];
     let gateway = steady(&shop(routes, &[refusing, backend.address])).await;
-    let reply = Connection::http2(gateway.http).await.ask_with(Request::post("/"), full("hi")).await;
+    let reply = Connection::http2(gateway.http).await.fetch_with(Request::post("/"), full("hi")).await;
     assert_eq!((reply.seen(":body"), gateway.metric(RETRIES).await), (vec!["hi"], Some(1.0)));
 }
 
@@ -154,7 +154,7 @@ async fn many_open_streams_get_more_connections() {
 }
 
 #[tokio::test]
-async fn a_request_for_a_sleeping_backend_knocks_and_waits_for_a_checked_endpoint() {
+async fn a_request_wakes_a_sleeping_backend_and_waits_for_a_validated_endpoint() {
     let [service, woken] = ["service", "woken"].map(Backend::start);
     let asleep = |timeout_s| {
         let mut rows = shop([route("/", web())], &[]);
@@ -170,9 +170,9 @@ async fn a_request_for_a_sleeping_backend_knocks_and_waits_for_a_checked_endpoin
         until(async || count(&service.counts.connections) > 0).await;
         gateway.write(&shop([route("/", web())], &[woken.address]), "");
     };
-    let (reply, ()) = tokio::join!(gateway.ask(get("/")), wake);
+    let (reply, ()) = tokio::join!(gateway.fetch(get("/")), wake);
     assert_eq!(reply.header("backend"), "woken");
 
     gateway.change(&asleep(1), "").await;
-    assert_eq!(gateway.ask(get("/")).await.status, 503);
+    assert_eq!(gateway.fetch(get("/")).await.status, 503);
 }

@@ -87,23 +87,23 @@ async fn conditions_filters_and_weights_work() {
     let gateway =
         start(&[&[port(8080, address, &[&http]), site_of(&http, routes)][..], &backends].concat(), address, vec![])
             .await;
-    assert_eq!(gateway.ask(get("/")).await.status, 404, "the node's port does not lead to a Gateway");
+    assert_eq!(gateway.fetch(get("/")).await.status, 404, "the node's port does not lead to a Gateway");
 
     let mut connection = Connection::http1(address).await;
     assert_eq!(
-        connection.ask(get("/").header("version", "1").header("version", "2")).await.header("backend"),
+        connection.fetch(get("/").header("version", "1").header("version", "2")).await.header("backend"),
         "second"
     );
-    assert_eq!(connection.ask(get("/").header("x-forwarded-for", "192.0.2.1")).await.header("backend"), "first");
-    let reply = connection.ask(get("/edit/x?y").header("a", "1").header("b", "2").header("c", "3")).await;
+    assert_eq!(connection.fetch(get("/").header("x-forwarded-for", "192.0.2.1")).await.header("backend"), "first");
+    let reply = connection.fetch(get("/edit/x?y").header("a", "1").header("b", "2").header("c", "3")).await;
     assert_eq!([":uri", "a", "b", "c"].map(|name| reply.seen(name).join("+")), ["/new/x?y", "set", "2+added", ""]);
     assert_eq!(reply.header("backend"), "hidden");
-    assert_eq!(connection.ask(get("/moved/x?y")).await.header("location"), "http://shop.test:8080/new/x?y");
-    assert_eq!(connection.ask(get("/secure")).await.header("location"), "https://shop.test/secure");
-    assert_eq!(connection.ask(get("/slow/hang")).await.status, 504);
+    assert_eq!(connection.fetch(get("/moved/x?y")).await.header("location"), "http://shop.test:8080/new/x?y");
+    assert_eq!(connection.fetch(get("/secure")).await.header("location"), "https://shop.test/secure");
+    assert_eq!(connection.fetch(get("/slow/hang")).await.status, 504);
     let mut failures = 0;
     for _ in 0..1_000 {
-        failures += u32::from(connection.ask(get("/split")).await.status == 500);
+        failures += u32::from(connection.fetch(get("/split")).await.status == 500);
     }
     // 250 are expected. The limits lie 7 standard deviations away.
     assert!((150..350).contains(&failures), "{failures}");
@@ -111,7 +111,7 @@ async fn conditions_filters_and_weights_work() {
 }
 
 #[tokio::test]
-async fn the_name_decides_who_ends_tls() {
+async fn sni_decides_who_terminates_tls() {
     let backend = Backend::start("plain");
     let address = free_address();
     let [own, second, ended, of_pod] =
@@ -150,11 +150,11 @@ async fn the_name_decides_who_ends_tls() {
     }
     assert_eq!(gateway.log("a/TLSRoute/pod", "").await.entries.len(), 2);
     let mut plain = Connection::over(tls(address, "ended.test", &config).await.expect("TLS"), false).await;
-    assert_eq!(plain.ask(get("/")).await.seen("x-forwarded-for"), [""; 0], "the gateway does not read the bytes");
+    assert_eq!(plain.fetch(get("/")).await.seen("x-forwarded-for"), [""; 0], "the gateway does not read the bytes");
     let mut connection = Connection::over(tls(address, "second.test", &config).await.expect("TLS"), false).await;
-    assert_eq!(connection.ask(get("/")).await.status, 200);
+    assert_eq!(connection.fetch(get("/")).await.status, 200);
     for host in ["pod.test", "ended.test", "broken.test"] {
-        assert_eq!(connection.ask(get("/").header("host", host)).await.status, 421, "{host}");
+        assert_eq!(connection.fetch(get("/").header("host", host)).await.status, 421, "{host}");
     }
     for host in ["broken.test", "unknown.example"] {
         let error = tls(address, host, &config).await.expect_err(host);
@@ -189,7 +189,7 @@ async fn a_port_follows_the_table_and_outlasts_its_process() {
     let new = start(&rows, address, vec![socket]).await;
     old.begin_drain();
     old.ended().await;
-    assert_eq!(Connection::http1(address).await.ask(get("/")).await.status, 200);
+    assert_eq!(Connection::http1(address).await.fetch(get("/")).await.status, 200);
 
     new.change(&rows[..2], "").await;
     until(async || TcpStream::connect(address).await.is_err()).await;
@@ -197,5 +197,5 @@ async fn a_port_follows_the_table_and_outlasts_its_process() {
     new.change(&rows, "").await;
     drop(other_program);
     until(async || TcpStream::connect(address).await.is_ok()).await;
-    assert_eq!(Connection::http1(address).await.ask(get("/")).await.status, 200);
+    assert_eq!(Connection::http1(address).await.fetch(get("/")).await.status, 200);
 }

@@ -37,7 +37,7 @@ fn external() -> ExternalAuth {
 }
 
 #[tokio::test]
-async fn the_guards_come_in_their_order() {
+async fn access_rules_apply_in_order() {
     let backend = Backend::start("a");
     let auth = Backend::start("auth");
     let gateway = Gateway::start(&[]).await;
@@ -74,7 +74,7 @@ async fn the_guards_come_in_their_order() {
         for want in statuses {
             let request = Request::options("/").header("access-control-request-method", "PUT");
             let request = request.header("status-from-auth", "302");
-            assert_eq!(Connection::http1(gateway.http).await.ask_with(request, full("hi")).await.status, *want);
+            assert_eq!(Connection::http1(gateway.http).await.fetch_with(request, full("hi")).await.status, *want);
         }
     }
 
@@ -97,12 +97,12 @@ async fn a_rate_limit_is_shared_by_an_ingress_and_survives_changes() {
     ];
     let gateway = Gateway::start(&shop(routes.clone(), &[backend.address])).await;
     for (path, want) in [("/a", 200), ("/b", 200), ("/a", 429), ("/c", 200), ("/d", 200), ("/d", 200), ("/d", 200)] {
-        assert_eq!(gateway.ask(get(path)).await.status, want, "{path}");
+        assert_eq!(gateway.fetch(get(path)).await.status, want, "{path}");
     }
 
     routes.pop();
     gateway.change(&shop(routes, &[backend.address]), "").await;
-    let reply = gateway.ask(get("/b")).await;
+    let reply = gateway.fetch(get("/b")).await;
     assert!(reply.status == 429 && reply.header("retry-after").parse::<u8>().is_ok(), "{reply:?}");
 }
 
@@ -114,19 +114,19 @@ async fn a_password_opens_a_route_until_its_hash_changes() {
         shop([Route { guards, ..route("/", web()) }], &[backend.address])
     };
     let gateway = Gateway::start(&rows(&USERS)).await;
-    let reply = gateway.ask(get("/")).await;
+    let reply = gateway.fetch(get("/")).await;
     assert_eq!((reply.status, reply.header("www-authenticate")), (401, r#"Basic realm="the \"shop\"  X: y""#));
 
-    let ask = async |user, password| gateway.ask(get("/").header("authorization", login(user, password))).await;
+    let fetch = async |user, password| gateway.fetch(get("/").header("authorization", login(user, password))).await;
     for (user, _) in [USERS, USERS].concat() {
-        let reply = ask(user, PASSWORD).await;
+        let reply = fetch(user, PASSWORD).await;
         assert_eq!((reply.status, reply.seen("authorization").len()), (200, 0), "{user}");
-        assert_eq!(ask(user, "wrong").await.status, 401, "{user}");
+        assert_eq!(fetch(user, "wrong").await.status, 401, "{user}");
     }
 
-    assert_eq!(ask("unknown", PASSWORD).await.status, 401);
+    assert_eq!(fetch("unknown", PASSWORD).await.status, 401);
     gateway.change(&rows(&[("sha", "{SHA}2jmj7l5rSw0yVb/vlWAYkK/YBwk=")]), "").await;
-    assert_eq!([ask("sha", PASSWORD).await.status, ask("md5", PASSWORD).await.status], [401, 401]);
+    assert_eq!([fetch("sha", PASSWORD).await.status, fetch("md5", PASSWORD).await.status], [401, 401]);
 }
 
 #[tokio::test]
@@ -147,26 +147,26 @@ async fn another_backend_decides_about_a_request() {
     let gateway = Gateway::start(&rows).await;
     let request = Request::post("/").header("reply-x-user", "checked").header("reply-set-cookie", "a=1");
     let request = request.header("x-user", "claimed").header("x-role", "claimed").header("x_role", "claimed");
-    let reply = Connection::http1(gateway.http).await.ask_with(request, full("hi")).await;
+    let reply = Connection::http1(gateway.http).await.fetch_with(request, full("hi")).await;
     assert_eq!(
         ["x-user", "x-role", "x_role", ":body"].map(|name| reply.seen(name).concat()),
         ["checked", "", "", "hi"]
     );
     assert_eq!(reply.headers.get_all("set-cookie").iter().count(), 2, "one cookie from each backend");
-    let renamed = gateway.ask(get("/as").header("reply-x-user", "checked").header("x-name", "claimed")).await;
+    let renamed = gateway.fetch(get("/as").header("reply-x-user", "checked").header("x-name", "claimed")).await;
     assert_eq!(renamed.seen("x-name").concat(), "checked");
 
     for (path, status, want) in [("/", 401, 401), ("/", 403, 403), ("/", 302, 500), ("/lost", 200, 500)] {
-        assert_eq!(gateway.ask(get(path).header("status-from-auth", status)).await.status, want, "{path} {status}");
+        assert_eq!(gateway.fetch(get(path).header("status-from-auth", status)).await.status, want, "{path} {status}");
     }
-    let reply = gateway.ask(get("/page?a=b").header("status-from-auth", 401)).await;
+    let reply = gateway.fetch(get("/page?a=b").header("status-from-auth", 401)).await;
     let location = "https://login.test/start?rd=http%3A%2F%2Fshop.test%2Fpage%3Fa%3Db";
     assert_eq!((reply.status, reply.header("location")), (302, location));
     assert_eq!(count(&backend.counts.requests), 2);
 }
 
 #[tokio::test]
-async fn the_question_describes_the_request_without_its_body() {
+async fn the_auth_request_describes_the_request_without_its_body() {
     let (heads, mut seen) = tokio::sync::mpsc::unbounded_channel();
     let auth = scripted(move |mut stream| {
         let heads = heads.clone();
@@ -178,9 +178,9 @@ async fn the_question_describes_the_request_without_its_body() {
         Gateway::start(&[site(HOST, [Route { guards, ..route("/", web()) }]), endpoints("auth", &[auth])]).await;
     let request = Request::put("/b/../a?c").header("cookie", "a=1").header("x-original-method", "GET");
     let request = request.header("x-user", "claimed");
-    assert_eq!(Connection::http1(gateway.http).await.ask_with(request, full("hi")).await.status, 500);
+    assert_eq!(Connection::http1(gateway.http).await.fetch_with(request, full("hi")).await.status, 500);
 
-    let head = soon(seen.recv()).await.flatten().expect("a question");
+    let head = with_timeout(seen.recv()).await.flatten().expect("a question");
     for line in [
         "GET /check?for=%2Fa%3Fc HTTP/1.1",
         "host: auth.test",
@@ -197,7 +197,7 @@ async fn the_question_describes_the_request_without_its_body() {
 }
 
 #[tokio::test]
-async fn a_login_server_gets_its_method_and_the_true_host_and_sets_all_its_cookies() {
+async fn an_auth_server_gets_its_method_and_the_real_host_and_sets_all_its_cookies() {
     let auth = scripted(|mut stream| async move {
         let head = read_head(&mut stream).await.expect("a question");
         let cookies: String = head.trim().lines().map(|line| format!("Set-Cookie: {line}\r\n")).collect();
@@ -216,7 +216,7 @@ async fn a_login_server_gets_its_method_and_the_true_host_and_sets_all_its_cooki
     let routes = [guarded("/", AccessRules { external, ..AccessRules::default() })];
     let gateway = Gateway::start(&[settings, site(HOST, routes), endpoints("auth", &[auth])]).await;
     let request = Request::put("/a//b").header("x-forwarded-host", "open.test").header("x-forwarded-proto", "https");
-    let reply = gateway.ask(request.header("x-request-id", "7").header("proxy-authorization", "Basic YTpi")).await;
+    let reply = gateway.fetch(request.header("x-request-id", "7").header("proxy-authorization", "Basic YTpi")).await;
     assert_eq!(reply.header("location"), "https://login.test?rm=PUT&next=https%3A%2F%2Fshop.test%2Fa%2F%2Fb");
 
     for line in [
@@ -260,7 +260,7 @@ async fn one_guard_may_be_enough_but_no_client_names_its_own_user() {
         ("/list", PASSWORD, 200, (403, "")),
     ] {
         let request = get(path).header("authorization", login("sha", password)).header("x-user", "claimed");
-        let reply = gateway.ask(request.header("status-from-auth", verdict)).await;
+        let reply = gateway.fetch(request.header("status-from-auth", verdict)).await;
         assert_eq!((reply.status, &*reply.seen("x-name").concat()), want, "{path} {password} {verdict}");
         assert!(reply.seen("x-user").is_empty(), "{reply:?}");
     }
@@ -277,8 +277,8 @@ async fn a_download_and_a_websocket_count_until_they_end() {
     let _download = connection.send(get("/endless"), full("")).await.expect("an answer");
     let mut tunnel = websocket(gateway.http).await;
     assert_echoes(&mut tunnel).await;
-    assert_eq!([gateway.ask(get("/")).await.status, gateway.ask(get("/free")).await.status], [429, 200]);
+    assert_eq!([gateway.fetch(get("/")).await.status, gateway.fetch(get("/free")).await.status], [429, 200]);
 
     drop(tunnel);
-    until(async || gateway.ask(get("/")).await.status == 200).await;
+    until(async || gateway.fetch(get("/")).await.status == 200).await;
 }

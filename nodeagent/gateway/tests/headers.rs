@@ -7,7 +7,7 @@ use minipod_routing::{
 
 use crate::support::{backend::*, client::*, *};
 
-fn with_claims(request: http::request::Builder) -> http::request::Builder {
+fn with_spoofed_headers(request: http::request::Builder) -> http::request::Builder {
     let claims = [
         ("forwarded", "for=192.0.2.9"),
         ("x-forwarded-for", "192.0.2.8, 192.0.2.9"),
@@ -56,10 +56,10 @@ async fn only_a_trusted_proxy_can_name_the_client() {
     let mut rows = shop(routes, &[backend.address]);
     let gateway = Gateway::start(&rows).await;
     let seen = async || {
-        let reply = gateway.ask(with_claims(get("/"))).await;
+        let reply = gateway.fetch(with_spoofed_headers(get("/"))).await;
         NAMES.map(|name| reply.seen(name).join("|"))
     };
-    let status = async |path| gateway.ask(with_claims(get(path))).await.status;
+    let status = async |path| gateway.fetch(with_spoofed_headers(get(path))).await.status;
     assert_eq!(
         seen().await,
         ["", "127.0.0.1", HOST, "http", "80", "", "127.0.0.1", "", "", "", "stays", "http", "", ""]
@@ -82,7 +82,7 @@ async fn an_ipv4_client_of_a_dual_stack_listener_has_its_own_address() {
     let rows = shop([route("/", web())], &[backend.address]);
     let gateway = Gateway::with(&rows, Setup { listeners, ..Setup::default() }).await;
     let mut connection = Connection::http1(([127, 0, 0, 1], gateway.http.port()).into()).await;
-    assert_eq!(connection.ask(get("/")).await.seen("x-real-ip"), ["127.0.0.1"]);
+    assert_eq!(connection.fetch(get("/")).await.seen("x-real-ip"), ["127.0.0.1"]);
 }
 
 #[tokio::test]
@@ -97,22 +97,22 @@ async fn headers_of_one_hop_end_at_the_gateway() {
         .header("reply-connection", "inner")
         .header("reply-inner", "1")
         .header("reply-keep-alive", "timeout=5");
-    let reply = Connection::http1(gateway.http).await.ask_with(request, full("hi")).await;
+    let reply = Connection::http1(gateway.http).await.fetch_with(request, full("hi")).await;
     for name in ["connection", "private", "keep-alive", "proxy-authorization", "inner"] {
         assert_eq!((reply.seen(name).len(), reply.header(name)), (0, ""), "{name}");
     }
     assert_eq!(["x-real-ip", "host", ":body"].map(|name| reply.seen(name).concat()), ["127.0.0.1", HOST, "hi"]);
 
     let request = get("/").header("cookie", "a=1").header("cookie", "b=2");
-    assert_eq!(Connection::http2(gateway.http).await.ask(request).await.seen("cookie"), ["a=1; b=2"]);
+    assert_eq!(Connection::http2(gateway.http).await.fetch(request).await.seen("cookie"), ["a=1; b=2"]);
 }
 
 #[tokio::test]
 async fn the_backend_gets_the_host_and_the_path_that_were_matched() {
     let backend = Backend::start("a");
     let gateway = Gateway::start(&shop([route("/a", web())], &[backend.address])).await;
-    let ask = async |head: &str| raw(gateway.http, format!("{head}\r\nConnection: close\r\n\r\n")).await;
-    let answer = ask("GET http://shop.test/b/..//%61/%2f?c=/../d HTTP/1.1\r\nHost: other.test").await;
+    let fetch = async |head: &str| raw(gateway.http, format!("{head}\r\nConnection: close\r\n\r\n")).await;
+    let answer = fetch("GET http://shop.test/b/..//%61/%2f?c=/../d HTTP/1.1\r\nHost: other.test").await;
     assert!(answer.contains(":uri: /a/%2F?c=/../d\n") && answer.contains("\nhost: shop.test\n"), "{answer}");
     for (head, want) in [
         ("GET /a HTTP/1.1\r\nHost: SHOP.test.:8080", "200"),
@@ -126,14 +126,14 @@ async fn the_backend_gets_the_host_and_the_path_that_were_matched() {
         ("GET * HTTP/1.1\r\nHost: shop.test", "400"),
         ("CONNECT shop.test:80 HTTP/1.1\r\nHost: shop.test", "405"),
     ] {
-        assert_eq!(&ask(head).await[9..12], want, "{head}");
+        assert_eq!(&fetch(head).await[9..12], want, "{head}");
     }
-    assert_eq!(Connection::http2(gateway.http).await.ask(get("/a").header("host", "other.test")).await.status, 400);
+    assert_eq!(Connection::http2(gateway.http).await.fetch(get("/a").header("host", "other.test")).await.status, 400);
 
-    let head = Connection::http2(gateway.http).await.ask(http::Request::head("/b")).await;
+    let head = Connection::http2(gateway.http).await.fetch(http::Request::head("/b")).await;
     assert_eq!((head.status, &*head.body), (404, ""));
 
-    let reply = gateway.ask(get("/b")).await;
+    let reply = gateway.fetch(get("/b")).await;
     let kind = [reply.header("content-type"), reply.header("x-content-type-options")];
     assert_eq!(kind, ["text/plain; charset=utf-8", "nosniff"]);
     assert_eq!(reply.body, "404 Not Found: no route of this host has this path\n");
@@ -148,7 +148,7 @@ async fn a_path_changes_only_where_a_guard_needs_it() {
     rows.push(site("secure.test", [Route { needs_https: true, ..route("/", web()) }]));
 
     let gateway = Gateway::start(&rows).await;
-    let ask = async |host: &str, path: &str| gateway.ask(get(path).header("host", host)).await;
+    let fetch = async |host: &str, path: &str| gateway.fetch(get(path).header("host", host)).await;
     for (path, with_guard, of_part) in [
         ("/a/b//c.txt", None, None),
         ("/a/https://img.test/%7e%2f%c3%a4?b//c", None, None),
@@ -158,11 +158,11 @@ async fn a_path_changes_only_where_a_guard_needs_it() {
         ("/a/..%2Fadmin", Some(""), Some("")),
     ] {
         for (host, want) in [("open.test", None), (HOST, with_guard), ("part.test", of_part)] {
-            assert_eq!(ask(host, path).await.seen(":uri").concat(), want.unwrap_or(path), "{host}{path}");
+            assert_eq!(fetch(host, path).await.seen(":uri").concat(), want.unwrap_or(path), "{host}{path}");
         }
     }
 
-    assert_eq!(ask("secure.test", "/a//b").await.header("location"), "https://secure.test/a//b");
+    assert_eq!(fetch("secure.test", "/a//b").await.header("location"), "https://secure.test/a//b");
 }
 
 #[tokio::test]
@@ -178,12 +178,12 @@ async fn an_ingress_changes_headers_in_both_directions() {
     let routes = [Route { path: PathMatch::Pattern("/(app)/(.*)".into()), ..route("", forward) }, Route::default()];
     let routes = routes.map(|route| Route { headers: Some(Box::new(headers.clone())), ..route });
     let gateway = Gateway::start(&shop(routes, &[backend.address])).await;
-    let reply = gateway.ask(get("/app/a").header("x-team", "a").header("x_team", "a").header("via", "2 cdn")).await;
+    let reply = gateway.fetch(get("/app/a").header("x-team", "a").header("x_team", "a").header("via", "2 cdn")).await;
     let names = ["x-client", "x-team", "x_team", "upgrade", "x-forwarded-prefix", "via"];
     assert_eq!(names.map(|name| reply.seen(name).concat()), ["127.0.0.1", "", "", "", "/app", "2 cdn, 1.1 minipod"]);
     assert_eq!(reply.header("backend"), "");
 
-    let own = gateway.ask(get("/").header("origin", "https://a.test")).await;
+    let own = gateway.fetch(get("/").header("origin", "https://a.test")).await;
     assert_eq!((own.status, own.header("x-for")), (503, "https://a.test"));
 }
 
@@ -192,6 +192,6 @@ async fn variables_cannot_multiply_a_long_path() {
     let answer = vec![HeaderEdit::Add("x-path".into(), "$uri".into()); 20];
     let headers = Some(Box::new(Headers { answer, ..Headers::default() }));
     let gateway = Gateway::start(&shop([Route { headers, ..Route::default() }], &[])).await;
-    assert_eq!(gateway.ask(get("/a")).await.status, 503);
-    assert_eq!(gateway.ask(get(&"/a".repeat(5_000))).await.status, 500);
+    assert_eq!(gateway.fetch(get("/a")).await.status, 503);
+    assert_eq!(gateway.fetch(get(&"/a".repeat(5_000))).await.status, 500);
 }

@@ -21,14 +21,17 @@ async fn connect(gateway: &Gateway) -> SendRequest<Bytes> {
 
 async fn put(sender: &SendRequest<Bytes>, path: &str) -> (ResponseFuture, SendStream<Bytes>) {
     let request = http::Request::put(format!("http://{HOST}{path}")).body(()).expect("a request");
-    soon(sender.clone().ready()).await.and_then(|mut sender| sender.send_request(request, false)).expect("a stream")
+    with_timeout(sender.clone().ready())
+        .await
+        .and_then(|mut sender| sender.send_request(request, false))
+        .expect("a stream")
 }
 
 /// Sends this many bytes, as the windows allow. `None`: the gateway has reset the stream.
 async fn upload(stream: &mut SendStream<Bytes>, mut bytes: usize) -> Option<()> {
     while bytes > 0 {
         stream.reserve_capacity(bytes);
-        let room = soon(poll_fn(|cx| stream.poll_capacity(cx))).await?.ok()?.min(bytes);
+        let room = with_timeout(poll_fn(|cx| stream.poll_capacity(cx))).await?.ok()?.min(bytes);
         stream.send_data(vec![b'a'; room].into(), false).ok()?;
         bytes -= room;
     }
@@ -43,21 +46,21 @@ async fn an_upload_may_go_on_for_a_moment_after_an_early_answer() {
     for (path, want) in [("/missing", 404), ("/small", 413)] {
         let (answer, mut stream) = put(&connect(&gateway).await, path).await;
         upload(&mut stream, 2).await.expect("no reset");
-        assert_eq!(soon(answer).await.expect("an answer").status(), want);
+        assert_eq!(with_timeout(answer).await.expect("an answer").status(), want);
         upload(&mut stream, 2 << 20).await.expect("no reset");
     }
     // curl ends its upload before the stated length. That is no second request for the log.
     let mut sender = connect(&gateway).await;
     let request = http::Request::put("http://shop.test/small").header("content-length", 9).body(()).expect("a request");
     let (answer, mut stream) = sender.send_request(request, false).expect("a stream");
-    let _early = soon(answer).await.expect("an answer");
+    let _early = with_timeout(answer).await.expect("an answer");
     stream.send_data(Bytes::new(), true).expect("an end");
-    soon(put(&sender, "/missing").await.0).await.expect("an answer");
+    with_timeout(put(&sender, "/missing").await.0).await.expect("an answer");
     assert!(gateway.log("", "").await.entries.iter().map(|entry| entry.status).eq([404, 404]));
 
     let gateway = Gateway::with_limits(&rows, Limits { linger: SHORT, ..Limits::default() }).await;
     let (_answer, mut stream) = put(&connect(&gateway).await, "/missing").await;
-    assert_eq!(soon(poll_fn(|cx| stream.poll_reset(cx))).await.ok(), Some(h2::Reason::NO_ERROR));
+    assert_eq!(with_timeout(poll_fn(|cx| stream.poll_reset(cx))).await.ok(), Some(h2::Reason::NO_ERROR));
 }
 
 #[tokio::test]
@@ -79,7 +82,7 @@ async fn stalled_uploads_stop_no_other_while_the_gateway_has_spare_memory() {
     }
     let (answer, mut stream) = put(&sender, "/").await;
     stream.send_data("hi".into(), true).expect("a body");
-    assert_eq!(soon(answer).await.expect("an answer").status(), 200);
+    assert_eq!(with_timeout(answer).await.expect("an answer").status(), 200);
 
     let (_answer, mut stream) = put(&sender, "/stalled").await;
     upload(&mut stream, WINDOW).await.expect("no reset");
@@ -98,12 +101,12 @@ async fn early_hints_reach_the_client_before_the_answer() {
     });
     let gateway = Gateway::start(&shop([route("/", web())], &[backend])).await;
     let (mut answer, _stream) = put(&connect(&gateway).await, "/slow").await;
-    let hint = soon(poll_fn(|cx| answer.poll_informational(cx))).await.and_then(Result::ok).expect("a hint");
+    let hint = with_timeout(poll_fn(|cx| answer.poll_informational(cx))).await.and_then(Result::ok).expect("a hint");
     assert!(hint.status() == 103 && hint.headers()["link"] == "</a.css>", "{hint:?}");
 
     let mut stream = tcp(gateway.http).await;
     stream.write_all(b"GET /slow HTTP/1.1\r\nHost: shop.test\r\n\r\n").await.expect("a request");
-    assert_eq!(soon(read_head(&mut stream)).await.as_deref(), Some(HINT));
+    assert_eq!(with_timeout(read_head(&mut stream)).await.as_deref(), Some(HINT));
     for (version, hints) in [("HTTP/1.1", 8), ("HTTP/1.0", 0)] {
         let answer = raw(gateway.http, format!("GET / {version}\r\nHost: {HOST}\r\nConnection: close\r\n\r\n")).await;
         assert!(answer.starts_with(&format!("{}{version} 204 ", HINT.repeat(hints))), "{answer}");

@@ -45,7 +45,7 @@ async fn ignored_requests_and_visitors_never_share_a_connection() {
         ("/status/../cart", "false"),
         ("/statuses", "false"),
     ] {
-        assert_eq!(client.ask(get(path)).await.header("ignored"), want, "{path}");
+        assert_eq!(client.fetch(get(path)).await.header("ignored"), want, "{path}");
     }
 
     for (ignored, want) in [
@@ -54,7 +54,7 @@ async fn ignored_requests_and_visitors_never_share_a_connection() {
         (IgnoredTraffic { is_all: true, ..IgnoredTraffic::default() }, "true"),
     ] {
         gateway.change(&rows(ignored, &endpoints, None), "").await;
-        assert_eq!(gateway.ask(get("/")).await.header("ignored"), want);
+        assert_eq!(gateway.fetch(get("/")).await.header("ignored"), want);
     }
 }
 
@@ -64,19 +64,19 @@ async fn the_gateway_answers_only_for_a_workload_that_sleeps_and_can_wake() {
     let wake = Some(Wake { address: service.address, timeout_s: 120 });
     let frozen = bound();
     let refusing = [frozen.local_addr().expect("a port")];
-    let limits = Limits { sleep_news: SHORT, ..Limits::default() };
+    let limits = Limits { sleep_confirmation: SHORT, ..Limits::default() };
     let gateway = Gateway::with_limits(&rows(checks(false), &[], wake), limits).await;
-    assert_eq!(gateway.ask(get("/healthz")).await.status, 503, "it cannot wake");
+    assert_eq!(gateway.fetch(get("/healthz")).await.status, 503, "it cannot wake");
 
     for asleep in [rows(checks(true), &[], wake), rows(checks(true), &refusing, None)] {
         gateway.change(&asleep, "").await;
-        let reply = gateway.ask(get("/healthz")).await;
+        let reply = gateway.fetch(get("/healthz")).await;
         assert_eq!((reply.status, reply.header("minipod-sleeping")), (200, "true"));
-        assert_eq!(gateway.ask(Request::post("/healthz")).await.status, 503);
-        assert_eq!(gateway.ask(get("/status/closed")).await.status, 403);
+        assert_eq!(gateway.fetch(Request::post("/healthz")).await.status, 503);
+        assert_eq!(gateway.fetch(get("/status/closed")).await.status, 403);
     }
 
     gateway.change(&rows(checks(false), &refusing, None), "").await;
-    assert_eq!(gateway.ask(get("/healthz")).await.status, 502, "it is awake and broken");
+    assert_eq!(gateway.fetch(get("/healthz")).await.status, 502, "it is awake and broken");
     assert_eq!(count(&service.counts.connections), 0, "nothing has knocked");
 }

@@ -20,7 +20,7 @@ async fn a_route_rewrites_or_redirects() {
         Route { needs_https: true, ..route("/", web()) },
     ];
     let gateway = Gateway::start(&shop(routes, &[backend.address])).await;
-    let reply = gateway.ask(get("/Files/a?b")).await;
+    let reply = gateway.fetch(get("/Files/a?b")).await;
     let seen = [":uri", "host", "x-forwarded-host"].map(|name| reply.seen(name).concat());
     assert_eq!(seen, ["/public/a?b", "inner.test", HOST]);
 
@@ -32,7 +32,7 @@ async fn a_route_rewrites_or_redirects() {
         ("/bad", 500, ""),
         ("/cart?a", 308, "https://shop.test/cart?a"),
     ] {
-        let reply = gateway.ask(get(path).header("host", "shop.test:8080")).await;
+        let reply = gateway.fetch(get(path).header("host", "shop.test:8080")).await;
         assert_eq!((reply.status, reply.header("location")), (status, location), "{path}");
     }
 }
@@ -55,7 +55,7 @@ async fn a_body_has_its_limit_with_and_without_a_length() {
                 for body in [full(text), chunked] {
                     let mut connection = Connection::over(tcp(gateway.http).await, is_h2).await;
                     assert_eq!(
-                        connection.ask_with(Request::post("/"), body).await.status,
+                        connection.fetch_with(Request::post("/"), body).await.status,
                         want,
                         "{protocol:?} {is_h2}"
                     );
@@ -88,7 +88,7 @@ async fn only_named_origins_get_the_headers_of_cors() {
         ("GET", "https://other.test", 200, [""; 6]),
     ] {
         let request = get("/").method(method).header("origin", origin).header("access-control-request-method", "PUT");
-        let reply = gateway.ask(request.header("reply-access-control-allow-origin", "*")).await;
+        let reply = gateway.fetch(request.header("reply-access-control-allow-origin", "*")).await;
         assert_eq!(names.map(|name| reply.header(&format!("access-control-{name}"))), want, "{method} {origin}");
         assert_eq!((reply.status, reply.header("vary")), (status, "Origin"));
     }
@@ -103,17 +103,17 @@ async fn a_cookie_keeps_a_client_at_its_endpoint_at_every_gateway() {
     let rows = |addresses: &[_]| shop([route("/", Forward { sticky: Some(sticky.clone()), ..web() })], addresses);
     let gateway = Gateway::start(&rows(&[a.address, b.address])).await;
     let other = Gateway::start(&rows(&[b.address, a.address])).await;
-    let first = gateway.ask(get("/")).await;
+    let first = gateway.fetch(get("/")).await;
     let (cookie, attributes) = first.header("set-cookie").split_once("; ").expect("a cookie");
     assert_eq!((first.header("backend"), attributes), ("a", "Path=/; HttpOnly; Max-Age=60; SameSite=Lax"));
 
     for gateway in [&gateway, &gateway, &other, &other] {
-        let reply = gateway.ask(get("/").header("cookie", format!("x=y; {cookie}"))).await;
+        let reply = gateway.fetch(get("/").header("cookie", format!("x=y; {cookie}"))).await;
         assert_eq!([reply.header("backend"), reply.header("set-cookie")], ["a", ""]);
     }
 
     gateway.change(&rows(&[b.address]), "").await;
-    let reply = gateway.ask(get("/").header("cookie", cookie)).await;
+    let reply = gateway.fetch(get("/").header("cookie", cookie)).await;
     assert_eq!(reply.header("backend"), "b");
     assert!(reply.header("set-cookie").starts_with("route=") && !reply.header("set-cookie").contains(cookie));
 }
@@ -156,14 +156,14 @@ async fn a_canary_is_chosen_by_header_then_cookie_then_weight() {
         ("/value", "always", "", "old"),
         ("/empty", "", "", "old"),
     ] {
-        let reply = connection.ask(get(path).header("try", header).header("cookie", format!("try={cookie}"))).await;
+        let reply = connection.fetch(get(path).header("try", header).header("cookie", format!("try={cookie}"))).await;
         assert_eq!(reply.header("backend"), want, "{path} {header} {cookie}");
     }
 
     assert_eq!(gateway.log("team/canary", "").await.entries.len(), 4);
     let mut seen = BTreeSet::new();
     for _ in 0..64 {
-        seen.insert(connection.ask(get("/half")).await.header("backend").to_owned());
+        seen.insert(connection.fetch(get("/half")).await.header("backend").to_owned());
     }
     assert_eq!(Vec::from_iter(seen), ["new", "old"]);
 }
@@ -188,8 +188,8 @@ async fn equal_parts_lead_to_one_endpoint_at_every_gateway_while_it_exists() {
                 let cookies = format!("user={user}; doc={doc}");
                 get(&format!("{path}/{doc}?user={user}&doc={doc}")).header("doc", doc).header("cookie", cookies)
             };
-            let first = of_three.ask(request(1)).await.header("backend").to_owned();
-            assert!(first == "c" || first == of_two.ask(request(2)).await.header("backend"), "{path} {doc}");
+            let first = of_three.fetch(request(1)).await.header("backend").to_owned();
+            assert!(first == "c" || first == of_two.fetch(request(2)).await.header("backend"), "{path} {doc}");
             used.insert(first);
         }
         assert_eq!(used.len(), 3, "{path}");

@@ -16,7 +16,7 @@ async fn each_client_reaches_each_kind_of_backend() {
         let backend = if has_tls { Backend::start_with_tls("a") } else { Backend::start("a") };
         let gateway = Gateway::start(&shop([route("/", Forward { protocol, ..web() })], &[backend.address])).await;
         for mut connection in [Connection::http1(gateway.http).await, Connection::http2(gateway.http).await] {
-            let reply = connection.ask_with(Request::post("/a?b=c"), full("hello")).await;
+            let reply = connection.fetch_with(Request::post("/a?b=c"), full("hello")).await;
             let (version, uri) = match protocol {
                 Protocol::Http | Protocol::Https => ("HTTP/1.1", "/a?b=c"),
                 Protocol::H2c => ("HTTP/2.0", "http://shop.test/a?b=c"),
@@ -25,12 +25,12 @@ async fn each_client_reaches_each_kind_of_backend() {
             let seen = [":version", ":uri", ":body", "content-length"].map(|name| reply.seen(name).concat());
             assert_eq!(seen, [version, uri, "hello", "5"], "{reply:?}");
 
-            let head = connection.ask(Request::head("/")).await;
+            let head = connection.fetch(Request::head("/")).await;
             assert_eq!((head.status, head.header("content-length"), &*head.body), (200, "7", ""));
-            assert_eq!(connection.ask(Request::post("/")).await.seen("content-length"), ["0"]);
+            assert_eq!(connection.fetch(Request::post("/")).await.seen("content-length"), ["0"]);
 
             let large: Bytes = (0..3_000_000_u32).map(|number| b'a' + (number % 23) as u8).collect();
-            let reply = connection.ask_with(Request::put("/echo"), full(large.clone())).await;
+            let reply = connection.fetch_with(Request::put("/echo"), full(large.clone())).await;
             assert!(reply.body == large, "{protocol:?}: {} bytes", reply.body.len());
         }
     }
@@ -47,12 +47,12 @@ async fn bodies_stream_in_both_directions_and_end_with_trailers() {
             let mut answer = connection.send(request, body).await.expect("a head").into_body();
             for message in ["one", "two", "three"] {
                 sender.send(Frame::data(message.into())).await.expect("an open stream");
-                let frame = soon(answer.frame()).await.expect("a frame").expect("no error");
+                let frame = with_timeout(answer.frame()).await.expect("a frame").expect("no error");
                 assert_eq!(frame.into_data().expect("data"), message);
             }
 
             drop(sender);
-            let end = soon(answer.collect()).await.expect("an end");
+            let end = with_timeout(answer.collect()).await.expect("an end");
             assert_eq!(end.trailers().expect("trailers")["grpc-status"], "0", "{protocol:?}");
         }
     }
@@ -83,11 +83,11 @@ async fn an_upgrade_carries_bytes_both_ways_but_never_leads_to_http2() {
     let mut stream = tcp(gateway.http).await;
     let request = "GET /upgrade HTTP/1.1\r\nHost: shop.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nearly";
     stream.write_all(request.as_bytes()).await.expect("a request");
-    soon(read_head(&mut stream)).await.expect("an answer");
+    with_timeout(read_head(&mut stream)).await.expect("an answer");
     stream.shutdown().await.expect("half a close");
     assert_eq!(rest(&mut stream).await, "early");
 
-    let reply = gateway.ask(get("/upgrade").header("connection", "upgrade").header("upgrade", "h2c")).await;
+    let reply = gateway.fetch(get("/upgrade").header("connection", "upgrade").header("upgrade", "h2c")).await;
     assert_eq!((reply.status, reply.seen("upgrade").len()), (200, 0));
 
     let of_http2 = route("/", Forward { protocol: Protocol::H2c, ..web() });
@@ -103,13 +103,13 @@ async fn old_clients_pipelines_and_expect_work() {
     assert!(answer.starts_with("HTTP/1.0 200 ") && answer.contains(":version: HTTP/1.1"), "{answer}");
 
     let two = "GET /1 HTTP/1.1\r\nHost: a\r\n\r\nGET /2 HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
-    let answers = raw(gateway.http, two).await;
-    assert_eq!(answers.lines().filter_map(|line| line.strip_prefix(":uri: ")).collect::<Vec<_>>(), ["/1", "/2"]);
+    let responses = raw(gateway.http, two).await;
+    assert_eq!(responses.lines().filter_map(|line| line.strip_prefix(":uri: ")).collect::<Vec<_>>(), ["/1", "/2"]);
 
     let mut stream = tcp(gateway.http).await;
     let head = "PUT / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\nConnection: close\r\n\r\n";
     stream.write_all(head.as_bytes()).await.expect("a head");
-    assert_eq!(soon(read_head(&mut stream)).await.as_deref(), Some("HTTP/1.1 100 Continue\r\n\r\n"));
+    assert_eq!(with_timeout(read_head(&mut stream)).await.as_deref(), Some("HTTP/1.1 100 Continue\r\n\r\n"));
     stream.write_all(b"hi").await.expect("a body");
     assert!(rest(&mut stream).await.ends_with(":body: hi\n"));
 }
@@ -133,7 +133,7 @@ async fn a_bad_answer_gives_502_and_a_cut_one_fails() {
             let response = Connection::http1(gateway.http).await.send(get("/"), full("")).await.ok()?;
             Some((response.status().as_u16(), response.collect().await.ok()?.to_bytes()))
         };
-        let whole = soon(whole).await;
+        let whole = with_timeout(whole).await;
         assert_eq!(whole.as_ref().map(|(status, _)| *status), want, "{answer}");
         assert!(whole.is_none_or(|(status, body)| status != 200 || body == "hi"), "{answer}");
     }

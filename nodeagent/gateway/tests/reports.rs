@@ -24,13 +24,13 @@ async fn each_ingress_has_its_metrics_and_its_log() {
     let mut rows = shop([route("/", web())], &[backend.address]);
     rows.extend([site("odd.test", routes), Row::Certificate(certificate("team/tls", HOST))]);
     let gateway = Gateway::start(&rows).await;
-    gateway.ask(get("/cart?token=secret")).await;
-    gateway.ask(get("/").header("status-from-a", 404)).await;
-    gateway.ask(get("/").header("host", "odd.test")).await;
-    gateway.ask(get("/").header("host", "unknown.test")).await;
+    gateway.fetch(get("/cart?token=secret")).await;
+    gateway.fetch(get("/").header("status-from-a", 404)).await;
+    gateway.fetch(get("/").header("host", "odd.test")).await;
+    gateway.fetch(get("/").header("host", "unknown.test")).await;
     gateway.change(&shop([route("/a", web()), route("/", web())], &[backend.address]), "").await;
     gateway.change(&rows, "").await;
-    gateway.ask(get("/").header("host", "odd.test")).await;
+    gateway.fetch(get("/").header("host", "odd.test")).await;
     for (series, want) in [
         (r#"requests_total{namespace="team",ingress="shop",code="2xx"}"#, 1.0),
         (r#"requests_total{namespace="team",ingress="shop",code="4xx"}"#, 1.0),
@@ -70,7 +70,7 @@ async fn the_log_of_an_ingress_has_its_malformed_requests() {
         raw(gateway.http, format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\n{more}\r\n")).await;
     }
 
-    Connection::http2(gateway.http).await.ask(get("/a/large").header("a", "b".repeat(70_000))).await;
+    Connection::http2(gateway.http).await.fetch(get("/a/large").header("a", "b".repeat(70_000))).await;
     // Empty settings, and a GET for `/a?"`, which no client library would send.
     let frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x08\x01\x05\0\0\0\x01\x82\x87\x04\x04/a?\"";
     let mut stream = tls(gateway.https, HOST, &config).await.expect("TLS");
@@ -92,7 +92,7 @@ async fn a_line_for_collectors_has_the_id_that_the_backend_has_got() {
         let mut rows = shop([route("/a", web())], &[backend.address]);
         rows.push(Row::Settings(Settings { access_log, ..Settings::default() }));
         let gateway = Gateway::start(&rows).await;
-        let reply = gateway.ask(request).await;
+        let reply = gateway.fetch(request).await;
         let ids: Vec<_> = gateway.log("team/shop", "").await.entries.into_iter().map(|it| it.request_id).collect();
         assert_eq!(reply.seen("x-request-id"), ids);
         (reply, gateway.control(&GatewayQuery::LogLines).await)
@@ -118,9 +118,9 @@ async fn a_line_for_collectors_has_the_id_that_the_backend_has_got() {
 }
 
 /// Writes down each recorded field, and the end of each span.
-struct Notes(Arc<Mutex<Vec<String>>>);
+struct SpanRecorder(Arc<Mutex<Vec<String>>>);
 
-impl Subscriber for Notes {
+impl Subscriber for SpanRecorder {
     fn enabled(&self, _: &Metadata<'_>) -> bool {
         true
     }
@@ -149,7 +149,7 @@ impl Subscriber for Notes {
 async fn a_routed_request_has_a_span_until_its_head() {
     let backend = Backend::start("a");
     let notes = Arc::new(Mutex::new(Vec::new()));
-    let dispatch = Dispatch::new(Notes(Arc::clone(&notes)));
+    let dispatch = Dispatch::new(SpanRecorder(Arc::clone(&notes)));
     let tracer: Tracer = Arc::new(move |headers, source| {
         headers.insert("traceparent", source.parse().expect("a value"));
         tracing::dispatcher::with_default(&dispatch, || {
@@ -165,8 +165,8 @@ async fn a_routed_request_has_a_span_until_its_head() {
 
     let rows = shop([route("/a", web())], &[backend.address]);
     let gateway = Gateway::with(&rows, Setup { tracer: Some(tracer), ..Setup::default() }).await;
-    assert_eq!(gateway.ask(get("/b")).await.status, 404);
-    assert_eq!(gateway.ask(get("/a")).await.seen("traceparent"), ["team/shop"]);
+    assert_eq!(gateway.fetch(get("/b")).await.status, 404);
+    assert_eq!(gateway.fetch(get("/a")).await.seen("traceparent"), ["team/shop"]);
 
     let want = [
         "http.request.method=\"GET\"",

@@ -40,7 +40,7 @@ async fn an_internal_route_answers_only_at_its_addresses() {
         [(HOST, "/", 404), ("mixed.test", "/admin", 404), ("mixed.test", "/both", 401), ("mixed.test", "/", 200)]
     {
         for (address, want) in [(gateway.http, 200), (public, want)] {
-            let reply = Connection::http1(address).await.ask(get(path).header("host", host)).await;
+            let reply = Connection::http1(address).await.fetch(get(path).header("host", host)).await;
             assert_eq!(reply.status, want, "{host}{path} at {address}");
         }
     }
@@ -65,14 +65,14 @@ async fn answers_over_tls_have_hsts_unless_the_app_sets_its_own() {
     let mut connection = Connection::over(tls(gateway.https, HOST, &config).await.expect("TLS"), true).await;
     let own = get("/a").header("reply-strict-transport-security", "max-age=0");
     for (request, want) in [(get("/a"), "max-age=9"), (get("/missing"), "max-age=9"), (own, "max-age=0")] {
-        assert_eq!(connection.ask(request).await.header("strict-transport-security"), want);
+        assert_eq!(connection.fetch(request).await.header("strict-transport-security"), want);
     }
 
-    assert_eq!(gateway.ask(get("/a")).await.header("strict-transport-security"), "");
+    assert_eq!(gateway.fetch(get("/a")).await.header("strict-transport-security"), "");
 }
 
 #[tokio::test]
-async fn a_backend_ends_tls_itself_behind_the_guards_that_can_hold() {
+async fn tls_passthrough_enforces_connection_level_access_rules() {
     let plain = Backend::start("plain");
     let secure = Backend::start_with_tls("secure");
     let rows = |guards| {
@@ -87,19 +87,20 @@ async fn a_backend_ends_tls_itself_behind_the_guards_that_can_hold() {
     };
     let gateway = Gateway::start(&rows(AccessRules::default())).await;
     let connector = Connectors::new().expect("TLS").http1;
-    let ask = async |name: &'static str| {
-        let stream = soon(connector.connect(name.try_into().expect("a name"), tcp(gateway.https).await)).await.ok()?;
-        Some(Connection::over(stream, false).await.ask(get("/")).await)
+    let fetch = async |name: &'static str| {
+        let stream =
+            with_timeout(connector.connect(name.try_into().expect("a name"), tcp(gateway.https).await)).await.ok()?;
+        Some(Connection::over(stream, false).await.fetch(get("/")).await)
     };
-    assert_eq!(ask(HOST).await.expect("an answer").header("backend"), "secure");
-    assert_eq!(ask("other.test").await.expect("an answer").status, 421);
-    assert_eq!(gateway.ask(get("/")).await.header("backend"), "plain");
+    assert_eq!(fetch(HOST).await.expect("an answer").header("backend"), "secure");
+    assert_eq!(fetch("other.test").await.expect("an answer").status, 421);
+    assert_eq!(gateway.fetch(get("/")).await.header("backend"), "plain");
 
     for guards in [
         AccessRules { allowed: vec![range("192.0.2.9")], ..AccessRules::default() },
         AccessRules { basic: Some(BasicAuth::default()), ..AccessRules::default() },
     ] {
         gateway.change(&rows(guards), "").await;
-        assert!(ask(HOST).await.is_none());
+        assert!(fetch(HOST).await.is_none());
     }
 }

@@ -54,8 +54,8 @@ async fn the_name_chooses_the_certificate_and_alpn_the_protocol() {
         let stream = tls(gateway.https, HOST, &trusting(&[&own], protocol).into()).await.expect("TLS");
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol.as_bytes()));
         let mut connection = Connection::over(stream, protocol == "h2").await;
-        assert_eq!(connection.ask(get("/")).await.seen("x-forwarded-proto"), ["https"]);
-        let large = connection.ask_with(http::Request::put("/echo"), full(vec![b'a'; 2_000_000])).await;
+        assert_eq!(connection.fetch(get("/")).await.seen("x-forwarded-proto"), ["https"]);
+        let large = connection.fetch_with(http::Request::put("/echo"), full(vec![b'a'; 2_000_000])).await;
         assert_eq!(large.body.len(), 2_000_000);
     }
 }
@@ -72,7 +72,7 @@ async fn a_session_resumes_in_both_versions() {
         for want in [HandshakeKind::Full, HandshakeKind::Resumed] {
             let stream = tls(gateway.https, HOST, &config).await.expect("TLS");
             assert_eq!(stream.get_ref().1.handshake_kind(), Some(want));
-            assert_eq!(Connection::over(stream, false).await.ask(get("/")).await.status, 503);
+            assert_eq!(Connection::over(stream, false).await.fetch(get("/")).await.status, 503);
         }
     }
 }
@@ -90,10 +90,10 @@ async fn a_challenge_comes_before_redirects_and_guards() {
         Row::Challenge(Challenge { host: HOST.into(), token: "t0k".into(), answer: "t0k.key".into(), certificate }),
     ])
     .await;
-    let reply = gateway.ask(get("/.well-known/acme-challenge/t0k")).await;
+    let reply = gateway.fetch(get("/.well-known/acme-challenge/t0k")).await;
     assert_eq!((reply.status, &*reply.body), (200, "t0k.key"));
-    assert_eq!(gateway.ask(get("/.well-known/acme-challenge/other")).await.status, 308);
-    assert_eq!(gateway.ask(get("/.well-known/acme-challenge/t0k").header("host", "other.test")).await.status, 404);
+    assert_eq!(gateway.fetch(get("/.well-known/acme-challenge/other")).await.status, 308);
+    assert_eq!(gateway.fetch(get("/.well-known/acme-challenge/t0k").header("host", "other.test")).await.status, 404);
 
     let acme = trusting(&[&proof], "acme-tls/1").into();
     let mut stream = tls(gateway.https, HOST, &acme).await.expect("the challenge's certificate");

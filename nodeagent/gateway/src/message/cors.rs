@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 use minipod_routing::route::Cors;
 
-use super::refusal::Refusal;
+use super::local_reply::LocalReply;
 
 fn fits(pattern: &str, origin: &str, allows_dots: bool) -> bool {
     let Some((before, after)) = pattern.split_once('*') else { return pattern.eq_ignore_ascii_case(origin) };
@@ -24,28 +24,28 @@ fn allowed_origin(cors: &Cors, origin: Option<&HeaderValue>) -> Option<HeaderVal
 }
 
 /// The answer, if this is a preflight request. It still needs [`add_headers`].
-pub fn preflight(cors: &Cors, head: &Parts) -> Option<Refusal> {
+pub fn preflight(cors: &Cors, head: &Parts) -> Option<LocalReply> {
     if head.method != Method::OPTIONS || !head.headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD) {
         return None;
     }
 
-    let mut answer = Refusal::new(StatusCode::NO_CONTENT, "the gateway answers preflight requests");
+    let mut reply = LocalReply::new(StatusCode::NO_CONTENT, "the gateway answers preflight requests");
     if allowed_origin(cors, head.headers.get(header::ORIGIN)).is_some() {
-        answer = answer.with(header::ACCESS_CONTROL_MAX_AGE, cors.max_age_s.into());
-        for (name, text, question) in [
+        reply = reply.with(header::ACCESS_CONTROL_MAX_AGE, cors.max_age_s.into());
+        for (name, text, request_header) in [
             (header::ACCESS_CONTROL_ALLOW_METHODS, &cors.methods, header::ACCESS_CONTROL_REQUEST_METHOD),
             (header::ACCESS_CONTROL_ALLOW_HEADERS, &cors.headers, header::ACCESS_CONTROL_REQUEST_HEADERS),
         ] {
             let value = match text.as_str() {
                 "" => None,
-                "*" if cors.echoes_wildcards => head.headers.get(question).cloned(),
+                "*" if cors.echoes_wildcards => head.headers.get(request_header).cloned(),
                 text => HeaderValue::from_str(text).ok(),
             };
-            answer.headers.extend(value.map(|value| (name, value)));
+            reply.headers.extend(value.map(|value| (name, value)));
         }
     }
 
-    Some(answer)
+    Some(reply)
 }
 
 /// Adds the headers that each answer gets. They replace those of the backend.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use minipod_routing::route::HeaderEdit;
 
-use super::{hops, refusal::Refusal, variables::Values};
+use super::{hops, local_reply::LocalReply, variables::TemplateValues};
 
 /// The values that a route may add to one message. Each variable can stand for a whole URL of the client's choice.
 const ADDED_BYTES: usize = 128 << 10;
@@ -20,9 +20,9 @@ pub fn joined<'a>(values: impl IntoIterator<Item = &'a HeaderValue>) -> Option<C
 }
 
 /// Applies the changes in their order.
-pub fn apply(edits: &[HeaderEdit], headers: &mut HeaderMap) -> Result<(), Refusal> {
-    let name = |text: &str| HeaderName::try_from(text).map_err(|_| Refusal::misconfigured());
-    let value = |text: &str| HeaderValue::try_from(text).map_err(|_| Refusal::misconfigured());
+pub fn apply(edits: &[HeaderEdit], headers: &mut HeaderMap) -> Result<(), LocalReply> {
+    let name = |text: &str| HeaderName::try_from(text).map_err(|_| LocalReply::misconfigured());
+    let value = |text: &str| HeaderValue::try_from(text).map_err(|_| LocalReply::misconfigured());
     for edit in edits {
         match edit {
             HeaderEdit::Set(header, text) => drop(headers.insert(name(header)?, value(text)?)),
@@ -35,7 +35,11 @@ pub fn apply(edits: &[HeaderEdit], headers: &mut HeaderMap) -> Result<(), Refusa
 }
 
 /// Applies changes by the rules of [`Headers`](minipod_routing::route::Headers).
-pub fn apply_with(values: &Values<'_>, edits: &[HeaderEdit], headers: &mut HeaderMap) -> Result<(), Refusal> {
+pub fn apply_with(
+    values: &TemplateValues<'_>,
+    edits: &[HeaderEdit],
+    headers: &mut HeaderMap,
+) -> Result<(), LocalReply> {
     let mut bytes = 0;
     for edit in edits {
         let (name, text) = match edit {
@@ -45,21 +49,21 @@ pub fn apply_with(values: &Values<'_>, edits: &[HeaderEdit], headers: &mut Heade
         bytes += text.len();
 
         if bytes > ADDED_BYTES {
-            return Err(Refusal::new(
+            return Err(LocalReply::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "the headers that the route adds are too large",
             ));
         }
 
-        let name = HeaderName::try_from(name).map_err(|_| Refusal::misconfigured())?;
-        if hops::is_for_one_hop(name.as_str()) || name == http::header::CONTENT_LENGTH {
+        let name = HeaderName::try_from(name).map_err(|_| LocalReply::misconfigured())?;
+        if hops::is_hop_by_hop(name.as_str()) || name == http::header::CONTENT_LENGTH {
             continue;
         }
         if !matches!(edit, HeaderEdit::Add(..)) {
             hops::remove_where(headers, |other| hops::is_same_name(other, name.as_str()));
         }
         if !text.is_empty() {
-            headers.append(name, text.try_into().map_err(|_| Refusal::misconfigured())?);
+            headers.append(name, text.try_into().map_err(|_| LocalReply::misconfigured())?);
         }
     }
 

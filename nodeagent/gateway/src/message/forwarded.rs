@@ -26,17 +26,17 @@ const ADDED_HEADERS: usize = 9;
 
 /// The sender of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sender {
+pub struct ClientIdentity {
     /// Its address.
     pub address: IpAddr,
     /// Whether it has used HTTPS.
     pub is_https: bool,
 }
 
-impl Sender {
+impl ClientIdentity {
     /// The other end of the gateway's own connection.
-    pub fn direct(address: IpAddr, is_https: bool) -> Sender {
-        Sender { address, is_https }
+    pub fn direct(address: IpAddr, is_https: bool) -> ClientIdentity {
+        ClientIdentity { address, is_https }
     }
 }
 
@@ -78,11 +78,11 @@ fn is_misleading(name: &str) -> bool {
 /// trusted. `authority` must be a valid host with an optional port.
 pub fn replace(
     headers: &mut HeaderMap,
-    peer: Sender,
+    peer: ClientIdentity,
     peer_text: &HeaderValue,
     authority: &HeaderValue,
     trusted: &[Range],
-) -> Sender {
+) -> ClientIdentity {
     let is_trusted = is_in(trusted, peer.address);
     // CGI and its heirs give `X_Real_IP` the same variable as `X-Real-IP`.
     let is_alias = |name: &str| name.starts_with('x') && name.contains('_') && is_from_proxies(&name.replace('_', "-"));
@@ -151,7 +151,7 @@ fn extend_list(headers: &mut HeaderMap, name: &HeaderName, item: HeaderValue) {
 }
 
 /// The rightmost address that is not a trusted proxy. The client itself can write all that is to the left of it.
-fn behind_proxies(headers: &HeaderMap, peer: Sender, trusted: &[Range]) -> Sender {
+fn behind_proxies(headers: &HeaderMap, peer: ClientIdentity, trusted: &[Range]) -> ClientIdentity {
     let mut address = peer.address;
     for earlier in items(headers, &FOR).rev().map_while(parse_address) {
         address = earlier;
@@ -160,7 +160,7 @@ fn behind_proxies(headers: &HeaderMap, peer: Sender, trusted: &[Range]) -> Sende
         }
     }
     let is_secure = |scheme: &[u8]| scheme.eq_ignore_ascii_case(b"https") || scheme.eq_ignore_ascii_case(b"wss");
-    Sender { address, is_https: items(headers, &PROTO).next().map_or(peer.is_https, is_secure) }
+    ClientIdentity { address, is_https: items(headers, &PROTO).next().map_or(peer.is_https, is_secure) }
 }
 
 fn parse_address(item: &[u8]) -> Option<IpAddr> {
@@ -176,7 +176,7 @@ mod tests {
     fn sender_of(peer: &str, lines: &[&str]) -> (String, HeaderMap) {
         let trusted = [Range::try_from("10.0.0.0/8".to_owned()).expect("a range")];
         let mut headers = lines.iter().map(|line| (FOR.clone(), line.parse().expect("a value"))).collect();
-        let peer = Sender::direct(peer.parse().expect("an address"), false);
+        let peer = ClientIdentity::direct(peer.parse().expect("an address"), false);
         let host = HeaderValue::from_static("a.example:8080");
         let sender = replace(&mut headers, peer, &address_text(peer.address), &host, &trusted);
         (sender.address.to_string(), headers)

@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts};
 
-use super::{framing::HeadScan, refusal::Refusal};
+use super::{framing::HeadScan, local_reply::LocalReply};
 
 /// The items of all headers of a name that hold lists.
 pub fn items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
@@ -38,20 +38,20 @@ fn is_only_chunked(headers: &HeaderMap) -> bool {
 }
 
 /// Refuses a request whose end two programs could find at different places. hyper has refused the other such cases.
-pub fn check_framing(head: &Parts, scan: HeadScan) -> Result<(), Refusal> {
+pub fn check_framing(head: &Parts, scan: HeadScan) -> Result<(), LocalReply> {
     if !head.headers.contains_key(header::TRANSFER_ENCODING) {
         Ok(())
     } else if scan.is_ambiguous() {
-        Err(Refusal::bad("a request must not have both Content-Length and Transfer-Encoding"))
+        Err(LocalReply::bad("a request must not have both Content-Length and Transfer-Encoding"))
     } else if is_only_chunked(&head.headers) {
         Ok(())
     } else {
-        Err(Refusal::bad("Transfer-Encoding must be chunked and nothing else"))
+        Err(LocalReply::bad("Transfer-Encoding must be chunked and nothing else"))
     }
 }
 
 /// Whether a header belongs to one connection.
-pub fn is_for_one_hop(name: &str) -> bool {
+pub fn is_hop_by_hop(name: &str) -> bool {
     matches!(
         name,
         "connection"
@@ -90,7 +90,7 @@ pub fn clean_request(head: &mut Parts) -> Option<HeaderValue> {
 
     // hyper answers `Expect` itself. CGI programs would take `Proxy` for the variable HTTP_PROXY.
     let is_unwanted = |name: &str| {
-        is_for_one_hop(name) || matches!(name, "expect" | "trailer" | "proxy" | "content_length" | "transfer_encoding")
+        is_hop_by_hop(name) || matches!(name, "expect" | "trailer" | "proxy" | "content_length" | "transfer_encoding")
     };
     if !headers.keys().any(|name| is_unwanted(name.as_str())) {
         return None;
@@ -135,12 +135,12 @@ pub fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
 }
 
 /// Removes the headers that are not for the client.
-pub fn clean_response(status: StatusCode, headers: &mut HeaderMap, may_upgrade: bool) -> Result<(), Refusal> {
-    if status != StatusCode::SWITCHING_PROTOCOLS && !headers.keys().any(|name| is_for_one_hop(name.as_str())) {
+pub fn clean_response(status: StatusCode, headers: &mut HeaderMap, may_upgrade: bool) -> Result<(), LocalReply> {
+    if status != StatusCode::SWITCHING_PROTOCOLS && !headers.keys().any(|name| is_hop_by_hop(name.as_str())) {
         return Ok(());
     }
 
-    let bad = |reason| Refusal::new(StatusCode::BAD_GATEWAY, reason);
+    let bad = |reason| LocalReply::new(StatusCode::BAD_GATEWAY, reason);
     if headers.contains_key(header::TRANSFER_ENCODING) {
         if !is_only_chunked(headers) {
             return Err(bad("the endpoint's Transfer-Encoding is not just chunked"));
@@ -155,7 +155,7 @@ pub fn clean_response(status: StatusCode, headers: &mut HeaderMap, may_upgrade: 
     }
 
     remove_named_in_connection(headers);
-    remove_where(headers, is_for_one_hop);
+    remove_where(headers, is_hop_by_hop);
     if let Some(protocol) = upgrade {
         set_upgrade(headers, protocol);
     }

@@ -9,7 +9,7 @@ use minipod_routing::{
 };
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
-use super::refusal::Refusal;
+use super::local_reply::LocalReply;
 
 /// DNS allows 253 bytes and a last dot.
 const HOST_BYTES: usize = 254;
@@ -25,15 +25,15 @@ pub struct Target {
 
 impl Target {
     /// Reads a request's head.
-    pub fn of(head: &Parts) -> Result<Target, Refusal> {
+    pub fn of(head: &Parts) -> Result<Target, LocalReply> {
         if head.method == Method::CONNECT {
-            return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "the gateway does not serve CONNECT"));
+            return Err(LocalReply::new(StatusCode::METHOD_NOT_ALLOWED, "the gateway does not serve CONNECT"));
         }
 
         let authority = authority_of(head)?;
         let written = head.uri.path();
         if written == "*" && head.method == Method::OPTIONS {
-            return Err(Refusal::new(StatusCode::NO_CONTENT, "the gateway answers OPTIONS * itself"));
+            return Err(LocalReply::new(StatusCode::NO_CONTENT, "the gateway answers OPTIONS * itself"));
         }
 
         let sent = match head.uri.path_and_query() {
@@ -43,7 +43,7 @@ impl Target {
 
         // A raw letter outside of ASCII gets the form that a browser would send, so that both meet the same route.
         let ascii = Cow::from(utf8_percent_encode(written, CONTROLS));
-        let path = normalise_with_hidden_dots(&ascii).map_err(|bad| Refusal::bad(bad.text()))?;
+        let path = normalise_with_hidden_dots(&ascii).map_err(|bad| LocalReply::bad(bad.text()))?;
         if path == written && (matches!(path, Cow::Borrowed(_)) || !has_dots(written)) {
             return Ok(Target { authority, path_and_query: sent, unusual: None });
         }
@@ -77,47 +77,47 @@ impl Target {
     }
 
     /// The normal form of a rewrite's result, with the client's query after the result's own.
-    pub fn rewritten(&self, result: &str) -> Result<PathAndQuery, Refusal> {
+    pub fn rewritten(&self, result: &str) -> Result<PathAndQuery, LocalReply> {
         let (path, query) = result.split_once('?').map_or((result, None), |(path, query)| (path, Some(query)));
         // With the pattern `/a(.*)` and the target `/public/$1`, the path `/a../b` would leave `/public`.
         if path.split('/').any(|segment| segment.to_ascii_lowercase().replace("%2e", ".") == "..") {
-            return Err(Refusal::bad("the rewritten path would have the segment .."));
+            return Err(LocalReply::bad("the rewritten path would have the segment .."));
         }
         let absolute = format!("/{path}");
-        let path = normalise(&absolute).map_err(|bad| Refusal::bad(bad.text()))?;
+        let path = normalise(&absolute).map_err(|bad| LocalReply::bad(bad.text()))?;
         join(&path, [query, self.path_and_query.query()])
     }
 }
 
-fn join<const N: usize>(path: &str, queries: [Option<&str>; N]) -> Result<PathAndQuery, Refusal> {
+fn join<const N: usize>(path: &str, queries: [Option<&str>; N]) -> Result<PathAndQuery, LocalReply> {
     let mut joined = path.to_owned();
     for (position, query) in queries.into_iter().flatten().enumerate() {
         joined.extend([if position == 0 { "?" } else { "&" }, query]);
     }
-    PathAndQuery::try_from(joined).map_err(|_| Refusal::bad("the path is too long, or has a forbidden character"))
+    PathAndQuery::try_from(joined).map_err(|_| LocalReply::bad("the path is too long, or has a forbidden character"))
 }
 
 /// The authority of the URI counts before the header `Host` (RFC 9112, section 3.2.2). In HTTP/2 they must agree.
-pub fn authority_of(head: &Parts) -> Result<HeaderValue, Refusal> {
+pub fn authority_of(head: &Parts) -> Result<HeaderValue, LocalReply> {
     let mut hosts = head.headers.get_all(header::HOST).into_iter();
     let host = hosts.next();
     if hosts.next().is_some() {
-        return Err(Refusal::bad("a request must not have two headers Host"));
+        return Err(LocalReply::bad("a request must not have two headers Host"));
     }
 
     let authority = match (head.uri.authority().map(|authority| authority.as_str()), host) {
         (Some(authority), Some(host))
             if head.version == Version::HTTP_2 && !host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()) =>
         {
-            return Err(Refusal::bad("the header Host differs from :authority"));
+            return Err(LocalReply::bad("the header Host differs from :authority"));
         }
         (Some(authority), _) => HeaderValue::from_str(authority).ok(),
         (None, Some(host)) => Some(host.clone()),
         (None, None) if head.version == Version::HTTP_10 => return Ok(HeaderValue::from_static("")),
-        (None, None) => return Err(Refusal::bad("a request needs the header Host")),
+        (None, None) => return Err(LocalReply::bad("a request needs the header Host")),
     };
     let authority = authority.filter(|authority| authority.to_str().is_ok_and(is_authority));
-    authority.ok_or(Refusal::bad("the host must be a name or an address, with an optional port"))
+    authority.ok_or(LocalReply::bad("the host must be a name or an address, with an optional port"))
 }
 
 fn is_authority(text: &str) -> bool {

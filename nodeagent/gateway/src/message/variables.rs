@@ -7,8 +7,8 @@ use minipod_routing::route::{Relocation, VARIABLES};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{
-    forwarded::{self, Sender, scheme},
-    refusal::Refusal,
+    forwarded::{self, ClientIdentity, scheme},
+    local_reply::LocalReply,
     target::Target,
 };
 
@@ -19,13 +19,13 @@ const IN_LOCATION: &AsciiSet = &CONTROLS.add(b'\\');
 
 /// The values of the [`VARIABLES`] for one request.
 #[derive(Clone, Copy)]
-pub struct Values<'a> {
+pub struct TemplateValues<'a> {
     /// The host and the normal path.
     pub target: &'a Target,
     /// The path and the query that a backend would get.
     pub uri: &'a PathAndQuery,
     /// The client.
-    pub sender: Sender,
+    pub sender: ClientIdentity,
     /// The method.
     pub method: &'a Method,
     /// The request's id.
@@ -36,7 +36,7 @@ pub struct Values<'a> {
     pub user: &'a str,
 }
 
-impl Values<'_> {
+impl TemplateValues<'_> {
     /// `template` with the values of its variables. A value is never read as a template again.
     pub fn expand(&self, template: &str) -> String {
         let mut expanded = String::new();
@@ -76,16 +76,17 @@ impl Values<'_> {
     }
 
     /// The URL of a redirect. `port` is that of the listener, unless it is the usual one. A proxy may have ended TLS.
-    pub fn relocated(&self, to: &Relocation, port: Option<u16>) -> Result<String, Refusal> {
-        let usual_port = |is_https: bool| if is_https { 443 } else { 80 };
-        let port = to.port.or(to.is_https.map(usual_port)).or(port);
+    pub fn relocated(&self, to: &Relocation, port: Option<u16>) -> Result<String, LocalReply> {
+        let default_port = |is_https: bool| if is_https { 443 } else { 80 };
+        let port = to.port.or(to.is_https.map(default_port)).or(port);
         let is_https = to.is_https.unwrap_or(self.sender.is_https);
         let host = to.host.as_deref().map_or_else(|| self.target.host(), Cow::Borrowed);
         if host.is_empty() {
-            return Err(Refusal::bad("a request needs the header Host"));
+            return Err(LocalReply::bad("a request needs the header Host"));
         }
 
-        let port = port.filter(|port| *port != usual_port(is_https)).map(|port| format!(":{port}")).unwrap_or_default();
+        let port =
+            port.filter(|port| *port != default_port(is_https)).map(|port| format!(":{port}")).unwrap_or_default();
         let rest = match &to.path {
             Some(path) => self.target.rewritten(&path.apply(self.target.path()))?,
             None => self.uri.clone(),
@@ -122,8 +123,9 @@ mod tests {
         let (head, ()) = request.body(()).expect("a request").into_parts();
         let target = Target::of(&head).expect("a target");
         let uri = target.unusual().expect("another spelling");
-        let sender = Sender::direct([192, 0, 2, 9].into(), true);
-        let values = Values { target: &target, uri, sender, method: &head.method, id: "a&b", origin: "", user: "" };
+        let sender = ClientIdentity::direct([192, 0, 2, 9].into(), true);
+        let values =
+            TemplateValues { target: &target, uri, sender, method: &head.method, id: "a&b", origin: "", user: "" };
 
         for (template, want) in [
             ("$scheme://$host$request_uri", "https://a.example/%5C%C3%A4$host?b=c&d"),

@@ -21,14 +21,14 @@ use super::metrics;
 use crate::worker::Shared;
 
 /// The longest question.
-const QUESTION_BYTES: u64 = 4_096;
+const MAX_REQUEST_BYTES: u64 = 4_096;
 /// The time for a question and its answer.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// The pause after the listener has failed, for example because the process has no file left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The state that the answers come from.
-pub struct Sources {
+pub struct ControlState {
     /// The counters, the logs and the table.
     pub shared: Arc<Shared>,
     /// The open connections of each worker.
@@ -36,22 +36,22 @@ pub struct Sources {
 }
 
 /// Answers questions. It never returns.
-pub async fn serve(listener: UnixListener, sources: Sources) {
+pub async fn serve(listener: UnixListener, sources: ControlState) {
     let sources = Arc::new(sources);
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(timeout(TIME_LIMIT, answer(stream, Arc::clone(&sources))))),
-            Err(_) => sleep(ACCEPT_PAUSE).await,
+            Ok((stream, _)) => drop(tokio::spawn(timeout(TIME_LIMIT, handle_request(stream, Arc::clone(&sources))))),
+            Err(_) => sleep(ACCEPT_BACKOFF).await,
         }
     }
 }
 
 /// An unknown question gets no answer.
-async fn answer(mut stream: UnixStream, sources: Arc<Sources>) -> io::Result<()> {
+async fn handle_request(mut stream: UnixStream, sources: Arc<ControlState>) -> io::Result<()> {
     let mut line = Vec::new();
-    BufReader::new((&mut stream).take(QUESTION_BYTES)).read_until(b'\n', &mut line).await?;
+    BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).read_until(b'\n', &mut line).await?;
     let shared = &sources.shared;
-    let answer = match serde_json::from_slice(&line)? {
+    let response = match serde_json::from_slice(&line)? {
         GatewayQuery::Metrics => {
             let connections = sources.connections.iter().map(|count| count.load(Ordering::Relaxed)).sum();
             let lost = shared.lines.lost.load(Ordering::Relaxed);
@@ -63,5 +63,5 @@ async fn answer(mut stream: UnixStream, sources: Arc<Sources>) -> io::Result<()>
             serde_json::to_vec(&shared.registry.access_log(&source, &cursor))?
         }
     };
-    stream.write_all(&answer).await
+    stream.write_all(&response).await
 }

@@ -1,6 +1,6 @@
 //! The gateway's account of its work.
 
 pub mod control;
-pub mod lines;
+pub mod log_buffer;
 mod metrics;
 pub mod stats;

@@ -13,7 +13,7 @@ use std::{
 use minipod_component_base::lock;
 use minipod_routing::control::{AccessLog, AccessLogEntry};
 
-use crate::{message::refusal::Refusal, named::Named};
+use crate::{message::local_reply::LocalReply, weak_map::WeakMap};
 
 /// The upper bounds of the histogram of durations, in microseconds.
 pub const BOUNDS_US: [u64; 10] =
@@ -32,7 +32,7 @@ pub struct Registry {
     /// By `NAMESPACE/NAME`. The routes own the values, so those end with their Ingress.
     all: Mutex<BTreeMap<String, Weak<Stats>>>,
     /// The logs with entries in each namespace.
-    used_logs: Named<AtomicUsize>,
+    used_logs: WeakMap<AtomicUsize>,
     used_namespaces: AtomicUsize,
 }
 
@@ -70,7 +70,7 @@ struct State {
 
 /// The end of a request.
 #[derive(Debug, Clone, Copy)]
-pub struct Outcome {
+pub struct RequestOutcome {
     /// The status of the answer.
     pub status: u16,
     /// The endpoint that has answered.
@@ -79,19 +79,19 @@ pub struct Outcome {
     pub reason: &'static str,
 }
 
-impl Outcome {
+impl RequestOutcome {
     /// The outcome of a request without an answer. The status is that of nginx.
-    pub const CLIENT_GONE: Outcome =
-        Outcome { status: 499, endpoint: None, reason: "the client has left before the answer" };
+    pub const CLIENT_GONE: RequestOutcome =
+        RequestOutcome { status: 499, endpoint: None, reason: "the client has left before the answer" };
 
     /// The outcome of a request that the gateway has answered itself.
-    pub fn of(refusal: &Refusal) -> Outcome {
-        Outcome { status: refusal.status.as_u16(), endpoint: None, reason: refusal.reason }
+    pub fn of(local_reply: &LocalReply) -> RequestOutcome {
+        RequestOutcome { status: local_reply.status.as_u16(), endpoint: None, reason: local_reply.reason }
     }
 }
 
 /// One request, for the logs.
-pub struct Record<'a> {
+pub struct RequestRecord<'a> {
     /// The client's address.
     pub client: IpAddr,
     /// The method, the host and the path.
@@ -99,15 +99,15 @@ pub struct Record<'a> {
     /// Its id, or nothing.
     pub id: &'a str,
     /// Its end.
-    pub outcome: Outcome,
+    pub outcome: RequestOutcome,
     /// The time until the head of the answer.
     pub duration: Duration,
 }
 
-impl<'a> Record<'a> {
+impl<'a> RequestRecord<'a> {
     /// A request without an id or a duration.
-    pub fn brief(client: IpAddr, texts: [&'a str; 3], outcome: Outcome) -> Record<'a> {
-        Record { client, texts, id: "", outcome, duration: Duration::ZERO }
+    pub fn brief(client: IpAddr, texts: [&'a str; 3], outcome: RequestOutcome) -> RequestRecord<'a> {
+        RequestRecord { client, texts, id: "", outcome, duration: Duration::ZERO }
     }
 
     /// The texts, cut at their limits.
@@ -122,7 +122,7 @@ struct Entry {
     client: IpAddr,
     /// The method, the host, the path and the id, each with a space after it. None of them has a space.
     request: String,
-    outcome: Outcome,
+    outcome: RequestOutcome,
 }
 
 impl Entry {
@@ -234,8 +234,8 @@ impl Stats {
     }
 
     /// Counts and logs a request.
-    pub fn record(&self, record: &Record<'_>) {
-        let &Record { client, outcome, duration, .. } = record;
+    pub fn record(&self, record: &RequestRecord<'_>) {
+        let &RequestRecord { client, outcome, duration, .. } = record;
         let [method, host, path] = record.short_texts();
         let texts = [method, host, path, record.id];
         let mut request = String::with_capacity(texts.iter().map(|text| text.len() + 1).sum());
@@ -290,8 +290,9 @@ mod tests {
     fn loud_logs_stay_bounded_and_do_not_flush_a_quiet_one() {
         let registry = Arc::new(Registry::default());
         let long = "/ä".repeat(500);
-        let record =
-            |stats: &Stats| stats.record(&Record::brief([10; 4].into(), ["GET", "a", &long], Outcome::CLIENT_GONE));
+        let record = |stats: &Stats| {
+            stats.record(&RequestRecord::brief([10; 4].into(), ["GET", "a", &long], RequestOutcome::CLIENT_GONE))
+        };
         let quiet = registry.stats_of("a/quiet");
         record(&quiet);
 

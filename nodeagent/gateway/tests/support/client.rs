@@ -29,7 +29,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use super::{HOST, soon};
+use super::{HOST, with_timeout};
 
 pub type Body = BoxBody<Bytes, Infallible>;
 
@@ -69,7 +69,7 @@ pub struct Reply {
 impl Reply {
     pub async fn of(response: Response<Incoming>) -> Reply {
         let (head, body) = response.into_parts();
-        let body = soon(body.collect()).await.expect("a whole body").to_bytes();
+        let body = with_timeout(body.collect()).await.expect("a whole body").to_bytes();
         Reply { status: head.status.as_u16(), headers: head.headers, body: String::from_utf8_lossy(&body).into() }
     }
 
@@ -90,7 +90,7 @@ pub enum Connection {
 }
 
 pub async fn tcp(address: SocketAddr) -> TcpStream {
-    let stream = soon(TcpStream::connect(address)).await.expect("a connection");
+    let stream = with_timeout(TcpStream::connect(address)).await.expect("a connection");
     stream.set_nodelay(true).expect("an option");
     stream
 }
@@ -121,21 +121,21 @@ impl Connection {
         match self {
             Connection::Http1(sender) => {
                 request.headers_mut().entry("host").or_insert(http::HeaderValue::from_static(HOST));
-                soon(sender.ready()).await?;
-                soon(sender.send_request(request)).await
+                with_timeout(sender.ready()).await?;
+                with_timeout(sender.send_request(request)).await
             }
             Connection::Http2(sender) => {
                 *request.uri_mut() = format!("http://{HOST}{}", request.uri()).parse().expect("a URI");
-                soon(sender.send_request(request)).await
+                with_timeout(sender.send_request(request)).await
             }
         }
     }
 
-    pub async fn ask(&mut self, request: Builder) -> Reply {
-        self.ask_with(request, full("")).await
+    pub async fn fetch(&mut self, request: Builder) -> Reply {
+        self.fetch_with(request, full("")).await
     }
 
-    pub async fn ask_with(&mut self, request: Builder, body: Body) -> Reply {
+    pub async fn fetch_with(&mut self, request: Builder, body: Body) -> Reply {
         Reply::of(self.send(request, body).await.expect("an answer")).await
     }
 
@@ -157,7 +157,7 @@ pub async fn raw(address: SocketAddr, bytes: impl AsRef<[u8]>) -> String {
 /// All that comes until the connection ends, in order or by a reset.
 pub async fn rest(stream: &mut (impl AsyncRead + Unpin)) -> String {
     let mut bytes = Vec::new();
-    let _ = soon(stream.read_to_end(&mut bytes)).await;
+    let _ = with_timeout(stream.read_to_end(&mut bytes)).await;
     String::from_utf8_lossy(&bytes).into()
 }
 
@@ -175,7 +175,7 @@ pub async fn websocket(address: SocketAddr) -> TcpStream {
     let mut stream = tcp(address).await;
     let head = format!("GET /upgrade HTTP/1.1\r\nHost: {HOST}\r\nConnection: keep-alive, Upgrade\r\n");
     stream.write_all(format!("{head}Upgrade: websocket\r\n\r\n").as_bytes()).await.expect("a request");
-    let head = soon(read_head(&mut stream)).await.expect("an answer");
+    let head = with_timeout(read_head(&mut stream)).await.expect("an answer");
     assert!(head.starts_with("HTTP/1.1 101 ") && head.contains("upgrade: websocket\r\n"), "{head}");
     assert!(head.contains("connection: upgrade\r\n"), "{head}");
     stream
@@ -183,7 +183,7 @@ pub async fn websocket(address: SocketAddr) -> TcpStream {
 
 pub async fn assert_echoes(stream: &mut TcpStream) {
     stream.write_u64(42).await.expect("an open tunnel");
-    assert_eq!(soon(stream.read_u64()).await.expect("an echo"), 42);
+    assert_eq!(with_timeout(stream.read_u64()).await.expect("an echo"), 42);
 }
 
 pub fn der(certificate: &Certificate) -> CertificateDer<'static> {
@@ -201,5 +201,5 @@ pub fn trusting(certificates: &[&Certificate], protocol: &str) -> ClientConfig {
 
 pub async fn tls(address: SocketAddr, host: &str, config: &Arc<ClientConfig>) -> std::io::Result<TlsStream<TcpStream>> {
     let name = ServerName::try_from(host.to_owned()).expect("a name");
-    soon(TlsConnector::from(Arc::clone(config)).connect(name, tcp(address).await)).await
+    with_timeout(TlsConnector::from(Arc::clone(config)).connect(name, tcp(address).await)).await
 }

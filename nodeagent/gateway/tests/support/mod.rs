@@ -34,13 +34,13 @@ pub const NEVER: Duration = Duration::from_secs(3_600);
 pub const SHORT: Duration = Duration::from_millis(200);
 
 /// Fails the test if `work` hangs. The limit is below the gateway's default limits that tests shorten.
-pub async fn soon<T>(work: impl Future<Output = T>) -> T {
+pub async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(50), work).await.expect("the wait must end")
 }
 
 /// Waits for a condition.
 pub async fn until(mut condition: impl AsyncFnMut() -> bool) {
-    soon(async {
+    with_timeout(async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -130,7 +130,7 @@ impl Gateway {
 
     pub async fn with(rows: &[Row], setup: Setup) -> Gateway {
         let [http, https] = setup.listeners;
-        let (ending, must_end) = oneshot::channel();
+        let (ending, must_stop) = oneshot::channel();
         let (has_ended, ended) = oneshot::channel();
         let gateway = Gateway {
             http: http.local_addr().expect("an address"),
@@ -155,10 +155,10 @@ impl Gateway {
 
         let (is_ready, ready) = oneshot::channel();
         std::thread::spawn(move || {
-            let result = run(config, || is_ready.send(()).expect("the test waits"), async { drop(must_end.await) });
+            let result = run(config, || is_ready.send(()).expect("the test waits"), async { drop(must_stop.await) });
             let _ = has_ended.send(result);
         });
-        soon(ready).await.expect("the gateway starts");
+        with_timeout(ready).await.expect("the gateway starts");
         gateway
     }
 
@@ -180,12 +180,12 @@ impl Gateway {
         let action = Action::Redirect { status: 303, location: "/".into() };
         self.write(&[rows, &[site(&host, [Route { action, ..Route::default() }])]].concat(), more);
         let mut connection = Connection::http1(self.http).await;
-        until(async || connection.ask(get("/").header("host", &host)).await.status == 303).await;
+        until(async || connection.fetch(get("/").header("host", &host)).await.status == 303).await;
     }
 
     /// Sends one request over a new connection with HTTP/1.1.
-    pub async fn ask(&self, request: http::request::Builder) -> Reply {
-        Connection::http1(self.http).await.ask(request).await
+    pub async fn fetch(&self, request: http::request::Builder) -> Reply {
+        Connection::http1(self.http).await.fetch(request).await
     }
 
     pub async fn control(&self, question: &GatewayQuery) -> String {
@@ -193,7 +193,7 @@ impl Gateway {
         let line = serde_json::to_string(question).expect("JSON") + "\n";
         stream.write_all(line.as_bytes()).await.expect("a question");
         let mut answer = String::new();
-        soon(stream.read_to_string(&mut answer)).await.expect("an answer");
+        with_timeout(stream.read_to_string(&mut answer)).await.expect("an answer");
         answer
     }
 
@@ -214,6 +214,6 @@ impl Gateway {
 
     /// Waits until `run` has returned.
     pub async fn ended(&mut self) {
-        soon(&mut self.ended).await.expect("no panic").expect("no error");
+        with_timeout(&mut self.ended).await.expect("no panic").expect("no error");
     }
 }

@@ -1,0 +1,160 @@
+//! The kept connections of one worker, and the endpoints that it avoids.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, HashMap},
+    io,
+    net::SocketAddr,
+    rc::Rc,
+    time::Duration,
+};
+
+use minipod_routing::route::Protocol;
+use tokio::{
+    net::TcpStream,
+    time::{Instant, sleep, timeout},
+};
+
+use super::connection::{self, Http1, Http2, UpstreamConnection};
+use crate::{limits::Limits, tls::Connectors};
+
+/// The unused HTTP/1 connections that one worker keeps to one endpoint.
+const MAX_IDLE_PER_ENDPOINT: usize = 256;
+/// The unused HTTP/1 connections that one worker keeps in all.
+const MAX_IDLE_TOTAL: usize = 1_024;
+/// The time between two searches for old connections.
+const SWEEP_PERIOD: Duration = Duration::from_secs(1);
+
+/// An endpoint and its protocol.
+pub type PoolKey = (SocketAddr, Protocol);
+
+/// The kept connections of one worker. They do not depend on the table, so a change of a route keeps them.
+pub struct Pools {
+    limits: Limits,
+    tls: Connectors,
+    /// Unused connections with the end of their last request. The newest is last.
+    http1: RefCell<BTreeMap<(SocketAddr, bool), Vec<Idle>>>,
+    idle_count: Cell<usize>,
+    http2: RefCell<HashMap<PoolKey, Vec<Rc<Http2>>>>,
+    avoided_until: RefCell<HashMap<SocketAddr, Instant>>,
+}
+
+struct Idle {
+    conn: Box<Http1>,
+    since: Instant,
+}
+
+/// The key of an HTTP/1 connection for a tree. A search there takes less time than the hash of an address.
+fn ordered((address, protocol): PoolKey) -> (SocketAddr, bool) {
+    (address, protocol == Protocol::Https)
+}
+
+impl Pools {
+    /// Empty pools.
+    pub fn new(limits: Limits, tls: Connectors) -> Pools {
+        Pools {
+            limits,
+            tls,
+            http1: RefCell::default(),
+            idle_count: Cell::new(0),
+            http2: RefCell::default(),
+            avoided_until: RefCell::default(),
+        }
+    }
+
+    /// The gateway's limits.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    /// Whether the endpoint has lately not accepted a connection.
+    pub fn is_avoided(&self, address: SocketAddr) -> bool {
+        self.avoided_until.borrow().get(&address).is_some_and(|until| Instant::now() < *until)
+    }
+
+    /// A kept connection that can take a request.
+    pub fn take(&self, key: PoolKey) -> Option<UpstreamConnection> {
+        if matches!(key.1, Protocol::H2c | Protocol::H2) {
+            let has_room = |conn: &&Rc<Http2>| self.is_usable(conn) && Rc::strong_count(conn) <= conn.max_streams.get();
+            return self.http2.borrow().get(&key)?.iter().find(has_room).cloned().map(UpstreamConnection::Http2);
+        }
+        let is_young = |idle: &mut Idle| idle.since.elapsed() < self.limits.backend_idle;
+        let idle = self.http1.borrow_mut().get_mut(&ordered(key))?.pop_if(is_young)?;
+        self.idle_count.set(self.idle_count.get() - 1);
+        Some(UpstreamConnection::Http1(idle.conn))
+    }
+
+    fn is_usable(&self, conn: &Rc<Http2>) -> bool {
+        let is_young = Rc::strong_count(conn) > 1 || conn.used_at.get().elapsed() < self.limits.backend_idle;
+        is_young && conn.max_streams.get() > 0 && !conn.sender.is_closed()
+    }
+
+    /// Keeps a connection whose answer is complete, if it can take another request.
+    pub fn check_in(&self, key: PoolKey, conn: UpstreamConnection) {
+        match conn {
+            UpstreamConnection::Http2(conn) => conn.used_at.set(Instant::now()),
+            UpstreamConnection::Http1(mut conn) => {
+                if self.idle_count.get() >= MAX_IDLE_TOTAL || !conn.is_ready() {
+                    return;
+                }
+                let mut pools = self.http1.borrow_mut();
+                let pool = pools.entry(ordered(key)).or_default();
+                if pool.len() < MAX_IDLE_PER_ENDPOINT {
+                    pool.push(Idle { conn, since: Instant::now() });
+                    self.idle_count.set(self.idle_count.get() + 1);
+                }
+            }
+        }
+    }
+
+    /// Makes a new connection. The endpoint must accept it within `limit`.
+    pub async fn connect(&self, key: PoolKey, limit: Duration) -> io::Result<UpstreamConnection> {
+        let connect = async {
+            let stream = timeout(limit, TcpStream::connect(key.0)).await??;
+            self.open(stream, key).await
+        };
+        let result = connect.await;
+        match &result {
+            Ok(UpstreamConnection::Http2(conn)) => {
+                self.http2.borrow_mut().entry(key).or_default().push(Rc::clone(conn))
+            }
+            Ok(UpstreamConnection::Http1(_)) => {}
+            Err(_) => self.avoid(key.0),
+        }
+
+        result
+    }
+
+    /// Begins TLS and HTTP on a connection, and does not keep it.
+    pub async fn open(&self, stream: TcpStream, key: PoolKey) -> io::Result<UpstreamConnection> {
+        timeout(self.limits.handshake, connection::open(stream, key, &self.tls, self.limits.head_bytes)).await?
+    }
+
+    /// Notes that an endpoint has not accepted a connection.
+    pub fn avoid(&self, address: SocketAddr) {
+        self.avoided_until.borrow_mut().insert(address, Instant::now() + self.limits.avoid);
+    }
+
+    /// Closes old connections, and those that their endpoints have closed. It never returns.
+    pub async fn sweep(self: Rc<Self>) {
+        loop {
+            sleep(SWEEP_PERIOD).await;
+            let now = Instant::now();
+            self.avoided_until.borrow_mut().retain(|_, until| now < *until);
+            self.http2.borrow_mut().retain(|_, pool| {
+                pool.retain(|conn| self.is_usable(conn));
+                !pool.is_empty()
+            });
+
+            let mut pools = self.http1.borrow_mut();
+            pools.retain(|_, pool| {
+                pool.retain_mut(|idle| {
+                    idle.conn.drive();
+                    now < idle.since + self.limits.backend_idle && idle.conn.is_ready()
+                });
+                !pool.is_empty()
+            });
+            self.idle_count.set(pools.values().map(Vec::len).sum());
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Values that are shared by name, and live while somebody has them.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, Weak},
+};
+
+use minipod_component_base::lock;
+
+/// The values by their names.
+#[derive(Default)]
+pub struct WeakMap<T>(Mutex<HashMap<String, Weak<T>>>);
+
+impl<T: Default> WeakMap<T> {
+    /// The value of this name. It is new if nobody has it.
+    pub fn get(&self, name: &str) -> Arc<T> {
+        let mut all = lock(&self.0);
+        all.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
+            if all.len() == all.capacity() {
+                all.retain(|_, value| value.strong_count() > 0);
+                // With this room, the searches take linear time in all.
+                let living = all.len();
+                all.reserve(living);
+            }
+            let value = Arc::default();
+            all.insert(name.to_owned(), Arc::downgrade(&value));
+            value
+        })
+    }
+
+    /// The value for the namespace of a route's source.
+    pub fn of_namespace(&self, source: &str) -> Arc<T> {
+        self.get(source.split('/').next().unwrap_or_default())
+    }
+}
