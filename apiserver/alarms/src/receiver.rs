@@ -92,7 +92,7 @@ impl Receiver {
             Err(failure) => return Delivery { failure: Some(failure), ..Delivery::default() },
         };
         let status = response.status();
-        let retry_after = Duration::from_secs(http::demanded_pause_seconds(response.headers()));
+        let retry_after = Duration::from_secs(http::retry_after_seconds(response.headers()));
         let body = start_of_body(response).await;
         let answer = self.shown(&body);
         let failure = if !status.is_success() {

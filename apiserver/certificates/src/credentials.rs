@@ -50,14 +50,14 @@ impl ExternalAccount {
 
 /// A user and a password for HTTP's basic authentication.
 #[derive(Clone)]
-pub(crate) struct Login {
+pub(crate) struct BasicAuth {
     pub user: String,
     pub password: String,
 }
 
-impl Login {
+impl BasicAuth {
     /// Reads `USER:PASSWORD`.
-    pub fn read(text: &str) -> Option<Login> {
-        text.split_once(':').map(|(user, password)| Login { user: user.to_owned(), password: password.to_owned() })
+    pub fn read(text: &str) -> Option<BasicAuth> {
+        text.split_once(':').map(|(user, password)| BasicAuth { user: user.to_owned(), password: password.to_owned() })
     }
 }

@@ -4,29 +4,29 @@ use minipod_clock::Timers;
 use minipod_routing::{HTTP_PORT, HTTPS_PORT, SETTINGS};
 
 use crate::{
-    acme::{Failure, Window},
-    authority::Authority,
-    leaf::{self, DAY, EARLIEST, Pair, Validity},
-    record::{Attempt, Record, Signer},
-    schedule::{self, CLOCK_SKEW, time_of_order, time_of_question},
-    settings::{Acme, Method, Settings},
+    acme::{AcmeError, RenewalWindow},
+    leaf::{self, CertificatePair, DAY, EARLIEST, Validity},
+    record::{Attempt, CertificateRecord, Signer},
+    schedule::{self, CLOCK_SKEW, time_of_ari_poll, time_of_order},
+    settings::{AcmeSettings, ChallengeType, Settings},
+    site_ca::SiteCa,
     text::time,
 };
 
 /// A certificate stays this long after its last route, so that an Ingress that is created again needs no order.
-const KEPT: i64 = 7 * DAY;
+const UNUSED_RETENTION: i64 = 7 * DAY;
 
 /// The next step for a host.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Step {
-    /// Store the result of [`Situation::issue`].
+pub enum CertificateStep {
+    /// Store the result of [`CertificatePlanner::issue`].
     Issue,
     /// Store this record. It has the same certificate.
-    Store(Box<Record>),
-    /// Store the result of [`Situation::begin`], and then ask the CA.
+    Store(Box<CertificateRecord>),
+    /// Store the result of [`CertificatePlanner::begin`], and then ask the CA.
     Order,
-    /// Ask the CA when to renew, and store the result of [`Situation::advised`].
-    Ask,
+    /// Ask the CA when to renew, and store the result of [`CertificatePlanner::with_renewal_info`].
+    FetchRenewalInfo,
     /// Delete the Secret.
     Delete,
     /// Do nothing before this time.
@@ -35,24 +35,27 @@ pub enum Step {
 
 /// The next step for a record that no route needs.
 #[must_use]
-pub fn retire(record: &Record, timers: Timers) -> Step {
+pub fn retire(record: &CertificateRecord, timers: Timers) -> CertificateStep {
     let now = timers.now_ms / 1_000;
     let since_ms = record.notes.unused_since.map(|since| since.saturating_mul(1_000));
-    match since_ms.filter(|since_ms| !timers.is_ahead(*since_ms)).map(|since_ms| timers.end_ms(since_ms, KEPT) / 1_000)
+    match since_ms
+        .filter(|since_ms| !timers.is_ahead(*since_ms))
+        .map(|since_ms| timers.end_ms(since_ms, UNUSED_RETENTION) / 1_000)
     {
-        Some(end) if now >= end => Step::Delete,
-        Some(end) => Step::Wait(end),
+        Some(end) if now >= end => CertificateStep::Delete,
+        Some(end) => CertificateStep::Wait(end),
         None => {
             let mut record = stopped(record.clone());
             record.notes.unused_since = Some(now);
-            record.state = format!("no route needs the certificate, so it is deleted at {}", time(now + KEPT));
+            record.state =
+                format!("no route needs the certificate, so it is deleted at {}", time(now + UNUSED_RETENTION));
             record.problem = None;
-            Step::Store(Box::new(record))
+            CertificateStep::Store(Box::new(record))
         }
     }
 }
 
-fn stopped(mut record: Record) -> Record {
+fn stopped(mut record: CertificateRecord) -> CertificateRecord {
     record.challenge = None;
     if let Some(attempt) = &mut record.notes.attempt {
         attempt.is_running = false;
@@ -62,11 +65,11 @@ fn stopped(mut record: Record) -> Record {
 
 /// All that the decisions for the hosts of routes depend on.
 #[derive(Clone, Copy)]
-pub struct Situation<'a> {
+pub struct CertificatePlanner<'a> {
     /// The administrator's settings.
     pub settings: &'a Settings,
     /// The cluster's CA for sites.
-    pub authority: &'a Authority,
+    pub authority: &'a SiteCa,
     /// Whether a gateway listens at port 80.
     pub has_http: bool,
     /// Whether a gateway listens at port 443.
@@ -75,34 +78,34 @@ pub struct Situation<'a> {
     pub now: i64,
 }
 
-impl<'a> Situation<'a> {
+impl<'a> CertificatePlanner<'a> {
     /// The next step for a host that a route needs a certificate for.
     #[must_use]
-    pub fn decide(&self, stored: Option<&Record>) -> Step {
+    pub fn decide(&self, stored: Option<&CertificateRecord>) -> CertificateStep {
         let Some((record, validity)) = stored.and_then(|record| Some((record, record.validity?))) else {
-            return Step::Issue;
+            return CertificateStep::Issue;
         };
         let issue_at = self.time_of_issue(record, validity);
         if issue_at <= self.now {
-            return Step::Issue;
+            return CertificateStep::Issue;
         }
 
         let described = self.described(record.clone());
         if described != *record {
-            return Step::Store(Box::new(described));
+            return CertificateStep::Store(Box::new(described));
         }
 
-        let Some(acme) = self.usable_acme(&record.host) else { return Step::Wait(issue_at) };
-        match (time_of_order(record, acme), time_of_question(record, acme, self.now)) {
-            (order_at, _) if order_at <= self.now => Step::Order,
-            (_, ask_at) if ask_at <= self.now => Step::Ask,
-            (order_at, ask_at) => Step::Wait(issue_at.min(order_at).min(ask_at)),
+        let Some(acme) = self.usable_acme(&record.host) else { return CertificateStep::Wait(issue_at) };
+        match (time_of_order(record, acme), time_of_ari_poll(record, acme, self.now)) {
+            (order_at, _) if order_at <= self.now => CertificateStep::Order,
+            (_, ask_at) if ask_at <= self.now => CertificateStep::FetchRenewalInfo,
+            (order_at, ask_at) => CertificateStep::Wait(issue_at.min(order_at).min(ask_at)),
         }
     }
 
     /// The CA that an API server may ask for a host's certificate.
     #[must_use]
-    pub fn usable_acme(&self, host: &str) -> Option<&'a Acme> {
+    pub fn usable_acme(&self, host: &str) -> Option<&'a AcmeSettings> {
         self.settings.acme_for(host).filter(|acme| self.obstacle(acme, host).is_none())
     }
 
@@ -110,8 +113,8 @@ impl<'a> Situation<'a> {
     ///
     /// # Errors
     /// When the host is no name, or the random generator fails.
-    pub fn issue(&self, host: &str, stored: Option<&Record>) -> Result<Record, rcgen::Error> {
-        let mut record = Record { host: host.to_owned(), ..stored.cloned().unwrap_or_default() };
+    pub fn issue(&self, host: &str, stored: Option<&CertificateRecord>) -> Result<CertificateRecord, rcgen::Error> {
+        let mut record = CertificateRecord { host: host.to_owned(), ..stored.cloned().unwrap_or_default() };
         record.notes.signer = self.own_signer(host);
         record.is_requested = false;
         record.pair = match record.notes.signer {
@@ -124,7 +127,7 @@ impl<'a> Situation<'a> {
 
     /// The record at the start of an attempt to get a certificate by ACME.
     #[must_use]
-    pub fn begin(&self, mut record: Record, acme: &Acme) -> Record {
+    pub fn begin(&self, mut record: CertificateRecord, acme: &AcmeSettings) -> CertificateRecord {
         let last = record.notes.attempt.take().filter(|last| last.directory == acme.directory).unwrap_or_default();
         let settings = acme.fingerprint().to_owned();
         let (count, outages) = if last.settings == settings { (last.count, last.outages) } else { (0, 0) };
@@ -138,7 +141,7 @@ impl<'a> Situation<'a> {
             count,
             outages,
             since: self.now,
-            pause: schedule::pause_after_refusal(count, record.validity, self.now),
+            pause: schedule::backoff_after_rejection(count, record.validity, self.now),
             demanded_pause: 0,
             is_running: true,
             order: last.order,
@@ -149,7 +152,7 @@ impl<'a> Situation<'a> {
 
     /// The record at the end of an attempt.
     #[must_use]
-    pub fn end(&self, record: Record, outcome: Result<Pair, Failure>) -> Record {
+    pub fn end(&self, record: CertificateRecord, outcome: Result<CertificatePair, AcmeError>) -> CertificateRecord {
         let mut record = stopped(record);
         let attempt = record.notes.attempt.get_or_insert_default();
         attempt.since = self.now;
@@ -159,7 +162,7 @@ impl<'a> Situation<'a> {
                 record.pair = pair;
                 record.notes.signer = Signer::Acme(attempt.directory.clone());
                 record.notes.advice = None;
-                attempt.pause = schedule::pause_after_success(record.validity);
+                attempt.pause = schedule::cooldown_after_success(record.validity);
                 (attempt.count, attempt.outages, attempt.order, attempt.failure) = (0, 0, None, None);
             }
             Err(failure) => {
@@ -167,7 +170,7 @@ impl<'a> Situation<'a> {
                 if failure.keeps_order {
                     attempt.count = attempt.count.saturating_sub(1);
                     attempt.outages = attempt.outages.saturating_add(1);
-                    attempt.pause = schedule::pause_after_outage(attempt.outages, record.validity, self.now);
+                    attempt.pause = schedule::backoff_after_outage(attempt.outages, record.validity, self.now);
                 } else {
                     attempt.order = None;
                 }
@@ -180,8 +183,12 @@ impl<'a> Situation<'a> {
 
     /// The record after a question for advice.
     #[must_use]
-    pub fn advised(&self, mut record: Record, answer: Result<Option<Window>, Failure>) -> Record {
-        record.notes.advice = Some(schedule::advice(&record, answer, self.now));
+    pub fn with_renewal_info(
+        &self,
+        mut record: CertificateRecord,
+        response: Result<Option<RenewalWindow>, AcmeError>,
+    ) -> CertificateRecord {
+        record.notes.advice = Some(schedule::advice(&record, response, self.now));
         record
     }
 
@@ -190,7 +197,7 @@ impl<'a> Situation<'a> {
     }
 
     /// The time at which the cluster replaces a certificate by one of its own.
-    fn time_of_issue(&self, record: &Record, validity: Validity) -> i64 {
+    fn time_of_issue(&self, record: &CertificateRecord, validity: Validity) -> i64 {
         match (&record.notes.signer, self.own_signer(&record.host)) {
             _ if record.is_requested && self.settings.acme_for(&record.host).is_none() => i64::MIN,
             // If a CA's certificate seems expired, our clock may be wrong. A self-signed one would be no better.
@@ -203,7 +210,7 @@ impl<'a> Situation<'a> {
     }
 
     /// The reason why an order would fail or do harm.
-    fn obstacle(&self, acme: &Acme, host: &str) -> Option<String> {
+    fn obstacle(&self, acme: &AcmeSettings, host: &str) -> Option<String> {
         if !self.settings.problems.is_empty() {
             return Some(format!(
                 "nothing is ordered while the ConfigMap {SETTINGS} has an invalid value; see its events"
@@ -212,17 +219,17 @@ impl<'a> Situation<'a> {
 
         let method = acme.method_for(host);
         let port = match method {
-            Method::Http if !self.has_http => HTTP_PORT,
-            Method::TlsAlpn if !self.has_https => HTTPS_PORT,
+            ChallengeType::Http if !self.has_http => HTTP_PORT,
+            ChallengeType::TlsAlpn if !self.has_https => HTTPS_PORT,
             _ => return None,
         };
         Some(format!("the challenge {} needs port {port}, and no gateway listens there", method.name()))
     }
 
     /// The record of a host that is in use, with the texts for this situation.
-    fn described(&self, mut record: Record) -> Record {
+    fn described(&self, mut record: CertificateRecord) -> CertificateRecord {
         record.notes.unused_since = None;
-        let settings = self.usable_acme(&record.host).map(Acme::fingerprint);
+        let settings = self.usable_acme(&record.host).map(AcmeSettings::fingerprint);
         if !record.notes.attempt.as_ref().is_some_and(|it| it.is_running && Some(&*it.settings) == settings) {
             record = stopped(record);
         }
@@ -235,7 +242,7 @@ impl<'a> Situation<'a> {
         record
     }
 
-    fn state(&self, record: &Record) -> String {
+    fn state(&self, record: &CertificateRecord) -> String {
         let end = time(record.validity.map_or(0, |validity| validity.end));
         let reason = match (&record.notes.signer, self.settings.acme_for(&record.host)) {
             (Signer::Cluster(_), _) => {
@@ -251,7 +258,7 @@ impl<'a> Situation<'a> {
         format!("the certificate is self-signed, because {reason}")
     }
 
-    fn problem(&self, record: &Record) -> Option<String> {
+    fn problem(&self, record: &CertificateRecord) -> Option<String> {
         let acme = self.settings.acme_for(&record.host)?;
         if let Some(obstacle) = self.obstacle(acme, &record.host) {
             return Some(obstacle);

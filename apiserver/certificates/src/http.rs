@@ -18,9 +18,9 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// keeps none of them, and an authority that was just installed counts without a restart.
 #[must_use]
 pub fn machine_roots_with(pem: &str) -> RootCertStore {
-    let mut authorities = read_machine_roots();
-    authorities.extend(roots(pem).into_iter().flat_map(|own| own.roots));
-    authorities
+    let mut ca_bundle = read_machine_roots();
+    ca_bundle.extend(roots(pem).into_iter().flat_map(|own| own.roots));
+    ca_bundle
 }
 
 /// The authorities for a URL without TLS. This spares reading those of the machine.
@@ -59,7 +59,7 @@ pub fn cause_of(error: reqwest::Error) -> String {
 
 /// The seconds of the header `Retry-After`; 0 without a valid one.
 #[must_use]
-pub fn demanded_pause_seconds(headers: &HeaderMap) -> u64 {
+pub fn retry_after_seconds(headers: &HeaderMap) -> u64 {
     let [text, date] = [RETRY_AFTER, DATE].map(|name| headers.get(name).and_then(|value| value.to_str().ok()));
     let text = text.unwrap_or_default();
     // The server's own time counts, because our clock may be wrong.

@@ -19,20 +19,20 @@ pub(crate) const DAY: i64 = 86_400;
 /// 2025-01-01. A clock that shows an earlier time is wrong, as after the start of a machine without a battery.
 pub(crate) const EARLIEST: i64 = 1_735_689_600;
 /// A user must accept a self-signed certificate again after each renewal, so it lives long. Browsers allow 398 days.
-const SELF_SIGNED_LIFE: i64 = 365 * DAY;
+const SELF_SIGNED_LIFETIME: i64 = 365 * DAY;
 /// The name in the default certificate.
 const NO_HOST: &str = "default.invalid";
 
 /// A certificate with its key.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Pair {
+pub struct CertificatePair {
     /// The certificate and its issuers, as PEM.
     pub chain: String,
     /// The private key, as PEM.
     pub key: String,
 }
 
-impl fmt::Debug for Pair {
+impl fmt::Debug for CertificatePair {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pair").finish_non_exhaustive()
     }
@@ -51,15 +51,15 @@ impl Validity {
     /// The time after two thirds of the certificate's life.
     #[must_use]
     pub fn renewal(self) -> i64 {
-        self.start + self.life() * 2 / 3
+        self.start + self.lifetime() * 2 / 3
     }
 
-    pub(crate) fn life(self) -> i64 {
+    pub(crate) fn lifetime(self) -> i64 {
         self.end - self.start
     }
 }
 
-impl Pair {
+impl CertificatePair {
     /// The validity of the certificate; `None` if the certificate is damaged, or not for this host and this key.
     #[must_use]
     pub fn validity(&self, host: &str) -> Option<Validity> {
@@ -90,20 +90,20 @@ fn name_of(host: &str) -> &str {
 }
 
 /// A certificate for a host that no CA has signed.
-pub(crate) fn self_signed(host: &str, now: i64) -> Result<Pair, rcgen::Error> {
-    sign_itself(&params(host, now, SELF_SIGNED_LIFE)?)
+pub(crate) fn self_signed(host: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
+    sign_itself(&params(host, now, SELF_SIGNED_LIFETIME)?)
 }
 
 /// The certificate that answers a challenge of TLS-ALPN-01 (RFC 8737).
-pub(crate) fn for_challenge(host: &str, answer: &str, now: i64) -> Result<Pair, rcgen::Error> {
+pub(crate) fn for_challenge(host: &str, answer: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
     let mut params = params(host, now, 7 * DAY)?;
     params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest(&SHA256, answer.as_bytes()).as_ref())];
     sign_itself(&params)
 }
 
-pub(crate) fn sign_itself(params: &CertificateParams) -> Result<Pair, rcgen::Error> {
+pub(crate) fn sign_itself(params: &CertificateParams) -> Result<CertificatePair, rcgen::Error> {
     let key = KeyPair::generate()?;
-    Ok(Pair { chain: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
+    Ok(CertificatePair { chain: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
 }
 
 /// The DER of a request for a certificate. `key` is PEM.
@@ -119,7 +119,7 @@ fn named(host: &str) -> Result<CertificateParams, rcgen::Error> {
 }
 
 /// The contents of a host's certificate. rcgen derives the serial number from the key, which is always new.
-pub(crate) fn params(host: &str, now: i64, life: i64) -> Result<CertificateParams, rcgen::Error> {
+pub(crate) fn params(host: &str, now: i64, lifetime: i64) -> Result<CertificateParams, rcgen::Error> {
     let mut params = named(host)?;
     // Clients ignore the common name, and a host may be too long for it.
     params.distinguished_name.push(DnType::CommonName, "minipod gateway");
@@ -129,7 +129,7 @@ pub(crate) fn params(host: &str, now: i64, life: i64) -> Result<CertificateParam
 
     // It begins a day early, because the clocks of clients differ.
     let start = now.max(EARLIEST) - DAY;
-    set_validity(&mut params, Validity { start, end: start + life });
+    set_validity(&mut params, Validity { start, end: start + lifetime });
     Ok(params)
 }
 
@@ -164,8 +164,8 @@ mod tests {
             assert_eq!(pair.validity(host), Some(Validity { start: now - DAY, end: now + 364 * DAY }), "{host}");
             assert_eq!(pair.validity("b.example"), None, "{host}");
             let other = self_signed(host, now).expect("a certificate");
-            assert_eq!(Pair { key: other.key, ..pair.clone() }.validity(host), None, "{host}");
-            assert_eq!(Pair { chain: pair.chain[..200].to_owned(), ..pair }.validity(host), None, "{host}");
+            assert_eq!(CertificatePair { key: other.key, ..pair.clone() }.validity(host), None, "{host}");
+            assert_eq!(CertificatePair { chain: pair.chain[..200].to_owned(), ..pair }.validity(host), None, "{host}");
         }
     }
 }

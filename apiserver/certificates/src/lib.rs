@@ -19,7 +19,6 @@
 #![forbid(unsafe_code)]
 
 pub mod acme;
-mod authority;
 mod credentials;
 mod decide;
 pub mod http;
@@ -27,10 +26,11 @@ mod leaf;
 mod record;
 mod schedule;
 mod settings;
+mod site_ca;
 mod text;
 
-pub use authority::Authority;
-pub use decide::{Situation, Step, retire};
-pub use leaf::{Pair, Validity};
-pub use record::{Order, Record};
-pub use settings::{Acme, Method, Settings, machine_roots};
+pub use decide::{CertificatePlanner, CertificateStep, retire};
+pub use leaf::{CertificatePair, Validity};
+pub use record::{CertificateRecord, Order};
+pub use settings::{AcmeSettings, ChallengeType, Settings, machine_roots};
+pub use site_ca::SiteCa;

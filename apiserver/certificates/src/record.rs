@@ -10,18 +10,18 @@ use minipod_routing::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::leaf::{Pair, Validity};
+use crate::leaf::{CertificatePair, Validity};
 
-/// The key of a Secret's data with the JSON of [`Notes`]. It is no annotation, because an order has a private key.
+/// The key of a Secret's data with the JSON of [`IssuanceState`]. It is no annotation, because an order has a private key.
 const NOTES_KEY: &str = "notes";
 
 /// The contents of one host's Secret.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Record {
+pub struct CertificateRecord {
     /// The host; empty for the default certificate.
     pub host: String,
     /// The certificate that serves.
-    pub pair: Pair,
+    pub pair: CertificatePair,
     /// `None` if the certificate is damaged.
     pub validity: Option<Validity>,
     /// The answer that the gateways give to the CA.
@@ -32,24 +32,24 @@ pub struct Record {
     pub problem: Option<String>,
     /// Whether an administrator has asked for a new certificate.
     pub(crate) is_requested: bool,
-    pub(crate) notes: Notes,
+    pub(crate) notes: IssuanceState,
 }
 
 /// The facts that only API servers read.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Notes {
+pub(crate) struct IssuanceState {
     pub signer: Signer,
     /// The time since which no route needs the certificate.
     pub unused_since: Option<i64>,
     pub attempt: Option<Attempt>,
-    pub advice: Option<Advice>,
+    pub advice: Option<RenewalAdvice>,
 }
 
 /// The CA's last advice on the renewal of the certificate that serves (RFC 9773).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Advice {
+pub(crate) struct RenewalAdvice {
     pub renew_at: Option<i64>,
     /// The start of the pause before the next question.
     pub since: i64,
@@ -108,20 +108,20 @@ impl fmt::Debug for Order {
     }
 }
 
-impl Record {
+impl CertificateRecord {
     /// Reads a Secret by its annotations and its data. Damaged parts count as missing.
     pub fn read<'a>(
         host: &str,
         annotation: impl Fn(&str) -> Option<&'a str>,
         data: impl Fn(&str) -> Option<&'a [u8]>,
-    ) -> Record {
+    ) -> CertificateRecord {
         let text = |key| String::from_utf8_lossy(data(key).unwrap_or_default()).into_owned();
-        let pair = Pair { chain: text(CHAIN_KEY), key: text(PRIVATE_KEY) };
+        let pair = CertificatePair { chain: text(CHAIN_KEY), key: text(PRIVATE_KEY) };
         let challenge = match data(CHALLENGE_KEY).map(Row::from_json) {
             Some(Ok(Row::Challenge(challenge))) => Some(challenge),
             _ => None,
         };
-        Record {
+        CertificateRecord {
             host: host.to_owned(),
             validity: pair.validity(host),
             pair,
@@ -159,9 +159,9 @@ impl Record {
 
     /// The record after the CA has accepted an order.
     #[must_use]
-    pub fn with_order(mut self, order: Order, challenge: Option<Challenge>) -> Record {
+    pub fn with_order(mut self, order: Order, challenge: Option<Challenge>) -> CertificateRecord {
         self.notes.attempt.get_or_insert_default().order = Some(order);
-        Record { challenge, ..self }
+        CertificateRecord { challenge, ..self }
     }
 
     /// The order that an earlier attempt has left.

@@ -3,10 +3,10 @@
 use ring::digest::{SHA256, digest};
 
 use crate::{
-    acme::{Failure, Window},
+    acme::{AcmeError, RenewalWindow},
     leaf::{DAY, Validity},
-    record::{Advice, Attempt, Record},
-    settings::Acme,
+    record::{Attempt, CertificateRecord, RenewalAdvice},
+    settings::AcmeSettings,
 };
 
 pub(crate) const HOUR: i64 = 3_600;
@@ -14,38 +14,41 @@ pub(crate) const HOUR: i64 = 3_600;
 pub(crate) const CLOCK_SKEW: i64 = 300;
 /// The pauses after the first, the second and each further refusal. No hour has more than four attempts, and Let's
 /// Encrypt allows five failures for a name in an hour.
-const PAUSES: [i64; 7] = [30, 300, 900, 2_700, 7_200, 14_400, 28_800];
+const REJECTION_BACKOFFS: [i64; 7] = [30, 300, 900, 2_700, 7_200, 14_400, 28_800];
 /// The pauses while the CA or the nameserver is away.
-const OUTAGE_PAUSES: [i64; 5] = [30, 60, 120, 300, 900];
+const OUTAGE_BACKOFFS: [i64; 5] = [30, 60, 120, 300, 900];
 /// The shortest pause, for a CA whose certificates live only for seconds.
-const MIN_PAUSE: i64 = 10;
+const MIN_BACKOFF: i64 = 10;
 /// The pause between two questions for advice, unless the CA names one.
-const ADVICE_PAUSE: i64 = 6 * HOUR;
+const ARI_POLL_INTERVAL: i64 = 6 * HOUR;
 
 /// The pause after the refusal with this number. It is shorter near the end of the certificate that serves. But with a
 /// life of six days, the shortest of Let's Encrypt, it still keeps that CA's limit.
-pub(crate) fn pause_after_refusal(count: usize, serving: Option<Validity>, now: i64) -> i64 {
-    let longest = serving.map_or(i64::MAX, |it| share_of_rest(it, now).max((it.life() / 200).min(PAUSES[3])));
-    PAUSES[count.clamp(1, PAUSES.len()) - 1].min(longest)
+pub(crate) fn backoff_after_rejection(count: usize, serving: Option<Validity>, now: i64) -> i64 {
+    let longest = serving.map_or(i64::MAX, |it| {
+        quarter_of_remaining_lifetime(it, now).max((it.lifetime() / 200).min(REJECTION_BACKOFFS[3]))
+    });
+    REJECTION_BACKOFFS[count.clamp(1, REJECTION_BACKOFFS.len()) - 1].min(longest)
 }
 
 /// The pause after the outage with this number.
-pub(crate) fn pause_after_outage(count: usize, serving: Option<Validity>, now: i64) -> i64 {
-    OUTAGE_PAUSES[count.clamp(1, OUTAGE_PAUSES.len()) - 1].min(serving.map_or(i64::MAX, |it| share_of_rest(it, now)))
+pub(crate) fn backoff_after_outage(count: usize, serving: Option<Validity>, now: i64) -> i64 {
+    OUTAGE_BACKOFFS[count.clamp(1, OUTAGE_BACKOFFS.len()) - 1]
+        .min(serving.map_or(i64::MAX, |it| quarter_of_remaining_lifetime(it, now)))
 }
 
 /// For a clock that is far ahead each new certificate is old. This pause prevents a chain of orders.
-pub(crate) fn pause_after_success(issued: Option<Validity>) -> i64 {
-    issued.map_or(0, |it| it.life() / 4).max(MIN_PAUSE)
+pub(crate) fn cooldown_after_success(issued: Option<Validity>) -> i64 {
+    issued.map_or(0, |it| it.lifetime() / 4).max(MIN_BACKOFF)
 }
 
 /// A quarter of the remaining life. After the end it grows again.
-fn share_of_rest(validity: Validity, now: i64) -> i64 {
-    ((validity.end - now).abs() / 4).max(MIN_PAUSE)
+fn quarter_of_remaining_lifetime(validity: Validity, now: i64) -> i64 {
+    ((validity.end - now).abs() / 4).max(MIN_BACKOFF)
 }
 
 /// The time of the next attempt to get a certificate by ACME.
-pub(crate) fn time_of_order(record: &Record, acme: &Acme) -> i64 {
+pub(crate) fn time_of_order(record: &CertificateRecord, acme: &AcmeSettings) -> i64 {
     let last = record.notes.attempt.as_ref().filter(|last| last.directory == acme.directory);
     let after = |last: &Attempt, pause: i64| {
         let is_ended = record.is_requested || last.settings != acme.fingerprint();
@@ -69,33 +72,39 @@ pub(crate) fn time_of_order(record: &Record, acme: &Acme) -> i64 {
 }
 
 /// The last tenth of the life stays free for retries, even if the CA advises a later time.
-fn renewal(record: &Record, validity: Validity) -> i64 {
+fn renewal(record: &CertificateRecord, validity: Validity) -> i64 {
     let advised = record.notes.advice.and_then(|advice| advice.renew_at);
-    advised.map_or(validity.renewal(), |time| time.min(validity.end - validity.life() / 10))
+    advised.map_or(validity.renewal(), |time| time.min(validity.end - validity.lifetime() / 10))
 }
 
 /// The time of the next question for advice. RFC 9773 forbids one about an expired certificate.
-pub(crate) fn time_of_question(record: &Record, acme: &Acme, now: i64) -> i64 {
+pub(crate) fn time_of_ari_poll(record: &CertificateRecord, acme: &AcmeSettings, now: i64) -> i64 {
     let is_open = record.attempts() == 0 && record.validity_from(&acme.directory).is_some_and(|it| now < it.end);
     match record.notes.advice {
         _ if !is_open => i64::MAX,
-        Some(Advice { pause: None, .. }) => i64::MAX,
-        Some(Advice { since, pause: Some(pause), .. }) if since <= now + CLOCK_SKEW => since.saturating_add(pause),
+        Some(RenewalAdvice { pause: None, .. }) => i64::MAX,
+        Some(RenewalAdvice { since, pause: Some(pause), .. }) if since <= now + CLOCK_SKEW => {
+            since.saturating_add(pause)
+        }
         _ => i64::MIN,
     }
 }
 
 /// The advice after the CA's answer. After a failure, the last advice holds.
-pub(crate) fn advice(record: &Record, answer: Result<Option<Window>, Failure>, now: i64) -> Advice {
-    let (renew_at, demanded_pause) = match answer {
-        Ok(None) => return Advice::default(),
-        Ok(Some(Window { start, end, demanded_pause })) => {
+pub(crate) fn advice(
+    record: &CertificateRecord,
+    response: Result<Option<RenewalWindow>, AcmeError>,
+    now: i64,
+) -> RenewalAdvice {
+    let (renew_at, demanded_pause) = match response {
+        Ok(None) => return RenewalAdvice::default(),
+        Ok(Some(RenewalWindow { start, end, demanded_pause })) => {
             // The hash spreads the renewals over the window, and gives the same time after each question.
             let share = i64::from(digest(&SHA256, record.pair.chain.as_bytes()).as_ref()[0]);
             (Some(start + (end - start) * share / 256), demanded_pause)
         }
         Err(failure) => (record.notes.advice.and_then(|advice| advice.renew_at), failure.demanded_pause),
     };
-    let pause = if demanded_pause == 0 { ADVICE_PAUSE } else { demanded_pause.clamp(60, DAY) };
-    Advice { renew_at, since: now, pause: Some(pause) }
+    let pause = if demanded_pause == 0 { ARI_POLL_INTERVAL } else { demanded_pause.clamp(60, DAY) };
+    RenewalAdvice { renew_at, since: now, pause: Some(pause) }
 }

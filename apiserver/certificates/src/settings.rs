@@ -11,7 +11,7 @@ use rustls::{
 };
 
 use crate::{
-    credentials::{ExternalAccount, Login, TsigKey},
+    credentials::{BasicAuth, ExternalAccount, TsigKey},
     text::{hex, printable},
 };
 
@@ -30,7 +30,7 @@ pub struct Settings {
     /// The domains that the cluster's CA signs for, in order.
     pub private_domains: Vec<String>,
     /// The CA for public names.
-    pub acme: Option<Acme>,
+    pub acme: Option<AcmeSettings>,
     /// One message for each invalid value. While there is one, nothing is ordered: after a slip in `private-domains`, a
     /// private name must not reach the public logs of certificates.
     pub problems: Vec<String>,
@@ -38,15 +38,15 @@ pub struct Settings {
 
 /// The settings for a CA that speaks ACME.
 #[derive(Clone)]
-pub struct Acme {
+pub struct AcmeSettings {
     /// The URL of its directory.
     pub directory: String,
     /// The address for its messages.
     pub email: Option<String>,
     /// The PEM of the authorities that may sign its HTTPS. `None`: those of the machine.
-    pub authorities: Option<String>,
+    pub ca_bundle: Option<String>,
     /// How it checks a name, unless [`Dns::domains`] excludes the name.
-    method: Method,
+    method: ChallengeType,
     pub(crate) profile: Option<String>,
     pub(crate) external_account: Option<ExternalAccount>,
     pub(crate) dns: Option<Dns>,
@@ -71,12 +71,12 @@ pub(crate) enum Provider {
     /// Updates by RFC 2136 to `HOST:PORT`.
     Nameserver(String, Box<TsigKey>),
     /// Calls of an HTTP server.
-    Call(Url, Option<Login>),
+    Webhook(Url, Option<BasicAuth>),
 }
 
 /// The type of ACME's challenge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Method {
+pub enum ChallengeType {
     /// A file at port 80.
     Http,
     /// A certificate at port 443.
@@ -85,28 +85,28 @@ pub enum Method {
     Dns,
 }
 
-impl Method {
+impl ChallengeType {
     /// The name in the settings, and in ACME.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Method::Http => "http-01",
-            Method::TlsAlpn => "tls-alpn-01",
-            Method::Dns => "dns-01",
+            ChallengeType::Http => "http-01",
+            ChallengeType::TlsAlpn => "tls-alpn-01",
+            ChallengeType::Dns => "dns-01",
         }
     }
 }
 
-impl Acme {
+impl AcmeSettings {
     /// A short text that changes with each of these settings.
     #[must_use]
     pub fn fingerprint(&self) -> &str {
         &self.fingerprint
     }
 
-    pub(crate) fn method_for(&self, host: &str) -> Method {
+    pub(crate) fn method_for(&self, host: &str) -> ChallengeType {
         let excludes = |dns: &Dns| !dns.domains.is_empty() && !dns.domains.iter().any(|it| is_within(host, it));
-        if self.dns.as_ref().is_some_and(excludes) { Method::Http } else { self.method }
+        if self.dns.as_ref().is_some_and(excludes) { ChallengeType::Http } else { self.method }
     }
 }
 
@@ -171,18 +171,29 @@ impl<'data> Reader<'_, 'data> {
         domains
     }
 
-    fn acme(&mut self) -> Option<Acme> {
+    fn acme(&mut self) -> Option<AcmeSettings> {
         let directory = self.checked("acme-directory", "write a URL that begins with https://", is_directory);
         let email = self.checked("acme-email", "write one address such as ops@example.org", is_email);
-        let authorities = self.checked("acme-ca", "write one or more certificates as PEM", |pem| roots(pem).is_some());
-        let named = |name: &str| [Method::Http, Method::TlsAlpn, Method::Dns].into_iter().find(|it| it.name() == name);
+        let ca_bundle = self.checked("acme-ca", "write one or more certificates as PEM", |pem| roots(pem).is_some());
+        let named = |name: &str| {
+            [ChallengeType::Http, ChallengeType::TlsAlpn, ChallengeType::Dns].into_iter().find(|it| it.name() == name)
+        };
         let method = self.parsed("acme-challenge", "write http-01, tls-alpn-01 or dns-01", named);
-        let method = method.unwrap_or(Method::Http);
+        let method = method.unwrap_or(ChallengeType::Http);
         let profile = self.checked("acme-profile", "write the name of one of the CA's profiles", |it| is_word(it, 100));
         let external_account = self.credential("eab", "ID:KEY, with the key in base64", false, ExternalAccount::read);
-        let dns = if method == Method::Dns { self.dns() } else { None };
+        let dns = if method == ChallengeType::Dns { self.dns() } else { None };
         let fingerprint = self.fingerprint(method);
-        Some(Acme { directory: directory?, email, authorities, method, profile, external_account, dns, fingerprint })
+        Some(AcmeSettings {
+            directory: directory?,
+            email,
+            ca_bundle,
+            method,
+            profile,
+            external_account,
+            dns,
+            fingerprint,
+        })
     }
 
     fn dns(&mut self) -> Option<Dns> {
@@ -200,11 +211,15 @@ impl<'data> Reader<'_, 'data> {
             }
             (None, Some(_)) => {
                 let advice = "write a URL that begins with https://, or with http:// and a private IPv4 address";
-                let login = self.credential("dns-login", "USER:PASSWORD", false, Login::read);
-                Provider::Call(self.parsed("acme-dns-url", advice, url_of_calls)?, login)
+                let basic_auth = self.credential("dns-login", "USER:PASSWORD", false, BasicAuth::read);
+                Provider::Webhook(self.parsed("acme-dns-url", advice, webhook_url)?, basic_auth)
             }
             _ => {
-                self.refuse("acme-challenge", Method::Dns.name(), "also set either acme-dns-server or acme-dns-url");
+                self.refuse(
+                    "acme-challenge",
+                    ChallengeType::Dns.name(),
+                    "also set either acme-dns-server or acme-dns-url",
+                );
                 return None;
             }
         };
@@ -212,7 +227,7 @@ impl<'data> Reader<'_, 'data> {
     }
 
     /// Settings that version 0.1.2 lacked count only if they are set, so that an upgrade ends no pause.
-    fn fingerprint(&self, method: Method) -> String {
+    fn fingerprint(&self, method: ChallengeType) -> String {
         let mut parts = ["acme-directory", "acme-email", "acme-ca"].map(|it| self.text(it).unwrap_or("")).to_vec();
         parts.push(method.name());
         let later = ["profile", "dns-server", "dns-url", "dns-domains", "dns-alias", "dns-wait"];
@@ -246,14 +261,14 @@ impl Settings {
     #[must_use]
     pub fn is_public(&self, host: &str) -> bool {
         let is_special = SPECIAL_DOMAINS.iter().any(|domain| is_within(host, domain));
-        let uses_dns = self.acme.as_ref().is_some_and(|acme| acme.method_for(host) == Method::Dns);
+        let uses_dns = self.acme.as_ref().is_some_and(|acme| acme.method_for(host) == ChallengeType::Dns);
         let name = host.strip_prefix("*.").filter(|_| uses_dns).unwrap_or(host);
         is_domain(name) && name.contains('.') && !is_special && !self.is_private(host)
     }
 
     /// The CA that a host gets its certificate from by ACME.
     #[must_use]
-    pub fn acme_for(&self, host: &str) -> Option<&Acme> {
+    pub fn acme_for(&self, host: &str) -> Option<&AcmeSettings> {
         self.acme.as_ref().filter(|_| self.is_public(host))
     }
 }
@@ -308,7 +323,7 @@ fn is_directory(text: &str) -> bool {
 }
 
 /// A password must not cross the Internet without TLS.
-fn url_of_calls(text: &str) -> Option<Url> {
+fn webhook_url(text: &str) -> Option<Url> {
     let is_near = |host: &str| host.parse().is_ok_and(|ip: Ipv4Addr| ip.is_loopback() || ip.is_private());
     url(text).filter(|url| url.scheme() == "https" || url.scheme() == "http" && url.host_str().is_some_and(is_near))
 }
@@ -406,7 +421,7 @@ pub(crate) mod tests {
         let settings = settings(&[DNS, more].concat());
         let hosts = ["a.home.example.org", "*.home.example.org", "myhome.example.org", "*.example.org"];
         let methods = hosts.map(|host| Some(settings.acme_for(host)?.method_for(host)));
-        assert_eq!(methods, [Some(Method::Dns), Some(Method::Dns), Some(Method::Http), None]);
+        assert_eq!(methods, [Some(ChallengeType::Dns), Some(ChallengeType::Dns), Some(ChallengeType::Http), None]);
     }
 
     #[test]

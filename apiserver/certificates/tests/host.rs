@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use minipod_apiserver_certificates::{
-    Authority, Order, Record, Settings, Situation, Step,
-    acme::{Client, Failure, Journal},
+    CertificatePlanner, CertificateRecord, CertificateStep, Order, Settings, SiteCa,
+    acme::{AcmeError, Client, Journal},
 };
 use minipod_routing::table::Challenge;
 use tokio::{net::TcpListener, sync::watch};
@@ -15,24 +15,24 @@ pub const NAME: &str = "shop.example.org";
 
 pub struct Host {
     pub settings: BTreeMap<&'static str, String>,
-    pub record: Record,
+    pub record: CertificateRecord,
     /// The challenge that a gateway would get.
     pub published: watch::Sender<Option<Challenge>>,
     /// Whether the attempt is cut off after it has stored a challenge.
     pub is_cut_off: bool,
     /// Each order that the journal has got.
     pub orders: Vec<Order>,
-    authority: Authority,
+    authority: SiteCa,
     now: i64,
 }
 
 impl Host {
-    pub fn new(directory: &str, authorities: &str, published: watch::Sender<Option<Challenge>>) -> Host {
+    pub fn new(directory: &str, ca_bundle: &str, published: watch::Sender<Option<Challenge>>) -> Host {
         let cluster_key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
         let now = jiff::Timestamp::now().as_second();
-        let authority = Authority::restore(&cluster_key, &BTreeMap::new(), &[], now).expect("a CA");
-        let settings = [("acme-directory", directory.to_owned()), ("acme-ca", authorities.to_owned())].into();
-        let record = Record::default();
+        let authority = SiteCa::restore(&cluster_key, &BTreeMap::new(), &[], now).expect("a CA");
+        let settings = [("acme-directory", directory.to_owned()), ("acme-ca", ca_bundle.to_owned())].into();
+        let record = CertificateRecord::default();
         let mut host = Host { settings, record, published, is_cut_off: false, orders: Vec::new(), authority, now };
         host.rename(NAME);
         host
@@ -74,9 +74,10 @@ impl Host {
     /// Asks the CA when to renew.
     pub async fn ask(&mut self) {
         let settings = self.settings();
-        assert_eq!(self.situation(&settings).decide(Some(&self.record)), Step::Ask);
+        assert_eq!(self.situation(&settings).decide(Some(&self.record)), CertificateStep::FetchRenewalInfo);
         let client = Client::new(settings.acme.as_ref().expect("valid settings"), &self.authority);
-        self.record = self.situation(&settings).advised(self.record.clone(), client.advice(&self.record.pair).await);
+        self.record =
+            self.situation(&settings).with_renewal_info(self.record.clone(), client.advice(&self.record.pair).await);
     }
 
     fn settings(&self) -> Settings {
@@ -84,8 +85,8 @@ impl Host {
         Settings::read(&value, &value)
     }
 
-    fn situation<'a>(&'a self, settings: &'a Settings) -> Situation<'a> {
-        Situation { settings, authority: &self.authority, has_http: true, has_https: true, now: self.now }
+    fn situation<'a>(&'a self, settings: &'a Settings) -> CertificatePlanner<'a> {
+        CertificatePlanner { settings, authority: &self.authority, has_http: true, has_https: true, now: self.now }
     }
 
     /// Makes one attempt with a new client. The error is the record's problem.
@@ -101,17 +102,17 @@ impl Host {
     /// The seconds until the next step.
     pub fn pause(&self) -> i64 {
         match self.situation(&self.settings()).decide(Some(&self.record)) {
-            Step::Wait(time) => time - self.now,
+            CertificateStep::Wait(time) => time - self.now,
             step => panic!("{step:?} is due at once"),
         }
     }
 }
 
 impl Journal for Host {
-    async fn store(&mut self, order: &Order, challenge: Option<Challenge>) -> Result<(), Failure> {
+    async fn store(&mut self, order: &Order, challenge: Option<Challenge>) -> Result<(), AcmeError> {
         self.record = self.record.clone().with_order(order.clone(), challenge.clone());
         self.orders.push(order.clone());
         self.published.send_replace(challenge);
-        if self.is_cut_off && self.record.challenge.is_some() { Err(Failure::passing("cut off")) } else { Ok(()) }
+        if self.is_cut_off && self.record.challenge.is_some() { Err(AcmeError::transient("cut off")) } else { Ok(()) }
     }
 }

@@ -6,7 +6,7 @@ mod pebble;
 mod servers;
 
 // Tests.
-mod bad_answers;
+mod bad_responses;
 mod dns;
 mod extensions;
 mod orders;

@@ -82,12 +82,12 @@ pub(super) struct OrderState {
 pub(super) struct Authorization {
     pub status: Status,
     #[serde(default)]
-    pub challenges: Vec<Offer>,
+    pub challenges: Vec<OfferedChallenge>,
 }
 
 /// A challenge that the CA offers.
 #[derive(Deserialize)]
-pub(super) struct Offer {
+pub(super) struct OfferedChallenge {
     pub r#type: String,
     pub url: String,
     pub status: Status,

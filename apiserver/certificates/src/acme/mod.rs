@@ -3,7 +3,7 @@
 //! Each step follows from the state that the CA reports. So any API server can go on with a stored order.
 
 mod dns;
-mod failure;
+mod error;
 mod messages;
 mod transport;
 mod update;
@@ -16,16 +16,16 @@ use ring::digest::{SHA256, digest};
 use serde_json::json;
 use tokio::{sync::OnceCell, time::sleep};
 
-pub use failure::Failure;
+pub use error::AcmeError;
 use messages::{Account, Authorization, Directory, NewAccount, NewOrder, OrderState, RenewalInfo, Status};
-use transport::{Answer, Session, Transport, encode};
+use transport::{AcmeResponse, Session, Transport, encode};
 use update::Change;
 
 use crate::{
-    authority::Authority,
-    leaf::{self, Pair},
-    record::{Order, Record},
-    settings::{Acme, Method},
+    leaf::{self, CertificatePair},
+    record::{CertificateRecord, Order},
+    settings::{AcmeSettings, ChallengeType},
+    site_ca::SiteCa,
 };
 
 /// The time limit of an attempt, without the wait for the DNS.
@@ -42,12 +42,12 @@ pub trait Journal: Send {
         &mut self,
         order: &Order,
         challenge: Option<Challenge>,
-    ) -> impl Future<Output = Result<(), Failure>> + Send;
+    ) -> impl Future<Output = Result<(), AcmeError>> + Send;
 }
 
 /// The client of one CA. Attempts that run at the same time share it, so that they create only one account.
 pub struct Client {
-    settings: Acme,
+    settings: AcmeSettings,
     key: Vec<u8>,
     server: OnceCell<(Transport, Directory)>,
     /// The URL of the account.
@@ -56,7 +56,7 @@ pub struct Client {
 
 /// The time in which a CA wants a certificate to be renewed (RFC 9773), in seconds since 1970.
 #[derive(Debug, Clone, Copy)]
-pub struct Window {
+pub struct RenewalWindow {
     pub(crate) start: i64,
     pub(crate) end: i64,
     /// The seconds of the header `Retry-After`.
@@ -66,7 +66,7 @@ pub struct Window {
 impl Client {
     /// Makes a client. It sends nothing before the first attempt.
     #[must_use]
-    pub fn new(settings: &Acme, authority: &Authority) -> Client {
+    pub fn new(settings: &AcmeSettings, authority: &SiteCa) -> Client {
         let key = authority.account_key().to_vec();
         Client { settings: settings.clone(), key, server: OnceCell::new(), account: OnceCell::new() }
     }
@@ -75,19 +75,23 @@ impl Client {
     ///
     /// # Errors
     /// When the CA cannot be reached or refuses, the DNS cannot be changed, or the journal fails.
-    pub async fn obtain(&self, record: &Record, journal: &mut impl Journal) -> Result<Pair, Failure> {
+    pub async fn obtain(
+        &self,
+        record: &CertificateRecord,
+        journal: &mut impl Journal,
+    ) -> Result<CertificatePair, AcmeError> {
         let settings = &self.settings;
         let host = record.host.as_str();
         let mut proof = record.order().and_then(|order| order.proof.clone());
         let attempt = async {
             let (transport, directory) = self.server().await?;
-            let account = self.account.get_or_try_init(|| self.log_in()).await?;
+            let account = self.account.get_or_try_init(|| self.find_or_create_account()).await?;
             let session = Session { transport, directory, account: Some(account), nonce: None };
             Attempt { session, host, settings, proof: &mut proof }.run(record, journal).await
         };
 
         let limit = ATTEMPT_TIMEOUT + dns_wait(settings);
-        let late = || Failure::passing(format!("the CA has not finished within {} s", limit.as_secs()));
+        let late = || AcmeError::transient(format!("the CA has not finished within {} s", limit.as_secs()));
         let outcome = tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| Err(late()));
         if let Some(proof) = proof.filter(|_| !outcome.as_ref().is_err_and(|failure| failure.keeps_order)) {
             // A record that stays proves nothing for another order, so a failure must not cost the certificate.
@@ -101,37 +105,38 @@ impl Client {
     ///
     /// # Errors
     /// When the CA cannot be reached, refuses, or names no valid window.
-    pub async fn advice(&self, pair: &Pair) -> Result<Option<Window>, Failure> {
+    pub async fn advice(&self, pair: &CertificatePair) -> Result<Option<RenewalWindow>, AcmeError> {
         let (transport, directory) = self.server().await?;
         let Some((url, id)) = directory.renewal_info.as_ref().zip(pair.id()) else { return Ok(None) };
         let answer = transport.get(&format!("{}/{id}", url.trim_end_matches('/'))).await?;
         let window = answer.json::<RenewalInfo>()?.suggested_window;
         match [window.start, window.end].map(|time| time.parse().map(Timestamp::as_second)) {
             [Ok(start), Ok(end)] if start < end => {
-                Ok(Some(Window { start, end, demanded_pause: answer.demanded_pause() }))
+                Ok(Some(RenewalWindow { start, end, demanded_pause: answer.demanded_pause() }))
             }
-            _ => Err(Failure::lasting("the CA's window for the renewal is invalid")),
+            _ => Err(AcmeError::permanent("the CA's window for the renewal is invalid")),
         }
     }
 
-    async fn server(&self) -> Result<&(Transport, Directory), Failure> {
+    async fn server(&self) -> Result<&(Transport, Directory), AcmeError> {
         let connect = || async {
-            let transport = Transport::new(&self.settings, &self.key).map_err(Failure::lasting)?;
+            let transport = Transport::new(&self.settings, &self.key).map_err(AcmeError::permanent)?;
             let directory = transport.get(&self.settings.directory).await?.json()?;
             Ok((transport, directory))
         };
         // A proxy before a CA that is away can give any answer, and no limit counts this request.
-        self.server.get_or_try_init(connect).await.map_err(|failure| Failure { keeps_order: true, ..failure })
+        self.server.get_or_try_init(connect).await.map_err(|failure| AcmeError { keeps_order: true, ..failure })
     }
 
     /// Finds the account of the key, or creates it.
-    async fn log_in(&self) -> Result<String, Failure> {
+    async fn find_or_create_account(&self) -> Result<String, AcmeError> {
         let (transport, directory) = self.server().await?;
         let contact: Vec<_> = self.settings.email.iter().map(|email| format!("mailto:{email}")).collect();
         let mut session = Session { transport, directory, account: None, nonce: None };
         let binding = self.settings.external_account.as_ref().map(|it| transport.binding(it, &directory.new_account));
-        let wish = NewAccount { terms_of_service_agreed: true, contact: &contact, external_account_binding: binding };
-        let answer = session.post(&directory.new_account, Some(&json!(wish))).await?;
+        let order_request =
+            NewAccount { terms_of_service_agreed: true, contact: &contact, external_account_binding: binding };
+        let answer = session.post(&directory.new_account, Some(&json!(order_request))).await?;
         let account = answer.location()?;
 
         // A CA ignores the contact in a request for an account that exists.
@@ -143,20 +148,24 @@ impl Client {
     }
 }
 
-fn dns_wait(settings: &Acme) -> Duration {
+fn dns_wait(settings: &AcmeSettings) -> Duration {
     settings.dns.as_ref().map_or(Duration::ZERO, |dns| dns.wait)
 }
 
 struct Attempt<'a> {
     session: Session<'a>,
     host: &'a str,
-    settings: &'a Acme,
+    settings: &'a AcmeSettings,
     /// The value of the TXT record that the order may have in the DNS.
     proof: &'a mut Option<String>,
 }
 
 impl Attempt<'_> {
-    async fn run(&mut self, record: &Record, journal: &mut impl Journal) -> Result<Pair, Failure> {
+    async fn run(
+        &mut self,
+        record: &CertificateRecord,
+        journal: &mut impl Journal,
+    ) -> Result<CertificatePair, AcmeError> {
         let (order, mut answer) = match record.order() {
             Some(order) => (order.clone(), self.session.post(&order.url, None).await?),
             None => self.create(record, journal).await?,
@@ -185,7 +194,10 @@ impl Attempt<'_> {
 
             let demanded_pause = answer.demanded_pause();
             if demanded_pause > MAX_POLL_INTERVAL_S {
-                return Err(Failure { demanded_pause, ..Failure::passing("the CA needs more time for the order") });
+                return Err(AcmeError {
+                    demanded_pause,
+                    ..AcmeError::transient("the CA needs more time for the order")
+                });
             }
 
             sleep(Duration::from_secs(pause.max(demanded_pause).unsigned_abs())).await;
@@ -194,24 +206,29 @@ impl Attempt<'_> {
         }
     }
 
-    async fn create(&mut self, record: &Record, journal: &mut impl Journal) -> Result<(Order, Answer), Failure> {
+    async fn create(
+        &mut self,
+        record: &CertificateRecord,
+        journal: &mut impl Journal,
+    ) -> Result<(Order, AcmeResponse), AcmeError> {
         let directory = self.session.directory;
         let profile = self.settings.profile.as_deref();
         let offered: Vec<_> = directory.meta.iter().flat_map(|meta| &meta.profiles).flat_map(|it| it.keys()).collect();
 
         // A CA without profiles would ignore the field.
         if let Some(profile) = profile.filter(|profile| !offered.iter().any(|name| name == profile)) {
-            return Err(Failure::lasting(format!("acme-profile is {profile}, but the CA offers {offered:?}")));
+            return Err(AcmeError::permanent(format!("acme-profile is {profile}, but the CA offers {offered:?}")));
         }
 
         let is_renewal = directory.renewal_info.is_some() && record.validity_from(&self.settings.directory).is_some();
         let replaces = record.pair.id().filter(|_| is_renewal);
-        let mut wish = NewOrder { identifiers: json!([{"type": "dns", "value": self.host}]), profile, replaces };
-        let mut answer = self.session.post(&directory.new_order, Some(&json!(wish))).await;
+        let mut order_request =
+            NewOrder { identifiers: json!([{"type": "dns", "value": self.host}]), profile, replaces };
+        let mut answer = self.session.post(&directory.new_order, Some(&json!(order_request))).await;
 
         // A CA refuses to replace a certificate twice, or for another account.
-        if answer.as_ref().is_err_and(|failure| !failure.keeps_order) && wish.replaces.take().is_some() {
-            answer = self.session.post(&directory.new_order, Some(&json!(wish))).await;
+        if answer.as_ref().is_err_and(|failure| !failure.keeps_order) && order_request.replaces.take().is_some() {
+            answer = self.session.post(&directory.new_order, Some(&json!(order_request))).await;
         }
 
         let answer = answer?;
@@ -221,9 +238,9 @@ impl Attempt<'_> {
     }
 
     /// An order for one name has one authorization.
-    async fn authorization(&mut self, state: &OrderState) -> Result<Authorization, Failure> {
+    async fn authorization(&mut self, state: &OrderState) -> Result<Authorization, AcmeError> {
         let url =
-            state.authorizations.first().ok_or_else(|| Failure::lasting("the CA's order has no authorization"))?;
+            state.authorizations.first().ok_or_else(|| AcmeError::permanent("the CA's order has no authorization"))?;
         self.session.post(url, None).await?.json()
     }
 
@@ -232,7 +249,7 @@ impl Attempt<'_> {
         state: &OrderState,
         order: &Order,
         journal: &mut impl Journal,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AcmeError> {
         let authorization = self.authorization(state).await?;
         if authorization.status != Status::Pending {
             return Ok(());
@@ -240,7 +257,9 @@ impl Attempt<'_> {
 
         let name = self.settings.method_for(self.host).name();
         let Some(offer) = authorization.challenges.into_iter().find(|offer| offer.r#type == name) else {
-            return Err(Failure::lasting(format!("the CA does not offer the challenge {name}; change acme-challenge")));
+            return Err(AcmeError::permanent(format!(
+                "the CA does not offer the challenge {name}; change acme-challenge"
+            )));
         };
 
         self.publish(offer.token, order, journal).await?;
@@ -251,24 +270,24 @@ impl Attempt<'_> {
     }
 
     /// Returns when the CA can find the answer to its challenge.
-    async fn publish(&mut self, token: String, order: &Order, journal: &mut impl Journal) -> Result<(), Failure> {
+    async fn publish(&mut self, token: String, order: &Order, journal: &mut impl Journal) -> Result<(), AcmeError> {
         // The token becomes a part of a path and of a page.
         let is_plain = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_');
         if !is_plain || !(1..=256).contains(&token.len()) {
-            return Err(Failure::lasting(format!("the CA's token is invalid: {token}")));
+            return Err(AcmeError::permanent(format!("the CA's token is invalid: {token}")));
         }
 
         let host = self.host.to_owned();
         let answer = format!("{token}.{}", self.session.transport.thumbprint());
         let challenge = match self.settings.method_for(&host) {
-            Method::Http => Challenge { host, token, answer, certificate: None },
-            Method::TlsAlpn => {
+            ChallengeType::Http => Challenge { host, token, answer, certificate: None },
+            ChallengeType::TlsAlpn => {
                 let now = Timestamp::try_from(minipod_clock::now()).map_or(0, Timestamp::as_second);
-                let Pair { chain, key } = leaf::for_challenge(&host, &answer, now)?;
+                let CertificatePair { chain, key } = leaf::for_challenge(&host, &answer, now)?;
                 let certificate = Certificate { name: format!("challenge/{host}"), chain, key };
                 Challenge { host, certificate: Some(certificate), ..Challenge::default() }
             }
-            Method::Dns => {
+            ChallengeType::Dns => {
                 let proof = self.proof.insert(encode(digest(&SHA256, answer.as_bytes())));
                 journal.store(&Order { proof: Some(proof.clone()), ..order.clone() }, None).await?;
                 dns::change(self.settings, &host, proof, Change::Add).await?;
@@ -280,21 +299,21 @@ impl Attempt<'_> {
     }
 
     /// The reason of an invalid order. The challenge has a more exact one than the order.
-    async fn refusal(&mut self, state: OrderState) -> Failure {
+    async fn refusal(&mut self, state: OrderState) -> AcmeError {
         let offers = self.authorization(&state).await.map(|it| it.challenges).unwrap_or_default();
-        Failure::lasting(match offers.into_iter().find_map(|offer| offer.error) {
+        AcmeError::permanent(match offers.into_iter().find_map(|offer| offer.error) {
             Some(problem) => format!("the CA could not check the host: {problem}"),
             None => format!("the CA has given the order up: {}", state.error.unwrap_or_default()),
         })
     }
 
-    async fn download(&mut self, state: OrderState, order: Order) -> Result<Pair, Failure> {
-        let url = state.certificate.ok_or_else(|| Failure::lasting("the CA's order has no certificate"))?;
+    async fn download(&mut self, state: OrderState, order: Order) -> Result<CertificatePair, AcmeError> {
+        let url = state.certificate.ok_or_else(|| AcmeError::permanent("the CA's order has no certificate"))?;
         let chain = String::from_utf8(self.session.post(&url, None).await?.body).unwrap_or_default();
-        let pair = Pair { chain, key: order.key };
+        let pair = CertificatePair { chain, key: order.key };
         match pair.validity(self.host) {
             Some(_) => Ok(pair),
-            None => Err(Failure::lasting("the CA's certificate is damaged, or not for this host and its key")),
+            None => Err(AcmeError::permanent("the CA's certificate is damaged, or not for this host and its key")),
         }
     }
 }

@@ -16,24 +16,24 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
 use super::{
-    failure::Failure,
+    error::AcmeError,
     messages::{Directory, Problem},
 };
 use crate::{
     credentials::ExternalAccount,
     http,
     leaf::DAY,
-    settings::{Acme, machine_roots, roots},
+    settings::{AcmeSettings, machine_roots, roots},
 };
 
 /// The largest answer. A chain of certificates has about 5 KiB.
-const ANSWER_BYTES: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// The longest URL. That of an order is stored.
 const URL_BYTES: usize = 2_000;
 /// A CA may refuse any nonce, and then sends a new one.
 const NONCE_TRIES: usize = 20;
 /// The longest `Retry-After` that counts. The limits of Let's Encrypt are those of a week.
-const MAX_DEMANDED_PAUSE: i64 = 7 * DAY;
+const MAX_RETRY_AFTER: i64 = 7 * DAY;
 
 pub(super) fn encode(bytes: impl AsRef<[u8]>) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(bytes)
@@ -47,7 +47,7 @@ pub(super) struct Transport {
 }
 
 /// An answer of the CA.
-pub(super) struct Answer {
+pub(super) struct AcmeResponse {
     status: StatusCode,
     headers: HeaderMap,
     pub body: Vec<u8>,
@@ -64,8 +64,8 @@ pub(super) struct Session<'a> {
 
 impl Transport {
     /// `key` is PKCS #8.
-    pub fn new(settings: &Acme, key: &[u8]) -> Result<Transport, Box<dyn Error>> {
-        let roots = match &settings.authorities {
+    pub fn new(settings: &AcmeSettings, key: &[u8]) -> Result<Transport, Box<dyn Error>> {
+        let roots = match &settings.ca_bundle {
             Some(pem) => roots(pem).ok_or("acme-ca has no certificate")?,
             None => machine_roots().clone(),
         };
@@ -76,7 +76,7 @@ impl Transport {
     }
 
     /// Reads a resource that needs no account.
-    pub async fn get(&self, url: &str) -> Result<Answer, Failure> {
+    pub async fn get(&self, url: &str) -> Result<AcmeResponse, AcmeError> {
         self.send(Method::GET, url, None).await?.accepted()
     }
 
@@ -100,11 +100,13 @@ impl Transport {
         json!({"crv": "P-256", "kty": "EC", "x": encode(x), "y": encode(y)})
     }
 
-    async fn send(&self, method: Method, url: &str, body: Option<String>) -> Result<Answer, Failure> {
+    async fn send(&self, method: Method, url: &str, body: Option<String>) -> Result<AcmeResponse, AcmeError> {
         // An answer or a stored order must not lead the API server to another machine.
         let is_own = |parsed: &Url| parsed.origin() == self.directory.origin() && url.len() <= URL_BYTES;
         let Some(parsed) = Url::parse(url).ok().filter(is_own) else {
-            return Err(Failure::lasting(format!("the CA names a URL outside of the server of its directory: {url}")));
+            return Err(AcmeError::permanent(format!(
+                "the CA names a URL outside of the server of its directory: {url}"
+            )));
         };
 
         let mut request = self.http.request(method, parsed);
@@ -112,51 +114,51 @@ impl Transport {
             request = request.header(CONTENT_TYPE, "application/jose+json").body(body);
         }
 
-        let mut response = request.send().await.map_err(no_answer)?;
+        let mut response = request.send().await.map_err(no_response)?;
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(no_answer)? {
-            if body.len() + chunk.len() > ANSWER_BYTES {
-                return Err(Failure::lasting(format!("the CA's answer has more than {ANSWER_BYTES} bytes")));
+        while let Some(chunk) = response.chunk().await.map_err(no_response)? {
+            if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
+                return Err(AcmeError::permanent(format!("the CA's answer has more than {MAX_RESPONSE_BYTES} bytes")));
             }
             body.extend_from_slice(&chunk);
         }
 
-        Ok(Answer { status: response.status(), headers: response.headers().clone(), body })
+        Ok(AcmeResponse { status: response.status(), headers: response.headers().clone(), body })
     }
 }
 
-fn no_answer(error: reqwest::Error) -> Failure {
+fn no_response(error: reqwest::Error) -> AcmeError {
     unreachable("the CA", error)
 }
 
 /// The failure for a request to `server` that got no answer. It does not show the URL.
-pub(super) fn unreachable(server: &str, error: reqwest::Error) -> Failure {
-    Failure::passing(format!("the API server cannot reach {server}: {}", http::cause_of(error)))
+pub(super) fn unreachable(server: &str, error: reqwest::Error) -> AcmeError {
+    AcmeError::transient(format!("the API server cannot reach {server}: {}", http::cause_of(error)))
 }
 
 impl Session<'_> {
     /// Sends a signed request. One without a payload reads the resource.
-    pub async fn post(&mut self, url: &str, payload: Option<&Json>) -> Result<Answer, Failure> {
+    pub async fn post(&mut self, url: &str, payload: Option<&Json>) -> Result<AcmeResponse, AcmeError> {
         let mut tries = 0;
         loop {
             let nonce = match self.nonce.take() {
                 Some(nonce) => nonce,
                 None => {
-                    let answer =
+                    let response =
                         self.transport.send(Method::HEAD, &self.directory.new_nonce, None).await?.accepted()?;
-                    answer.header("replay-nonce").ok_or_else(|| Failure::passing("the CA sends no nonce"))?
+                    response.header("replay-nonce").ok_or_else(|| AcmeError::transient("the CA sends no nonce"))?
                 }
             };
-            let answer = self.transport.send(Method::POST, url, Some(self.sign(url, &nonce, payload)?)).await?;
-            self.nonce = answer.header("replay-nonce");
+            let response = self.transport.send(Method::POST, url, Some(self.sign(url, &nonce, payload)?)).await?;
+            self.nonce = response.header("replay-nonce");
             tries += 1;
-            if answer.status.is_success() || answer.problem().kind() != "badNonce" || tries == NONCE_TRIES {
-                return answer.accepted();
+            if response.status.is_success() || response.problem().kind() != "badNonce" || tries == NONCE_TRIES {
+                return response.accepted();
             }
         }
     }
 
-    fn sign(&self, url: &str, nonce: &str, payload: Option<&Json>) -> Result<String, Failure> {
+    fn sign(&self, url: &str, nonce: &str, payload: Option<&Json>) -> Result<String, AcmeError> {
         let header = match self.account {
             Some(account) => json!({"alg": "ES256", "nonce": nonce, "url": url, "kid": account}),
             None => json!({"alg": "ES256", "nonce": nonce, "url": url, "jwk": self.transport.public_key()}),
@@ -164,43 +166,44 @@ impl Session<'_> {
         let header = encode(header.to_string());
         let payload = encode(payload.map(Json::to_string).unwrap_or_default());
         let signature = self.transport.key.sign(&SystemRandom::new(), format!("{header}.{payload}").as_bytes());
-        let signature = signature.map_err(|_| Failure::passing("the random generator has failed"))?;
+        let signature = signature.map_err(|_| AcmeError::transient("the random generator has failed"))?;
         Ok(json!({"protected": header, "payload": payload, "signature": encode(signature)}).to_string())
     }
 }
 
-impl Answer {
+impl AcmeResponse {
     pub fn header(&self, name: &str) -> Option<String> {
         Some(self.headers.get(name)?.to_str().ok()?.to_owned())
     }
 
-    pub fn location(&self) -> Result<String, Failure> {
+    pub fn location(&self) -> Result<String, AcmeError> {
         let url = self.header("location").filter(|url| url.len() <= URL_BYTES);
-        url.ok_or_else(|| Failure::lasting("the CA's answer has no usable header Location"))
+        url.ok_or_else(|| AcmeError::permanent("the CA's answer has no usable header Location"))
     }
 
-    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        serde_json::from_slice(&self.body).map_err(|error| Failure::lasting(format!("the answer is not ACME: {error}")))
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, AcmeError> {
+        serde_json::from_slice(&self.body)
+            .map_err(|error| AcmeError::permanent(format!("the answer is not ACME: {error}")))
     }
 
     /// The seconds of the header `Retry-After`; 0 without a valid one.
     pub fn demanded_pause(&self) -> i64 {
-        let seconds = http::demanded_pause_seconds(&self.headers);
-        i64::try_from(seconds).unwrap_or(i64::MAX).min(MAX_DEMANDED_PAUSE)
+        let seconds = http::retry_after_seconds(&self.headers);
+        i64::try_from(seconds).unwrap_or(i64::MAX).min(MAX_RETRY_AFTER)
     }
 
     fn problem(&self) -> Problem {
         self.json().unwrap_or_default()
     }
 
-    fn accepted(self) -> Result<Answer, Failure> {
+    fn accepted(self) -> Result<AcmeResponse, AcmeError> {
         if self.status.is_success() {
             return Ok(self);
         }
-        Err(Failure {
+        Err(AcmeError {
             demanded_pause: self.demanded_pause(),
             keeps_order: self.status.is_server_error() || self.status == StatusCode::TOO_MANY_REQUESTS,
-            ..Failure::lasting(format!("the CA answers with {}: {}", self.status.as_u16(), self.problem()))
+            ..AcmeError::permanent(format!("the CA answers with {}: {}", self.status.as_u16(), self.problem()))
         })
     }
 }

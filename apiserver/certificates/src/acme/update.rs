@@ -77,15 +77,15 @@ async fn exchange(address: &str, key: &TsigKey, mut message: Message) -> Outcome
 
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(&[&u16::try_from(request.len())?.to_be_bytes()[..], &request].concat()).await?;
-    let mut answer = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut answer).await?;
-    let answer = Message::from_vec(&answer)?;
-    let error = answer.additionals.iter().find_map(|record| match &record.data {
+    let mut response = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut response).await?;
+    let response = Message::from_vec(&response)?;
+    let error = response.additionals.iter().find_map(|record| match &record.data {
         RData::TSIG(tsig) => tsig.error,
         _ => None,
     });
     match error {
-        None => Ok(answer),
+        None => Ok(response),
         Some(TsigError::BadTime) => Err(format!("its clock and the API server's differ by over {FUDGE_S} s").into()),
         Some(_) => Err("it does not accept tsig-key for this name".into()),
     }

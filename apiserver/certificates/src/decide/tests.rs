@@ -4,10 +4,10 @@ use minipod_routing::table::Challenge;
 
 use super::*;
 use crate::{
-    authority::tests::{NOW, authority},
     record::Order,
     schedule::HOUR,
     settings::tests::settings,
+    site_ca::tests::{NOW, authority},
 };
 
 const PUBLIC: &str = "shop.example.org";
@@ -17,10 +17,10 @@ const DIRECTORY: (&str, &str) = ("acme-directory", DIRECTORY_URL);
 /// A cluster with one host.
 struct World {
     settings: Settings,
-    authority: Authority,
+    authority: SiteCa,
     has_http: bool,
     now: i64,
-    record: Record,
+    record: CertificateRecord,
 }
 
 impl World {
@@ -30,43 +30,43 @@ impl World {
             authority: authority(),
             has_http: true,
             now: NOW,
-            record: Record::default(),
+            record: CertificateRecord::default(),
         };
-        assert_eq!(world.situation().decide(None), Step::Issue);
+        assert_eq!(world.situation().decide(None), CertificateStep::Issue);
 
         world.store(world.situation().issue(host, None).expect("issued"));
         world
     }
 
-    fn situation(&self) -> Situation<'_> {
+    fn situation(&self) -> CertificatePlanner<'_> {
         let World { settings, authority, has_http, now, .. } = self;
-        Situation { settings, authority, has_http: *has_http, has_https: true, now: *now }
+        CertificatePlanner { settings, authority, has_http: *has_http, has_https: true, now: *now }
     }
 
     /// Keeps only what a Secret keeps.
-    fn store(&mut self, record: Record) {
+    fn store(&mut self, record: CertificateRecord) {
         let data = record.data();
         let annotations = record.annotations();
         let annotation = |key: &str| annotations.iter().find(|(name, _)| *name == key)?.1;
-        self.record = Record::read(&record.host, annotation, |key| data.get(key).map(Vec::as_slice));
+        self.record = CertificateRecord::read(&record.host, annotation, |key| data.get(key).map(Vec::as_slice));
         assert_eq!(self.record, record);
     }
 
     /// The next step that does more than change texts.
-    fn step(&mut self) -> Step {
-        if let Step::Store(record) = self.situation().decide(Some(&self.record)) {
+    fn step(&mut self) -> CertificateStep {
+        if let CertificateStep::Store(record) = self.situation().decide(Some(&self.record)) {
             self.store(*record);
         }
         self.situation().decide(Some(&self.record))
     }
 
     fn issue(&mut self) {
-        assert_eq!(self.step(), Step::Issue);
+        assert_eq!(self.step(), CertificateStep::Issue);
         self.store(self.situation().issue(&self.record.host, Some(&self.record)).expect("issued"));
     }
 
     fn begin(&mut self) {
-        assert_eq!(self.step(), Step::Order);
+        assert_eq!(self.step(), CertificateStep::Order);
         self.store(self.situation().begin(self.record.clone(), self.settings.acme.as_ref().expect("a CA")));
     }
 
@@ -76,7 +76,7 @@ impl World {
         self.store(self.record.clone().with_order(order, Some(Challenge::default())));
     }
 
-    fn fail(&mut self, failure: Failure) {
+    fn fail(&mut self, failure: AcmeError) {
         self.order();
         self.store(self.situation().end(self.record.clone(), Err(failure)));
     }
@@ -84,36 +84,38 @@ impl World {
     /// The CA issues a certificate for 90 days from a day before `time_of_ca`.
     fn succeed(&mut self, time_of_ca: i64) {
         self.receive(Validity { start: time_of_ca - DAY, end: time_of_ca + 89 * DAY });
-        self.store(self.situation().advised(self.record.clone(), Ok(None)));
+        self.store(self.situation().with_renewal_info(self.record.clone(), Ok(None)));
     }
 
     fn receive(&mut self, validity: Validity) {
         self.order();
-        let params = leaf::params(PUBLIC, validity.start + DAY, validity.life()).expect("a name");
+        let params = leaf::params(PUBLIC, validity.start + DAY, validity.lifetime()).expect("a name");
         self.store(self.situation().end(self.record.clone(), Ok(leaf::sign_itself(&params).expect("signed"))));
     }
 
     /// A cluster that has just got a certificate with this life.
-    fn with_life(life: i64) -> World {
+    fn with_lifetime(lifetime: i64) -> World {
         let mut world = World::new(PUBLIC, &[DIRECTORY]);
-        world.receive(Validity { start: NOW, end: NOW + life });
+        world.receive(Validity { start: NOW, end: NOW + lifetime });
         world
     }
 
     /// Lets time pass until an order is due. The CA gives this answer to each question.
-    fn until_order(&mut self, answer: &Result<Option<Window>, Failure>) -> i64 {
+    fn until_order(&mut self, answer: &Result<Option<RenewalWindow>, AcmeError>) -> i64 {
         loop {
             match self.step() {
-                Step::Order => return self.now,
-                Step::Wait(time) => self.now = time,
-                Step::Ask => self.store(self.situation().advised(self.record.clone(), answer.clone())),
+                CertificateStep::Order => return self.now,
+                CertificateStep::Wait(time) => self.now = time,
+                CertificateStep::FetchRenewalInfo => {
+                    self.store(self.situation().with_renewal_info(self.record.clone(), answer.clone()))
+                }
                 step => panic!("{step:?}"),
             }
         }
     }
 
     /// The times of 100 attempts that all fail.
-    fn failures(&mut self, failure: &Failure) -> Vec<i64> {
+    fn failures(&mut self, failure: &AcmeError) -> Vec<i64> {
         let attempt = |_| {
             self.until_order(&Ok(None));
             self.fail(failure.clone());
@@ -123,7 +125,7 @@ impl World {
     }
 
     fn request(&mut self) {
-        self.store(Record { is_requested: true, ..self.record.clone() });
+        self.store(CertificateRecord { is_requested: true, ..self.record.clone() });
     }
 
     fn problem(&self) -> &str {
@@ -133,15 +135,20 @@ impl World {
 
 #[test]
 fn each_kind_of_host_gets_its_certificate_at_once() {
-    let self_signed = Step::Wait(NOW - DAY + 365 * DAY * 2 / 3);
+    let self_signed = CertificateStep::Wait(NOW - DAY + 365 * DAY * 2 / 3);
     let cases = [
-        ("a.internal", DIRECTORY, "the cluster's CA has signed", Step::Wait(NOW + 59 * DAY)),
-        (PUBLIC, ("private-domains", "example.org"), "the cluster's CA has signed", Step::Wait(NOW + 59 * DAY)),
+        ("a.internal", DIRECTORY, "the cluster's CA has signed", CertificateStep::Wait(NOW + 59 * DAY)),
+        (
+            PUBLIC,
+            ("private-domains", "example.org"),
+            "the cluster's CA has signed",
+            CertificateStep::Wait(NOW + 59 * DAY),
+        ),
         (PUBLIC, ("", ""), "acme-directory names no CA", self_signed.clone()),
         ("*.example.org", DIRECTORY, "only with acme-challenge=dns-01", self_signed.clone()),
         ("shop.test", DIRECTORY, "ACME cannot check such a name", self_signed.clone()),
         ("", DIRECTORY, "it stands for no host", self_signed),
-        (PUBLIC, DIRECTORY, "has not issued one yet", Step::Order),
+        (PUBLIC, DIRECTORY, "has not issued one yet", CertificateStep::Order),
     ];
     for (host, setting, state, step) in cases {
         let world = World::new(host, &[setting]);
@@ -171,7 +178,7 @@ fn the_cluster_replaces_its_own_certificate_for_a_reason() {
         if is_replaced {
             world.issue();
         }
-        assert!(matches!(world.step(), Step::Wait(time) if time > world.now), "{name}");
+        assert!(matches!(world.step(), CertificateStep::Wait(time) if time > world.now), "{name}");
     }
 }
 
@@ -186,9 +193,9 @@ fn no_hour_has_five_failures_even_if_each_attempt_crashes() {
             if crashes {
                 world.begin()
             } else {
-                world.fail(Failure::lasting("no such host"))
+                world.fail(AcmeError::permanent("no such host"))
             }
-            let Step::Wait(time) = world.step() else { panic!("no pause after {times:?}") };
+            let CertificateStep::Wait(time) = world.step() else { panic!("no pause after {times:?}") };
             world.now = time;
         }
 
@@ -206,7 +213,7 @@ fn another_server_goes_on_with_an_order() {
     assert!(world.record.order().is_some() && world.record.challenge.is_some());
     assert_eq!(world.record.attempts(), 1);
 
-    world.fail(Failure::passing("the CA is away"));
+    world.fail(AcmeError::transient("the CA is away"));
     assert_eq!(world.problem(), "the CA is away; minipod tries again at 2027-09-28T00:00:30Z");
     world.now += 30;
     world.begin();
@@ -221,15 +228,15 @@ fn another_server_goes_on_with_an_order() {
 fn new_settings_end_our_pause_but_not_that_of_the_ca() {
     let email = [DIRECTORY, ("acme-email", "ops@example.org")];
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
-    world.fail(Failure::lasting("no such host"));
+    world.fail(AcmeError::permanent("no such host"));
     world.settings = settings(&email);
-    world.fail(Failure { demanded_pause: DAY, ..Failure::passing("too many orders") });
-    assert_eq!(world.step(), Step::Wait(NOW + DAY));
+    world.fail(AcmeError { demanded_pause: DAY, ..AcmeError::transient("too many orders") });
+    assert_eq!(world.step(), CertificateStep::Wait(NOW + DAY));
 
     world.settings = settings(&[DIRECTORY]);
-    assert_eq!(world.step(), Step::Wait(NOW + DAY));
+    assert_eq!(world.step(), CertificateStep::Wait(NOW + DAY));
     world.settings = settings(&[("acme-directory", "https://other.example")]);
-    assert_eq!(world.step(), Step::Order);
+    assert_eq!(world.step(), CertificateStep::Order);
 }
 
 #[test]
@@ -237,38 +244,38 @@ fn nothing_is_ordered_without_the_port_or_with_a_bad_setting() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     world.order();
     world.has_http = false;
-    assert!(matches!(world.step(), Step::Wait(_)) && world.record.challenge.is_none());
+    assert!(matches!(world.step(), CertificateStep::Wait(_)) && world.record.challenge.is_none());
     assert!(world.problem().contains("http-01 needs port 80"), "{}", world.problem());
 
     world.settings = settings(&[DIRECTORY, ("acme-challenge", "tls-alpn-01"), ("private-domains", "example org")]);
-    assert!(matches!(world.step(), Step::Wait(_)));
+    assert!(matches!(world.step(), CertificateStep::Wait(_)));
     assert!(world.problem().contains("invalid value"), "{}", world.problem());
 
     world.settings = settings(&[DIRECTORY, ("acme-challenge", "tls-alpn-01")]);
-    assert_eq!((world.step(), world.problem()), (Step::Order, ""));
+    assert_eq!((world.step(), world.problem()), (CertificateStep::Order, ""));
 }
 
 #[test]
 fn a_certificate_of_a_ca_serves_until_there_is_a_better_one() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     world.succeed(NOW);
-    assert_eq!(world.step(), Step::Wait(NOW + 59 * DAY));
+    assert_eq!(world.step(), CertificateStep::Wait(NOW + 59 * DAY));
 
     world.settings = settings(&[DIRECTORY, ("acme-email", "ops@example.org")]);
-    assert_eq!(world.step(), Step::Wait(NOW + 59 * DAY));
+    assert_eq!(world.step(), CertificateStep::Wait(NOW + 59 * DAY));
     world.settings = settings(&[("acme-directory", "https://other.example")]);
-    assert_eq!(world.step(), Step::Order);
+    assert_eq!(world.step(), CertificateStep::Order);
 
     world.settings = settings(&[("private-domains", "example.org")]);
-    assert_eq!(world.step(), Step::Issue);
+    assert_eq!(world.step(), CertificateStep::Issue);
     world.settings = settings(&[]);
     world.now += 89 * DAY;
-    assert_eq!(world.step(), Step::Wait(i64::MAX), "the clock may be ahead");
+    assert_eq!(world.step(), CertificateStep::Wait(i64::MAX), "the clock may be ahead");
 
     world.request();
-    assert_eq!(world.step(), Step::Issue);
+    assert_eq!(world.step(), CertificateStep::Issue);
     world.settings = settings(&[DIRECTORY]);
-    assert_eq!(world.step(), Step::Order);
+    assert_eq!(world.step(), CertificateStep::Order);
 }
 
 #[test]
@@ -276,10 +283,10 @@ fn a_wrong_clock_causes_no_chain_of_orders_and_no_missed_renewal() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     world.now += 200 * DAY;
     world.succeed(NOW);
-    assert!(matches!(world.step(), Step::Wait(time) if time > world.now + 7 * DAY));
+    assert!(matches!(world.step(), CertificateStep::Wait(time) if time > world.now + 7 * DAY));
     for now in [NOW, NOW - 30 * DAY] {
         world.now = now;
-        assert_eq!(world.step(), Step::Wait(NOW + 59 * DAY));
+        assert_eq!(world.step(), CertificateStep::Wait(NOW + 59 * DAY));
     }
 }
 
@@ -289,76 +296,77 @@ fn a_certificate_without_a_route_stays_for_a_week() {
     world.succeed(NOW);
     let used = world.record.clone();
     let at = |now: i64| Timers::steady(now * 1_000);
-    let Step::Store(unused) = retire(&used, at(NOW)) else { panic!("the start of the week is not stored") };
-    assert_eq!(retire(&unused, at(NOW + KEPT - 1)), Step::Wait(NOW + KEPT));
-    assert_eq!(retire(&unused, at(NOW + KEPT)), Step::Delete);
-    assert!(matches!(retire(&unused, at(NOW).after(0, (NOW + 900 * DAY) * 1_000)), Step::Wait(_)));
-    assert!(matches!(retire(&unused, at(NOW - DAY)), Step::Store(_)));
+    let CertificateStep::Store(unused) = retire(&used, at(NOW)) else { panic!("the start of the week is not stored") };
+    assert_eq!(retire(&unused, at(NOW + UNUSED_RETENTION - 1)), CertificateStep::Wait(NOW + UNUSED_RETENTION));
+    assert_eq!(retire(&unused, at(NOW + UNUSED_RETENTION)), CertificateStep::Delete);
+    assert!(matches!(retire(&unused, at(NOW).after(0, (NOW + 900 * DAY) * 1_000)), CertificateStep::Wait(_)));
+    assert!(matches!(retire(&unused, at(NOW - DAY)), CertificateStep::Store(_)));
 
     world.store(*unused);
-    assert_eq!((world.step(), world.record), (Step::Wait(NOW + 59 * DAY), used));
+    assert_eq!((world.step(), world.record), (CertificateStep::Wait(NOW + 59 * DAY), used));
 }
 
 #[test]
 fn a_ca_that_is_back_before_the_end_is_asked_before_the_end() {
-    for life in [240, DAY, 160 * HOUR, 90 * DAY] {
-        for pair in World::with_life(life).failures(&Failure::passing("away")).windows(2) {
+    for lifetime in [240, DAY, 160 * HOUR, 90 * DAY] {
+        for pair in World::with_lifetime(lifetime).failures(&AcmeError::transient("away")).windows(2) {
             let pause = pair[1] - pair[0];
-            let rest = NOW + life - pair[0];
-            assert!((10..=900).contains(&pause) && (pause < rest || rest <= 10), "{life}: {pause} s of {rest} s");
+            let rest = NOW + lifetime - pair[0];
+            assert!((10..=900).contains(&pause) && (pause < rest || rest <= 10), "{lifetime}: {pause} s of {rest} s");
         }
     }
 }
 
 #[test]
 fn refusals_come_more_often_near_the_end_and_keep_the_limit_of_a_public_ca() {
-    for (life, last_rest) in [(240, 10), (DAY, 600), (160 * HOUR, 2_700), (45 * DAY, 2_700)] {
-        let times = World::with_life(life).failures(&Failure::lasting("no such host"));
-        assert!(times.iter().any(|time| (1..=last_rest).contains(&(NOW + life - time))), "{life}: {times:?}");
-        assert!(life <= DAY || times.windows(5).all(|five| five[4] - five[0] > HOUR), "{life}: {times:?}");
+    for (lifetime, last_rest) in [(240, 10), (DAY, 600), (160 * HOUR, 2_700), (45 * DAY, 2_700)] {
+        let times = World::with_lifetime(lifetime).failures(&AcmeError::permanent("no such host"));
+        assert!(times.iter().any(|time| (1..=last_rest).contains(&(NOW + lifetime - time))), "{lifetime}: {times:?}");
+        assert!(lifetime <= DAY || times.windows(5).all(|five| five[4] - five[0] > HOUR), "{lifetime}: {times:?}");
     }
 }
 
 #[test]
 fn an_outage_does_not_lengthen_the_pause_after_a_refusal() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
-    world.failures(&Failure::passing("away"));
-    let times = world.failures(&Failure::lasting("no such host"));
+    world.failures(&AcmeError::transient("away"));
+    let times = world.failures(&AcmeError::permanent("no such host"));
     assert_eq!(times[1] - times[0], 30);
 }
 
 #[test]
 fn a_request_ends_our_pause_but_not_that_of_the_ca_and_the_certificate_stays() {
-    let mut world = World::with_life(90 * DAY);
+    let mut world = World::with_lifetime(90 * DAY);
     let serving = world.record.pair.clone();
     world.request();
-    world.fail(Failure::lasting("no such host"));
-    assert_eq!(world.step(), Step::Wait(NOW + 30));
+    world.fail(AcmeError::permanent("no such host"));
+    assert_eq!(world.step(), CertificateStep::Wait(NOW + 30));
     world.request();
-    world.fail(Failure { demanded_pause: DAY, ..Failure::passing("too many orders") });
+    world.fail(AcmeError { demanded_pause: DAY, ..AcmeError::transient("too many orders") });
     world.request();
-    assert_eq!((world.step(), &world.record.pair), (Step::Wait(NOW + DAY), &serving));
+    assert_eq!((world.step(), &world.record.pair), (CertificateStep::Wait(NOW + DAY), &serving));
 }
 
 #[test]
 fn the_renewal_follows_the_advice_of_the_ca() {
-    let window = |start, end| Ok(Some(Window { start: NOW + start * DAY, end: NOW + end * DAY, demanded_pause: DAY }));
+    let window =
+        |start, end| Ok(Some(RenewalWindow { start: NOW + start * DAY, end: NOW + end * DAY, demanded_pause: DAY }));
     for (name, answer, due) in [
         ("no advice", Ok(None), 6 * DAY..=6 * DAY),
-        ("no answer", Err(Failure::passing("away")), 6 * DAY..=6 * DAY),
+        ("no answer", Err(AcmeError::transient("away")), 6 * DAY..=6 * DAY),
         ("early", window(1, 2), DAY..=2 * DAY),
         ("late", window(7, 8), 7 * DAY..=8 * DAY),
         ("after the end", window(20, 21), 81 * DAY / 10..=81 * DAY / 10),
         ("revoked at once", window(-2, -1), HOUR..=HOUR),
     ] {
-        let waited = World::with_life(9 * DAY).until_order(&answer) - NOW;
+        let waited = World::with_lifetime(9 * DAY).until_order(&answer) - NOW;
         assert!(due.contains(&waited), "{name}: {waited}");
     }
 
     // Advice holds while the CA is away, and new advice replaces it.
-    for (later, due) in [(Err(Failure::passing("away")), 3 * DAY..=4 * DAY), (window(-2, -1), DAY..=DAY)] {
-        let mut world = World::with_life(9 * DAY);
-        world.store(world.situation().advised(world.record.clone(), window(3, 4)));
+    for (later, due) in [(Err(AcmeError::transient("away")), 3 * DAY..=4 * DAY), (window(-2, -1), DAY..=DAY)] {
+        let mut world = World::with_lifetime(9 * DAY);
+        world.store(world.situation().with_renewal_info(world.record.clone(), window(3, 4)));
         assert!(due.contains(&(world.until_order(&later) - NOW)), "{later:?}");
     }
 }
@@ -372,22 +380,22 @@ fn certificates_and_pauses_heal_when_the_clock_is_right_again() {
             world.request();
             world.issue();
             world.now = NOW;
-            if world.step() == Step::Issue {
+            if world.step() == CertificateStep::Issue {
                 world.issue();
             }
             assert!(world.record.validity.is_some_and(|it| (it.start..it.end).contains(&NOW)), "{host} {shift}");
         }
 
-        let mut world = World::with_life(90 * DAY);
+        let mut world = World::with_lifetime(90 * DAY);
         let serving = world.record.pair.clone();
         world.now += shift;
-        world.store(world.situation().advised(world.record.clone(), Err(Failure::passing("no TLS"))));
+        world.store(world.situation().with_renewal_info(world.record.clone(), Err(AcmeError::transient("no TLS"))));
         world.now = NOW;
-        assert_eq!(world.step(), Step::Ask, "{shift}");
+        assert_eq!(world.step(), CertificateStep::FetchRenewalInfo, "{shift}");
 
         world.now += shift;
         world.request();
-        world.fail(Failure::passing("no TLS"));
+        world.fail(AcmeError::transient("no TLS"));
         world.now = NOW;
         assert!(world.until_order(&Ok(None)) <= NOW + 30 && world.record.pair == serving, "{shift}");
     }
@@ -401,5 +409,5 @@ fn the_pause_and_the_order_of_version_0_1_2_hold() {
         "demandedPause": 0, "isRunning": false, "order": {"url": "u", "key": "k"}, "failure": "away",
     }});
     world.record.notes = serde_json::from_value(notes).expect("the notes");
-    assert_eq!((world.step(), world.record.order().is_some()), (Step::Wait(NOW + 900), true));
+    assert_eq!((world.step(), world.record.order().is_some()), (CertificateStep::Wait(NOW + 900), true));
 }

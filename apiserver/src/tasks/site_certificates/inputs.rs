@@ -6,7 +6,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_certificates::{Authority, Settings, Situation};
+use minipod_apiserver_certificates::{CertificatePlanner, Settings, SiteCa};
 use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_storage::error::ApiError;
@@ -54,7 +54,7 @@ impl Wishes {
 /// The inputs of one plan.
 pub(super) struct Inputs {
     pub settings: Settings,
-    pub authority: Authority,
+    pub authority: SiteCa,
     /// The CA's ConfigMap, if the stored one must change.
     pub new_ca: Option<ConfigMap>,
     has_http: bool,
@@ -73,15 +73,15 @@ impl Inputs {
         let settings =
             Settings::read(&|key| data.get(key).map(String::as_str), &|key| credentials.get(key).map(String::as_str));
         let stored = config_map(cache, CA_CONFIG_MAP);
-        let authority = Authority::restore(cluster_key, &stored.data, &settings.private_domains, now);
+        let authority = SiteCa::restore(cluster_key, &stored.data, &settings.private_domains, now);
         let authority = authority.map_err(|error| error.to_string())?;
         let new_ca = (*authority.data() != stored.data).then(|| ConfigMap { data: authority.data().clone(), ..stored });
         Ok(Some(Inputs { settings, authority, new_ca, has_http: wishes.has_http, has_https: wishes.has_https }))
     }
 
-    pub fn situation(&self, now: i64) -> Situation<'_> {
+    pub fn situation(&self, now: i64) -> CertificatePlanner<'_> {
         let Inputs { settings, authority, has_http, has_https, .. } = self;
-        Situation { settings, authority, has_http: *has_http, has_https: *has_https, now }
+        CertificatePlanner { settings, authority, has_http: *has_http, has_https: *has_https, now }
     }
 }
 

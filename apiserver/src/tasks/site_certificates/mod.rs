@@ -22,7 +22,7 @@ use std::{
 
 use futures_util::future::join_all;
 use minipod_apiserver_cache::{ChangeListener, States};
-use minipod_apiserver_certificates::{Step, retire};
+use minipod_apiserver_certificates::{CertificateStep, retire};
 use minipod_apiserver_claim_data::runner::Lead;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::PkiSlot;
@@ -119,8 +119,8 @@ struct Warning {
 /// The work that is due.
 #[derive(Default)]
 struct Plan {
-    writes: Vec<(Site, Option<Arc<Own>>, Step)>,
-    orders: Vec<(Site, Arc<Own>, Step)>,
+    writes: Vec<(Site, Option<Arc<Own>>, CertificateStep)>,
+    orders: Vec<(Site, Arc<Own>, CertificateStep)>,
     warnings: BTreeSet<Warning>,
     /// The next time at which work is due, in seconds since 1970.
     wake: Option<i64>,
@@ -227,8 +227,10 @@ impl Keeper {
 
             let site = || Site { host: host.to_owned(), ingresses: ingresses.cloned().unwrap_or_default() };
             match (step, own) {
-                (Step::Wait(time), _) => plan.wake = Some(time.min(plan.wake.unwrap_or(time))),
-                (step @ (Step::Order | Step::Ask), Some(own)) => plan.orders.push((site(), own, step)),
+                (CertificateStep::Wait(time), _) => plan.wake = Some(time.min(plan.wake.unwrap_or(time))),
+                (step @ (CertificateStep::Order | CertificateStep::FetchRenewalInfo), Some(own)) => {
+                    plan.orders.push((site(), own, step))
+                }
                 (step, own) => plan.writes.push((site(), own, step)),
             }
         }
@@ -243,12 +245,12 @@ async fn write(
     inputs: Option<&Inputs>,
     site: &Site,
     own: Option<&Own>,
-    step: Step,
+    step: CertificateStep,
 ) -> Result<(), ApiError> {
     let record = match (step, inputs, own) {
-        (Step::Delete, _, Some(own)) => return secrets::delete(chain, own).await,
-        (Step::Store(record), ..) => *record,
-        (Step::Issue, Some(inputs), _) => {
+        (CertificateStep::Delete, _, Some(own)) => return secrets::delete(chain, own).await,
+        (CertificateStep::Store(record), ..) => *record,
+        (CertificateStep::Issue, Some(inputs), _) => {
             let issued = inputs.situation(chain.registry.now().seconds).issue(&site.host, own.map(|own| &own.record));
             issued.map_err(|error| ApiError::Invalid(error.to_string()))?
         }

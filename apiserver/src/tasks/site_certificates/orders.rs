@@ -4,8 +4,8 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use minipod_apiserver_certificates::{
-    Acme, Order, Record, Step,
-    acme::{Client, Failure, Journal},
+    AcmeSettings, CertificateRecord, CertificateStep, Order,
+    acme::{AcmeError, Client, Journal},
 };
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
@@ -30,7 +30,7 @@ pub(super) struct Orders {
     /// By host.
     running: HashMap<String, AbortHandle>,
     /// The client of the running attempts, with its settings and the id of the cluster's CA, which has its key.
-    client: Option<(Acme, String, Arc<Client>)>,
+    client: Option<(AcmeSettings, String, Arc<Client>)>,
 }
 
 impl Orders {
@@ -61,10 +61,17 @@ impl Orders {
     }
 
     /// Starts as many of these attempts as may run.
-    pub fn start(&mut self, chain: &Arc<WriteChain>, inputs: &Arc<Inputs>, mut due: Vec<(Site, Arc<Own>, Step)>) {
+    pub fn start(
+        &mut self,
+        chain: &Arc<WriteChain>,
+        inputs: &Arc<Inputs>,
+        mut due: Vec<(Site, Arc<Own>, CertificateStep)>,
+    ) {
         let Some(acme) = &inputs.settings.acme else { return };
         // Hosts that fail again and again must not delay the others.
-        due.sort_by_key(|(_, own, step)| (*step == Step::Ask, !own.record.is_ordering(), own.record.attempts()));
+        due.sort_by_key(|(_, own, step)| {
+            (*step == CertificateStep::FetchRenewalInfo, !own.record.is_ordering(), own.record.attempts())
+        });
         for (site, own, step) in due.into_iter().take(AT_ONCE.saturating_sub(self.running.len())) {
             let (.., client) = self.client.get_or_insert_with(|| {
                 (acme.clone(), inputs.authority.id().to_owned(), Arc::new(Client::new(acme, &inputs.authority)))
@@ -96,8 +103,12 @@ struct Attempt {
 }
 
 impl Attempt {
-    async fn run(mut self, step: Step, acme: Acme, client: Arc<Client>) {
-        let written = if step == Step::Ask { self.ask(&client).await } else { self.obtain(&acme, &client).await };
+    async fn run(mut self, step: CertificateStep, acme: AcmeSettings, client: Arc<Client>) {
+        let written = if step == CertificateStep::FetchRenewalInfo {
+            self.ask(&client).await
+        } else {
+            self.obtain(&acme, &client).await
+        };
         if let Err(error) = written {
             tracing::debug!(host = self.site.host, %error, "an attempt to get a certificate goes on later");
         }
@@ -106,10 +117,10 @@ impl Attempt {
     async fn ask(&mut self, client: &Client) -> Result<(), ApiError> {
         let answer = client.advice(&self.own.record.pair).await;
         tracing::debug!(host = self.site.host, ?answer, "the CA was asked for the time of the renewal");
-        self.write(self.inputs.situation(self.now()).advised(self.own.record.clone(), answer)).await
+        self.write(self.inputs.situation(self.now()).with_renewal_info(self.own.record.clone(), answer)).await
     }
 
-    async fn obtain(&mut self, acme: &Acme, client: &Client) -> Result<(), ApiError> {
+    async fn obtain(&mut self, acme: &AcmeSettings, client: &Client) -> Result<(), ApiError> {
         self.write(self.inputs.situation(self.now()).begin(self.own.record.clone(), acme)).await?;
         let host = self.site.host.clone();
         let begun = Arc::clone(&self.own);
@@ -127,17 +138,17 @@ impl Attempt {
         self.chain.registry.now().seconds
     }
 
-    async fn write(&mut self, record: Record) -> Result<(), ApiError> {
+    async fn write(&mut self, record: CertificateRecord) -> Result<(), ApiError> {
         self.own = Arc::new(self.site.store(&self.chain, Some(&self.own), record).await?);
         Ok(())
     }
 }
 
 impl Journal for Attempt {
-    async fn store(&mut self, order: &Order, challenge: Option<Challenge>) -> Result<(), Failure> {
+    async fn store(&mut self, order: &Order, challenge: Option<Challenge>) -> Result<(), AcmeError> {
         let has_challenge = challenge.is_some();
         let written = self.write(self.own.record.clone().with_order(order.clone(), challenge)).await;
-        written.map_err(|error| Failure::passing(format!("the order cannot be stored: {error}")))?;
+        written.map_err(|error| AcmeError::transient(format!("the order cannot be stored: {error}")))?;
         if has_challenge {
             tokio::time::sleep(SPREADING).await;
         }

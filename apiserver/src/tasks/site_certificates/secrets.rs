@@ -7,7 +7,7 @@ use std::{
 
 use minipod_api_types::Ingress;
 use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
-use minipod_apiserver_certificates::Record;
+use minipod_apiserver_certificates::CertificateRecord;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -29,7 +29,7 @@ pub(super) const FAILED: &str = "FailedCertificate";
 /// A Secret that this task has made.
 pub(super) struct Own {
     secret: Secret,
-    pub record: Record,
+    pub record: CertificateRecord,
 }
 
 impl Own {
@@ -39,7 +39,7 @@ impl Own {
         let meta = secret.meta();
         let host = meta.annotations.get(HOST_ANNOTATION).filter(|host| secret_name(host) == meta.name)?;
         let annotation = |key: &str| meta.annotations.get(key).map(String::as_str);
-        let record = Record::read(host, annotation, |key| secret.data.get(key).map(|value| &value[..]));
+        let record = CertificateRecord::read(host, annotation, |key| secret.data.get(key).map(|value| &value[..]));
         Some(Own { secret: secret.clone(), record })
     }
 }
@@ -110,7 +110,12 @@ pub(super) struct Site {
 
 impl Site {
     /// Writes a record, unless the Secret has changed since `old` was read.
-    pub async fn store(&self, chain: &WriteChain, old: Option<&Own>, record: Record) -> Result<Own, ApiError> {
+    pub async fn store(
+        &self,
+        chain: &WriteChain,
+        old: Option<&Own>,
+        record: CertificateRecord,
+    ) -> Result<Own, ApiError> {
         let mut secret = old.map_or_else(|| empty_secret(&self.host), |old| old.secret.clone());
         secret.data = record.data().into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
         for (key, value) in record.annotations() {

@@ -9,7 +9,7 @@ const REASON_LENGTH: usize = 500;
 
 /// Why an attempt has ended without a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct AcmeError {
     pub(crate) reason: String,
     /// The seconds of the CA's header `Retry-After`.
     pub(crate) demanded_pause: i64,
@@ -17,20 +17,20 @@ pub struct Failure {
     pub(crate) keeps_order: bool,
 }
 
-impl Failure {
+impl AcmeError {
     /// A failure after which the order cannot succeed.
-    pub(crate) fn lasting(reason: impl Display) -> Failure {
-        Failure { reason: printable(&reason.to_string(), REASON_LENGTH), demanded_pause: 0, keeps_order: false }
+    pub(crate) fn permanent(reason: impl Display) -> AcmeError {
+        AcmeError { reason: printable(&reason.to_string(), REASON_LENGTH), demanded_pause: 0, keeps_order: false }
     }
 
     /// A failure after which the next attempt goes on with the same order.
-    pub fn passing(reason: impl Display) -> Failure {
-        Failure { keeps_order: true, ..Failure::lasting(reason) }
+    pub fn transient(reason: impl Display) -> AcmeError {
+        AcmeError { keeps_order: true, ..AcmeError::permanent(reason) }
     }
 }
 
-impl From<rcgen::Error> for Failure {
-    fn from(error: rcgen::Error) -> Failure {
-        Failure::lasting(format!("minipod cannot make a key or a request for the host: {error}"))
+impl From<rcgen::Error> for AcmeError {
+    fn from(error: rcgen::Error) -> AcmeError {
+        AcmeError::permanent(format!("minipod cannot make a key or a request for the host: {error}"))
     }
 }

@@ -24,7 +24,7 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 use x509_parser::parse_x509_certificate;
 
 use crate::{
-    leaf::{self, DAY, EARLIEST, Pair, Validity},
+    leaf::{self, CertificatePair, DAY, EARLIEST, Validity},
     text::hex,
 };
 
@@ -34,11 +34,11 @@ const SEALED_ACCOUNT: &str = "acme.key.sealed";
 /// The key of the ConfigMap's data that proves that an API server has made the certificate, and for which domains.
 const PROOF: &str = "ca.crt.hmac";
 /// Users install the CA's certificate by hand, so it lives long.
-const AUTHORITY_LIFE: i64 = 20 * 365 * DAY;
-const LEAF_LIFE: i64 = 90 * DAY;
+const CA_LIFETIME: i64 = 20 * 365 * DAY;
+const LEAF_LIFETIME: i64 = 90 * DAY;
 
 /// The CA for sites, with its key.
-pub struct Authority {
+pub struct SiteCa {
     issuer: Issuer<'static, KeyPair>,
     id: String,
     account: KeyPair,
@@ -46,7 +46,7 @@ pub struct Authority {
     data: BTreeMap<String, String>,
 }
 
-impl Authority {
+impl SiteCa {
     /// The CA for these domains. It keeps all that is intact and current in the stored data of its ConfigMap, and makes
     /// the rest anew. `cluster_key` is the PEM key of the CA for logins. A new certificate has the old key and name, so
     /// a browser with the old certificate still trusts the old domains.
@@ -58,7 +58,7 @@ impl Authority {
         stored: &BTreeMap<String, String>,
         domains: &[String],
         now: i64,
-    ) -> Result<Authority, rcgen::Error> {
+    ) -> Result<SiteCa, rcgen::Error> {
         let seal = Seal::new(cluster_key)?;
         let mut data = stored.clone();
         let key = seal.key_in(&mut data, SEALED_CA)?;
@@ -77,7 +77,7 @@ impl Authority {
                 params.not_after.unix_timestamp()
             }
         };
-        Ok(Authority { issuer: Issuer::new(params, key), id, account, end, data })
+        Ok(SiteCa { issuer: Issuer::new(params, key), id, account, end, data })
     }
 
     /// The data of the ConfigMap. If they differ from the stored data, they must be stored before the CA is used.
@@ -104,11 +104,11 @@ impl Authority {
     }
 
     /// Signs for any host. Clients refuse the certificate if the host is outside of the CA's domains.
-    pub(crate) fn issue(&self, host: &str, now: i64) -> Result<Pair, rcgen::Error> {
+    pub(crate) fn issue(&self, host: &str, now: i64) -> Result<CertificatePair, rcgen::Error> {
         let key = KeyPair::generate()?;
-        let mut params = leaf::params(host, now, LEAF_LIFE)?;
+        let mut params = leaf::params(host, now, LEAF_LIFETIME)?;
         params.use_authority_key_identifier_extension = true;
-        Ok(Pair { chain: params.signed_by(&key, &self.issuer)?.pem(), key: key.serialize_pem() })
+        Ok(CertificatePair { chain: params.signed_by(&key, &self.issuer)?.pem(), key: key.serialize_pem() })
     }
 }
 
@@ -131,7 +131,7 @@ fn params(id: &str, domains: &[String], now: i64) -> Result<CertificateParams, r
     params.serial_number = Some([&[1], &random::<16>()?[..]].concat().into());
 
     // With a fixed start, the certificate stays valid after a clock that was ahead has been set back.
-    leaf::set_validity(&mut params, Validity { start: EARLIEST - DAY, end: now.max(EARLIEST) + AUTHORITY_LIFE });
+    leaf::set_validity(&mut params, Validity { start: EARLIEST - DAY, end: now.max(EARLIEST) + CA_LIFETIME });
     Ok(params)
 }
 
@@ -213,17 +213,17 @@ pub(crate) mod tests {
         KeyPair::generate().expect("a key").serialize_pem()
     }
 
-    fn restore(cluster_key: &str, stored: &BTreeMap<String, String>, domains: &str, now: i64) -> Authority {
+    fn restore(cluster_key: &str, stored: &BTreeMap<String, String>, domains: &str, now: i64) -> SiteCa {
         let domains = settings(&[("private-domains", domains)]).private_domains;
-        Authority::restore(cluster_key, stored, &domains, now).expect("a CA")
+        SiteCa::restore(cluster_key, stored, &domains, now).expect("a CA")
     }
 
-    pub(crate) fn authority() -> Authority {
+    pub(crate) fn authority() -> SiteCa {
         restore(&cluster_key(), &BTreeMap::new(), "", NOW)
     }
 
     /// Checks a certificate as a client does that trusts `authority`.
-    fn verify(authority: &Authority, chain: &str, name: &str) -> Result<(), webpki::Error> {
+    fn verify(authority: &SiteCa, chain: &str, name: &str) -> Result<(), webpki::Error> {
         let read = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM");
         let root = read(&authority.data[CA_KEY]);
         let leaf = read(chain);
@@ -247,7 +247,7 @@ pub(crate) mod tests {
         }
 
         for address in ["192.0.2.1", "2001:db8::1"] {
-            let mut params = leaf::params("localhost", NOW, LEAF_LIFE).expect("valid");
+            let mut params = leaf::params("localhost", NOW, LEAF_LIFETIME).expect("valid");
             params.subject_alt_names = vec![rcgen::SanType::IpAddress(address.parse().expect("an address"))];
             let leaf = params.signed_by(&KeyPair::generate().expect("a key"), &ca.issuer).expect("issued");
             assert_eq!(verify(&ca, &leaf.pem(), address), Err(webpki::Error::NameConstraintViolation), "{address}");
@@ -290,8 +290,8 @@ pub(crate) mod tests {
         let with =
             |name: &str, value: String| ours.data.clone().into_iter().chain([(name.to_owned(), value)]).collect();
         for certificate in [theirs.data[CA_KEY].clone(), ours.data[CA_KEY].clone() + &theirs.data[CA_KEY]] {
-            let mended = restore(&key, &with(CA_KEY, certificate), "", NOW);
-            assert!(mended.id() == ours.id() && !mended.data[CA_KEY].contains(&theirs.data[CA_KEY]));
+            let fixed = restore(&key, &with(CA_KEY, certificate), "", NOW);
+            assert!(fixed.id() == ours.id() && !fixed.data[CA_KEY].contains(&theirs.data[CA_KEY]));
         }
 
         // Another cluster cannot read the keys, and the account's key cannot become that of the CA.

@@ -79,9 +79,9 @@ async fn the_pause_is_as_long_as_the_ca_demands() {
 
 #[tokio::test]
 async fn a_ca_with_an_unknown_certificate_gets_no_request() {
-    for authorities in [String::new(), identity("127.0.0.1").0] {
+    for ca_bundle in [String::new(), identity("127.0.0.1").0] {
         let mut host = host_with("", "", String::new()).await;
-        host.settings.insert("acme-ca", authorities);
+        host.settings.insert("acme-ca", ca_bundle);
         let problem = host.attempt().await.expect_err("the certificate is unknown");
         assert!(problem.contains("cannot reach the CA: invalid peer certificate"), "{problem}");
     }
