@@ -51,7 +51,9 @@ use crate::{
 pub fn load_project(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Result<ComposeProject, ComposeProblems> {
     let loading = LoadContext::new(inputs, &options.working_directory);
     let project = load(&loading, options);
-    loading.finish(project).map(|(project, warnings)| ComposeProject { warnings, ..project })
+
+    let (project, warnings) = loading.finish(project)?;
+    Ok(ComposeProject { warnings, ..project })
 }
 
 /// Reads as much of a project as its problems allow, and returns them with it. The project has at least its name, its
@@ -86,6 +88,7 @@ pub fn load_partial_project(
 /// When the name is not valid, or no option names it and no file can be read.
 pub fn project_name(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Result<String, ComposeProblems> {
     let loading = LoadContext::new(inputs, &options.working_directory);
+
     // With the option, no file is needed, so a broken `.env` is no obstacle.
     let name = if options.project_name.as_ref().is_some_and(|name| !name.is_empty()) {
         find::given_name(&loading, options, &Default::default())
@@ -94,15 +97,18 @@ pub fn project_name(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Res
         find::given_name(&loading, options, &found.variables)
             .or_else(|| name_of_files(&loading, &read_texts(&loading, &found)?, &found))
     };
+
     loading.finish(name).map(|(name, _)| name)
 }
 
 fn load(loading: &LoadContext, options: &ComposeOptions) -> Option<ComposeProject> {
     let mut found = find::find_project(loading, options);
     let texts = read_texts(loading, &found)?;
+
     let name =
         find::given_name(loading, options, &found.variables).or_else(|| name_of_files(loading, &texts, &found))?;
     found.variables.project_name = Some(name.clone());
+
     let ignores_orphans = find::is_enabled(loading, &found.variables, "COMPOSE_IGNORE_ORPHANS");
     let removes_orphans = find::is_enabled(loading, &found.variables, "COMPOSE_REMOVE_ORPHANS");
 
@@ -124,6 +130,8 @@ fn read_texts(loading: &LoadContext, found: &ProjectFiles) -> Option<Vec<Compose
         loading.error(&loading.location_of(&found.directory), "", message);
         return None;
     }
+
+    // Read every file before giving up, so that each unreadable one is reported.
     let texts: Vec<_> = found.files.iter().map(|path| ComposeText::read(loading, path, None)).collect();
     texts.into_iter().collect()
 }
@@ -135,17 +143,18 @@ fn name_of_files(loading: &LoadContext, texts: &[ComposeText], found: &ProjectFi
     let mut is_complete = true;
     loading.without_charge(|| {
         for text in texts {
-            let documents = text.documents(loading, &found.directory, &variables);
-            is_complete &= documents.is_some();
-            name = documents
-                .iter()
-                .flatten()
-                .filter_map(|document| document.get("name"))
-                .next_back()
-                .cloned()
-                .or(name.take());
+            let Some(documents) = text.documents(loading, &found.directory, &variables) else {
+                is_complete = false;
+                continue;
+            };
+
+            // The last `name` key wins.
+            if let Some(last) = documents.iter().rev().find_map(|document| document.get("name")) {
+                name = Some(last.clone());
+            }
         }
     });
+
     if let Some(name) = &mut name {
         interpolate::interpolate(loading, name, &mut vec!["name"]);
     }

@@ -46,6 +46,7 @@ pub(crate) struct LoadContext<'a> {
     unset: RefCell<BTreeSet<ComposeProblem>>,
     /// Likely causes of errors. They appear only if there is an error.
     likely_causes: RefCell<BTreeSet<ComposeProblem>>,
+    /// The number of values and text bytes counted against the limits so far.
     used: Cell<(usize, usize)>,
 }
 
@@ -89,8 +90,8 @@ impl<'a> LoadContext<'a> {
             return None;
         }
 
-        let used = self.used.get();
-        self.used.set((used.0 + values, used.1 + bytes));
+        let (used_values, used_bytes) = self.used.get();
+        self.used.set((used_values + values, used_bytes + bytes));
         if !self.is_exhausted() {
             return Some(());
         }

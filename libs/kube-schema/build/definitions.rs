@@ -15,8 +15,10 @@ use prost::Message;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
-/// The *carrier* is the crate that contains the .proto files. These are its name, and its version as in Cargo.toml.
-const CARRIER: (&str, &str) = ("k8s-rs-pb", "=0.5.0");
+/// The crate that ships the Kubernetes .proto files.
+const PROTO_CRATE: &str = "k8s-rs-pb";
+/// Must match the version in Cargo.toml.
+const PROTO_CRATE_VERSION: &str = "=0.5.0";
 /// The last release of Kubernetes whose files the carrier has. `newer.rs` says what has changed since.
 const PROTO_CRATE_MINOR: u32 = 35;
 const _: () = assert!(newer::MINOR == api_level::MINOR, "newer.rs must describe the release in api_level.rs");
@@ -98,7 +100,10 @@ fn run(command: &mut Command) -> Result<Vec<u8>, Failure> {
 /// Finds the directory of the carrier's .proto files with `cargo metadata`. The command runs on a dummy package that
 /// depends only on the carrier. On the workspace, it would need crates that a plain build does not download.
 fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
-    let ((name, version), package) = (CARRIER, out.join("question"));
+    let name = PROTO_CRATE;
+    let version = PROTO_CRATE_VERSION;
+
+    let package = out.join("question");
     fs::create_dir_all(package.join("src"))?;
     fs::write(package.join("src/lib.rs"), "")?;
     let dependency = format!("{name} = {{ version = '{version}', default-features = false }}");

@@ -22,6 +22,7 @@ pub(crate) struct DamageRecord {
     /// The top directories of the snapshots that cannot be restored.
     pub damaged: BTreeSet<Id>,
     /// Those of them that lack a directory, and the missing and damaged snapshot files. They may need any blob.
+    #[serde(rename = "blind")]
     pub blind: BTreeSet<Id>,
     /// The packs that were there when one of those was found, and the missing ones. A prune spares them, because the
     /// lost files may come back, in any order.

@@ -13,9 +13,9 @@ const GIVES: &str = "--- gives\n";
 
 fn compact(value: &dyn Debug) -> String {
     let replacements = [
-        ("Written { value: ", ""),
-        (", place: FilePlace { file: \"", "@"),
-        ("FilePlace { file: \"", "{ "),
+        ("Located { value: ", ""),
+        (", location: FileLocation { file: \"", "@"),
+        ("FileLocation { file: \"", "{ "),
         ("\", line: ", ":"),
         (" }, from_variable: false }", ""),
         (" }, from_variable: true }", "$"),

@@ -22,7 +22,7 @@ const SAMPLES: &str = "build: .; pull_policy: always; platform: linux/arm64; com
     deploy: {update_config: {parallelism: 2}}; deploy: {update_config: {failure_action: pause}}; \
     deploy: {update_config: {monitor: 9s}}; x-minipod: {sleep: 1m}; logging: {driver: syslog}";
 /// `expose` opens nothing in Docker either, and the reader of the files acts on `profiles`. The tables have both.
-const WITHOUT_SAMPLE: [&str; 4] = ["place", "image", "expose", "profiles"];
+const WITHOUT_SAMPLE: [&str; 4] = ["location", "image", "expose", "profiles"];
 
 fn file_with(entry: &str) -> String {
     format!(

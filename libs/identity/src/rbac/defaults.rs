@@ -43,8 +43,9 @@ use super::{
 };
 use crate::user::{AUTHENTICATED, MASTERS, SCHEDULER, SERVICE_ACCOUNTS, UNAUTHENTICATED};
 
-/// The label that every default role and binding has: key and value.
-pub const BOOTSTRAPPING: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-defaults");
+/// The key of the label that marks every default role and binding.
+pub const BOOTSTRAPPING_LABEL: &str = "kubernetes.io/bootstrapping";
+const BOOTSTRAPPING_VALUE: &str = "rbac-defaults";
 /// At startup the API server adds missing rules and subjects to a default object, unless the object has this annotation
 /// with the value `false`.
 pub const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
@@ -352,7 +353,7 @@ pub fn defaults() -> ClusterObjects {
 
     let metadata = roles.iter_mut().map(|role| &mut role.metadata);
     for metadata in metadata.chain(bindings.iter_mut().map(|binding| &mut binding.metadata)) {
-        metadata.labels.insert(BOOTSTRAPPING.0.to_owned(), BOOTSTRAPPING.1.to_owned());
+        metadata.labels.insert(BOOTSTRAPPING_LABEL.to_owned(), BOOTSTRAPPING_VALUE.to_owned());
         metadata.annotations.insert(AUTOUPDATE.to_owned(), "true".to_owned());
     }
     ClusterObjects { roles, bindings }

@@ -2,7 +2,7 @@
 //! because it came with a chart. Such a binding grants nothing, and an upgrade must not change that.
 
 use super::{
-    defaults::{BOOTSTRAPPING, LATER_ROLES, defaults},
+    defaults::{BOOTSTRAPPING_LABEL, LATER_ROLES, defaults},
     types::{ClusterObjects, Objects},
 };
 
@@ -21,7 +21,7 @@ pub fn applicable_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) 
 
     for (name, ..) in LATER_ROLES {
         match stored(name) {
-            Some(role) if role.metadata.labels.contains_key(BOOTSTRAPPING.0) => continue,
+            Some(role) if role.metadata.labels.contains_key(BOOTSTRAPPING_LABEL) => continue,
             // A user has made a role with this name.
             Some(_) => {}
             None => {
@@ -44,7 +44,7 @@ pub fn applicable_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) 
 /// may have stored it just before its role.
 fn first_binding(existing: &Objects, role: &str) -> Option<String> {
     let mut of_cluster =
-        existing.cluster.bindings.iter().filter(|it| !it.metadata.labels.contains_key(BOOTSTRAPPING.0));
+        existing.cluster.bindings.iter().filter(|it| !it.metadata.labels.contains_key(BOOTSTRAPPING_LABEL));
     if let Some(binding) = of_cluster.find(|it| it.role_ref.name == role) {
         return Some(format!("ClusterRoleBinding {}", binding.metadata.name));
     }

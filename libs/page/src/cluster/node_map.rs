@@ -175,7 +175,7 @@ fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
 fn remaining_nodes(nodes: &[NodeWithPods]) -> Markup {
     let pods = || nodes.iter().flat_map(|node| &node.pods);
     html! {
-        details.card.remaining id="more-nodes" {
+        details.card.further id="more-nodes" {
             summary {
                 strong { (counted(nodes.len(), "more node")) } " " (health_counts(nodes.iter().map(NodeWithPods::health))) " "
                 strong { "with " (counted(pods().count(), "pod")) } " " (health_counts(pods().map(|pod| pod.state.health)))
