@@ -22,8 +22,8 @@ const UNREADY_SECONDS: i64 = 10;
 const RECENT_MS: u64 = 24 * 3_600_000;
 
 /// Saves the facts about a pod beside its logs, because a reboot deletes its spec and its record. Blocks.
-pub fn note(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
-    host.kept_logs.note(&host.paths.logs_of(pod, uid), describe(pod, record, wall_ms()));
+pub fn save_checkpoint(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
+    host.kept_logs.save_checkpoint(&host.paths.logs_of(pod, uid), describe(pod, record, wall_ms()));
 }
 
 /// Keeps the ends of a pod's logs. Call this before they are removed. Blocks.
@@ -38,7 +38,7 @@ pub fn add_missing_notes(host: &PodHost, pods: &Pods) {
         if let Some(pod) = pods.get(&uid).filter(|pod| !pod.is_terminating())
             && host.kept_logs.needs_checkpoint(&host.paths.logs_of(&pod, &uid), &uid.0)
         {
-            note(host, &uid, &pod, &Record::load(&host.paths.pod(&uid).run));
+            save_checkpoint(host, &uid, &pod, &Record::load(&host.paths.pod(&uid).run));
         }
     }
 }

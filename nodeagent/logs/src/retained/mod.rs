@@ -180,7 +180,7 @@ impl RetainedLogs {
     }
 
     /// Writes the checkpoint of an existing pod beside its logs. `pod` is as for [`Self::keep`].
-    pub fn note(&self, pod_logs: &Path, pod: GonePod) {
+    pub fn save_checkpoint(&self, pod_logs: &Path, pod: GonePod) {
         if self.limits.seconds == 0 || !files::is_path_component(&pod.uid) {
             return;
         }

@@ -211,7 +211,7 @@ fn logs_are_deleted_with_their_namespace_even_if_the_node_was_offline() {
         node.run_and_delete(uid, uid, 1);
     }
     node.start("late", "b");
-    node.retained.note(&node.logs_of("late"), pod("late", 1));
+    node.retained.save_checkpoint(&node.logs_of("late"), pod("late", 1));
     assert!(node.retained.update_origins(PodOrigins { gone_namespaces: vec!["a".into()], ..PodOrigins::default() }));
     node.wait_hours(0);
     assert_eq!(node.on_disk(), "b c");
@@ -294,7 +294,7 @@ async fn a_pod_deleted_during_a_reboot_is_retained_from_its_checkpoint() {
     node.start("p", "ns");
     assert!(node.retained.needs_checkpoint(&node.logs_of("p"), "p"));
 
-    node.retained.note(&node.logs_of("p"), pod("p", 3));
+    node.retained.save_checkpoint(&node.logs_of("p"), pod("p", 3));
     assert!(!node.retained.needs_checkpoint(&node.logs_of("p"), "p"));
     node.write("p", "app/1.log", &lines(7..8));
     node.write("unknown", "app/0.log", &lines(0..1));
@@ -329,7 +329,7 @@ async fn an_interrupted_agent_leaves_whole_logs_or_none() {
     assert_eq!((node.found("ns").len(), node.on_disk().as_str()), (2, "copied-again whole"));
     assert_eq!(node.read("whole", "", false).await.expect("kept").lines().count(), 3);
 
-    node.retained.note(&node.logs_of("whole"), pod("whole", 1));
+    node.retained.save_checkpoint(&node.logs_of("whole"), pod("whole", 1));
     assert_eq!(node.found("ns").len(), 2, "a late note deletes nothing");
     node.retained.forget_logs("whole");
     assert_eq!((node.found("ns").len(), node.on_disk().as_str()), (1, "copied-again"), "the pod runs again");

@@ -211,7 +211,7 @@ pub(super) async fn start_container(
 
     let Job { host, uid, pod, record, sandbox, .. } = job;
     // The start does not wait for the note.
-    tokio::task::spawn_blocking(move || gone::note(&host, &uid, &pod, &record));
+    tokio::task::spawn_blocking(move || gone::save_checkpoint(&host, &uid, &pod, &record));
     Ok(StepOutput::Started { sandbox, wall_ms: started.started_wall_ms, process, timing: started.timing })
 }
 

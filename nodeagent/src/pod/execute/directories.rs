@@ -62,7 +62,7 @@ fn remove_data(job: &Job) -> Result<(), StepError> {
 
 /// Removes the data of a pod that is done. Its logs stay.
 pub(super) fn remove_data_of_done_pod(job: &Job) -> Result<(), StepError> {
-    gone::note(&job.host, &job.uid, &job.pod, &job.record);
+    gone::save_checkpoint(&job.host, &job.uid, &job.pod, &job.record);
     remove_data(job)
 }
 
