@@ -28,13 +28,13 @@ const NO_CREDENTIALS: &str =
 impl AccessControl {
     /// Finds the user by the connection's certificate, or else by the request's bearer token. Records the certificate
     /// or the token's objects in `recheck_inputs`, so that a long call can check them again.
-    pub(super) async fn identify(
+    pub(super) async fn authenticate(
         &self,
-        login: &PeerCredentials,
+        credentials: &PeerCredentials,
         headers: &HeaderMap,
         recheck_inputs: &mut RecheckInputs,
     ) -> Result<Arc<User>, Status> {
-        match login {
+        match credentials {
             PeerCredentials::Root => Ok(Caller::root().user),
             PeerCredentials::Refused(why) => Err(Status::unauthenticated(why.as_ref())),
             PeerCredentials::Outdated(certificate, why) => Err(self.outdated_certificate_error(certificate, why)),
@@ -80,12 +80,12 @@ impl AccessControl {
     /// The answer to a request for `/version` with an invalid token. The path needs no login, but clients use it to try
     /// theirs.
     pub(super) async fn reject_version_request(&self, head: &Parts) -> Option<HttpResponse> {
-        let login = &head.extensions.get::<Peer>()?.login;
+        let credentials = &head.extensions.get::<Peer>()?.credentials;
         bearer_token(head.headers.get(AUTHORIZATION)?.to_str().ok()?)?;
-        if without_final_slash(head.uri.path()) != "/version" || !matches!(login, PeerCredentials::None) {
+        if without_final_slash(head.uri.path()) != "/version" || !matches!(credentials, PeerCredentials::None) {
             return None;
         }
-        let refusal = self.identify(login, &head.headers, &mut RecheckInputs::default()).await.err()?;
+        let refusal = self.authenticate(credentials, &head.headers, &mut RecheckInputs::default()).await.err()?;
         (refusal.code() == Code::Unauthenticated).then(|| HttpError::from(refusal).respond())
     }
 

@@ -63,7 +63,7 @@ pub struct Peer {
     /// The address of the client.
     pub address: Option<SocketAddr>,
     /// The client's login.
-    pub login: PeerCredentials,
+    pub credentials: PeerCredentials,
 }
 
 /// The caller of a request. The middleware in [`super::guard`] adds it to each request that it lets through.

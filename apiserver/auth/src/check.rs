@@ -48,7 +48,7 @@ impl AuthCheck {
         let peer = head.extensions.get::<Peer>();
         let peer = peer.ok_or_else(|| Status::unauthenticated("the connection has no login"))?;
         let needed = requirement_of(head.uri.path());
-        let user = match (needed, &peer.login) {
+        let user = match (needed, &peer.credentials) {
             (Some(AccessRequirement::Nothing), PeerCredentials::None | PeerCredentials::Certificate(_))
                 if is_grpc(&head.headers) =>
             {
@@ -60,7 +60,7 @@ impl AuthCheck {
                 access.check_renewable(certificate, why)?;
                 Arc::clone(self.user.insert(Arc::new(certificate.user.clone())))
             }
-            _ => self.find_user(access, &peer.login, head, body).await?,
+            _ => self.find_user(access, &peer.credentials, head, body).await?,
         };
         let caller = Caller { user };
         let denied = |what: &str| Err(Status::permission_denied(format!("user {:?} cannot {what}", caller.user.name)));
@@ -68,7 +68,7 @@ impl AuthCheck {
         match needed {
             None if !is_grpc(&head.headers) => self.check_http(access, &caller, head)?,
             Some(AccessRequirement::Certificate)
-                if self.impersonated.is_some() || peer.login.certificate().is_none() =>
+                if self.impersonated.is_some() || peer.credentials.certificate().is_none() =>
             {
                 return denied("renew a certificate without showing it");
             }
@@ -122,11 +122,11 @@ impl AuthCheck {
     async fn find_user(
         &mut self,
         access: &AccessControl,
-        login: &PeerCredentials,
+        credentials: &PeerCredentials,
         head: &Parts,
         body: &mut Body,
     ) -> Result<Arc<User>, Status> {
-        let user = access.identify(login, &head.headers, &mut self.recheck_inputs).await?;
+        let user = access.authenticate(credentials, &head.headers, &mut self.recheck_inputs).await?;
         self.user = Some(Arc::clone(&user));
         let Some((other, permissions)) = impersonation(&head.headers)? else { return Ok(user) };
         let other = Arc::clone(self.impersonated.insert(Arc::new(other)));

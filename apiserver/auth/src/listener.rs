@@ -95,7 +95,7 @@ impl Acceptor {
     }
 
     /// Accepts connections at a port until the server ends. Cancel safe.
-    pub async fn accept(&self, listener: &TcpListener, door: ListenerKind) {
+    pub async fn accept(&self, listener: &TcpListener, kind: ListenerKind) {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -111,12 +111,12 @@ impl Acceptor {
                 }
             };
 
-            let door = door.clone();
+            let kind = kind.clone();
             let sender = self.sender.clone();
 
             // Each client has its own task, so that a slow handshake delays nobody else.
             tokio::spawn(async move {
-                match door.open(stream, address).await {
+                match kind.open(stream, address).await {
                     Ok(connection) => drop(sender.send(Ok(connection)).await),
                     Err(error) => tracing::debug!(%address, %error, "a client has not finished its handshake"),
                 }
@@ -136,18 +136,23 @@ impl ListenerKind {
 
     async fn open(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
-        let connection = |stream: Box<dyn Stream>, login, may_upgrade| {
-            Ok(Connection { stream, peer: Peer { address: Some(address), login }, may_upgrade, opened: Instant::now() })
+        let connection = |stream: Box<dyn Stream>, credentials, may_upgrade| {
+            Ok(Connection {
+                stream,
+                peer: Peer { address: Some(address), credentials },
+                may_upgrade,
+                opened: Instant::now(),
+            })
         };
-        let plain = |stream: TcpStream, login| connection(Box::new(Coalesced::new(stream)), login, false);
+        let plain = |stream: TcpStream, credentials| connection(Box::new(Coalesced::new(stream)), credentials, false);
         let (config, clients) = match self {
             ListenerKind::Plaintext(PlaintextAccess::Everybody) => return plain(stream, PeerCredentials::Root),
             ListenerKind::Plaintext(PlaintextAccess::LocalRoot) => {
-                let login = match plaintext_listener::admits(&stream).await {
+                let credentials = match plaintext_listener::admits(&stream).await {
                     Ok(()) => PeerCredentials::Root,
                     Err(refused) => PeerCredentials::Refused(refused.to_string().into()),
                 };
-                return plain(stream, login);
+                return plain(stream, credentials);
             }
             ListenerKind::Secure { config, clients } => (config, clients),
         };
@@ -161,13 +166,13 @@ impl ListenerKind {
 
         let acceptor = TlsAcceptor::from(Arc::clone(config));
         let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.map_err(late)??;
-        let login = PeerCredentials::of(
+        let credentials = PeerCredentials::of(
             clients,
             stream.get_ref().1.peer_certificates().unwrap_or_default(),
             minipod_clock::now(),
         );
         let may_upgrade = stream.get_ref().1.alpn_protocol() != Some(b"h2");
-        connection(Box::new(Coalesced::new(stream)), login, may_upgrade)
+        connection(Box::new(Coalesced::new(stream)), credentials, may_upgrade)
     }
 }
 
@@ -180,7 +185,7 @@ impl Connection {
 
     /// Whether the client must connect again. By then it may have a renewed certificate, or the clock may be right.
     fn needs_new_handshake(&self) -> bool {
-        match &self.peer.login {
+        match &self.peer.credentials {
             PeerCredentials::Certificate(shown) => shown.not_after < minipod_clock::now(),
             PeerCredentials::Outdated(..) => self.opened.elapsed() > OUTDATED_CONNECTION_LIFETIME,
             _ => false,

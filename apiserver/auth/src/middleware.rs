@@ -96,9 +96,9 @@ where
         // `self`.
         let clone = self.clone();
         let is_head = request.method() == Method::HEAD;
-        let answer = std::mem::replace(self, clone).handle(request);
+        let response = std::mem::replace(self, clone).handle(request);
         // hyper would send the body over HTTP/2, which clients take for an error of the protocol.
-        Box::pin(answer.map_ok(move |answer| if is_head { answer.map(|_| Body::empty()) } else { answer }))
+        Box::pin(response.map_ok(move |response| if is_head { response.map(|_| Body::empty()) } else { response }))
     }
 }
 
@@ -111,9 +111,10 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
         if !is_grpc && let Some(refusal) = public_endpoints::reject_invalid_timeout(&head.method, &head.uri) {
             return Ok(shared.metrics.observe(&head, None, begun).finish(refusal));
         }
-        if !is_grpc && let Some(answer) = public_endpoints::public(&head.uri, shared.access.cache.unhealthy_reason()) {
-            let answer = Box::pin(shared.access.reject_version_request(&head)).await.unwrap_or(answer);
-            return Ok(shared.metrics.observe(&head, None, begun).finish(answer));
+        if !is_grpc && let Some(response) = public_endpoints::public(&head.uri, shared.access.cache.unhealthy_reason())
+        {
+            let response = Box::pin(shared.access.reject_version_request(&head)).await.unwrap_or(response);
+            return Ok(shared.metrics.observe(&head, None, begun).finish(response));
         }
 
         let mut admission = AuthCheck { is_audited: shared.audit.is_some(), ..AuthCheck::default() };
@@ -133,7 +134,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
             .flatten();
         let mut observation = shared.metrics.observe(&head, call.as_ref().or(parsed.as_deref()), begun);
         let record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
-        let answer = match admitted {
+        let response = match admitted {
             Err(status) if is_grpc => status.into_http(),
             Err(status) => match &call {
                 Some(call) => HttpError::from(status).with_object(call.group(), &call.resource, &call.name).respond(),
@@ -161,24 +162,24 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
                 }
 
                 let details = record.as_ref().map(|record| record.details.clone());
-                let (Ok(mut answer), notes) =
+                let (Ok(mut response), notes) =
                     notes::collect(details, inner.call(Request::from_parts(head, body))).await;
                 if let Some(recheck) = &recheck {
-                    answer = answer.map(|body| recheck.wrap_grpc_response(body));
+                    response = response.map(|body| recheck.wrap_grpc_response(body));
                 }
                 if let Some(address) = open_port {
-                    answer.headers_mut().insert(OPEN_PORT, address.clone());
+                    response.headers_mut().insert(OPEN_PORT, address.clone());
                 }
 
                 observation.webhook_time = notes.webhook_time;
-                add_warnings(answer.headers_mut(), notes.warnings, is_grpc);
-                answer
+                add_warnings(response.headers_mut(), notes.warnings, is_grpc);
+                response
             }
         };
-        let answer = observation.finish(answer);
+        let response = observation.finish(response);
         Ok(match record {
-            Some(record) => record.follow(answer, is_grpc),
-            None => answer,
+            Some(record) => record.follow(response, is_grpc),
+            None => response,
         })
     }
 }
@@ -190,8 +191,8 @@ async fn serve_auth_endpoint(access: &AccessControl, caller: &Caller, request: R
     if let Some(review) = Review::at(path) {
         return review.respond(access, (&caller.user, ""), request).await.unwrap_or_else(|failure| failure.respond());
     }
-    let answer = public_endpoints::token_discovery(path, access.pki.get().as_ref().map(|pki| &pki.tokens));
-    answer.unwrap_or_else(|| HttpError::nothing_at(path).respond())
+    let response = public_endpoints::token_discovery(path, access.pki.get().as_ref().map(|pki| &pki.tokens));
+    response.unwrap_or_else(|| HttpError::nothing_at(path).respond())
 }
 
 fn add_warnings(headers: &mut HeaderMap, mut warnings: Vec<String>, is_grpc: bool) {

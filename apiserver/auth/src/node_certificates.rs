@@ -76,7 +76,7 @@ impl AccessControl {
     /// Keeps the reason why a registration was refused. Only the node's own certificate counts, so a stranger cannot
     /// put a text into a node's status.
     pub fn note_refusal(&self, peer: Option<&Peer>, refusal: &Status) {
-        let Some(node) = peer.and_then(|peer| peer.login.certificate()?.user.node_name()) else { return };
+        let Some(node) = peer.and_then(|peer| peer.credentials.certificate()?.user.node_name()) else { return };
         if refusal.code() != Code::Unavailable && self.cache.has(Kind::Node, node) {
             let text = refusal.message().chars().take(MAX_REFUSAL_CHARS).collect();
             lock(&self.refusals.by_node).insert(node.to_owned(), text);

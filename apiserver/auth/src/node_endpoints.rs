@@ -20,7 +20,7 @@ impl AccessControl {
         let page = Page::at(&request.path).map_err(Status::invalid_argument)?;
         let mut headers = HeaderMap::new();
         headers.extend(HeaderValue::from_bytes(&request.authorization).map(|value| (AUTHORIZATION, value)));
-        let user = self.identify(&self.credentials_of(request)?, &headers, &mut RecheckInputs::default()).await?;
+        let user = self.authenticate(&self.credentials_of(request)?, &headers, &mut RecheckInputs::default()).await?;
         let mut first_refusal = None;
 
         for subresource in page.subresources() {

@@ -136,8 +136,8 @@ mod tests {
             ("/version?timeout=", None),
             ("/api/v1/namespaces/a/pods/b/proxy/c?timeout=never", None),
         ] {
-            let answer = reject_invalid_timeout(&Method::GET, &Uri::from_static(uri));
-            assert_eq!(answer.map(|answer| answer.status().as_u16()), code, "{uri}");
+            let response = reject_invalid_timeout(&Method::GET, &Uri::from_static(uri));
+            assert_eq!(response.map(|response| response.status().as_u16()), code, "{uri}");
         }
     }
 
@@ -152,8 +152,8 @@ mod tests {
             ("/readyz/other", None),
             ("/healthz", None),
         ] {
-            let answer = public(&Uri::from_static(path), Some("no store".into()));
-            assert_eq!(answer.map(|answer| answer.status().as_u16()), code, "{path}");
+            let response = public(&Uri::from_static(path), Some("no store".into()));
+            assert_eq!(response.map(|response| response.status().as_u16()), code, "{path}");
         }
     }
 }

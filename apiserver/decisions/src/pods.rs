@@ -51,7 +51,7 @@ pub fn normalized_template(template: &Json) -> Json {
 }
 
 /// A port of a Service with the number that it has in this pod; `None` for a named port that the pod lacks.
-pub fn port_behind(port: &ServicePort, pod: &Pod) -> Option<EndpointPort> {
+pub fn resolve_target_port(port: &ServicePort, pod: &Pod) -> Option<EndpointPort> {
     let number = match port.target_port.as_ref()? {
         IntOrString::Int(number) => *number,
         IntOrString::String(name) => {

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_used_addresses_of_a_further_range_are_taken() {
+    fn only_the_used_addresses_of_an_additional_range_are_taken() {
         let mut view = Objects::default();
         put(&mut view, Kind::ServiceCIDR, &format!("name: a, {MARK}"), "cidrs: [192.0.2.0/24]");
         for (name, address) in [("a", "192.0.2.7"), ("b", "10.43.0.7"), ("c", "None")] {

@@ -413,7 +413,7 @@ impl IdentitiesApi {
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<JoinResponse>, Status> {
-        let shown = request.extensions().get::<Peer>().and_then(|peer| peer.login.certificate());
+        let shown = request.extensions().get::<Peer>().and_then(|peer| peer.credentials.certificate());
         let shown = shown.ok_or_else(|| Status::unauthenticated("a renewal needs the present certificate"))?;
         let pki = self.pki()?;
         let signing = Signing { authority: &pki.authority, request: &request.get_ref().signing_request };

@@ -97,7 +97,7 @@ impl NodesApi {
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
         let peer = request.extensions().get::<Peer>().cloned();
         let registered = self.register_node(request).await;
-        match (&registered, peer.as_ref().and_then(|peer| peer.login.certificate())) {
+        match (&registered, peer.as_ref().and_then(|peer| peer.credentials.certificate())) {
             (Ok(_), Some(shown)) => daemon_logins::note_key(&self.shared.registry, shown).await,
             (Ok(_), None) => {}
             (Err(refusal), _) => self.access.note_refusal(peer.as_ref(), refusal),

@@ -48,13 +48,13 @@ pub fn streamed(
 }
 
 fn with_body(code: u16, media_type: &'static str, body: Body) -> HttpResponse {
-    let mut answer = http::Response::new(body);
-    *answer.status_mut() = http::StatusCode::from_u16(code).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
-    let headers = answer.headers_mut();
+    let mut response = http::Response::new(body);
+    *response.status_mut() = http::StatusCode::from_u16(code).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
+    let headers = response.headers_mut();
     headers.insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static(media_type));
     // A browser must not interpret a container's log as an HTML page.
     headers.insert(http::header::X_CONTENT_TYPE_OPTIONS, http::HeaderValue::from_static("nosniff"));
-    answer
+    response
 }
 
 /// The `Status` of a request that has succeeded and has no object to show.

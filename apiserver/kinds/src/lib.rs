@@ -166,7 +166,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
 
 /// The facts of a kind, from its strategy.
 pub fn properties_of(kind: Kind) -> &'static KindProperties {
-    strategy_of(kind).facts()
+    strategy_of(kind).properties()
 }
 
 /// The kind of an object.

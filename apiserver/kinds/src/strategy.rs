@@ -48,7 +48,7 @@ pub trait Strategy: Sync {
     const PROPERTIES: KindProperties = KindProperties::DEFAULT;
 
     /// [`Strategy::PROPERTIES`], for the table of all strategies.
-    fn facts(&self) -> &KindProperties {
+    fn properties(&self) -> &KindProperties {
         &Self::PROPERTIES
     }
 
@@ -100,7 +100,7 @@ pub trait Strategy: Sync {
 impl Strategy for KindProperties {
     type Resource = ObjectDraft;
 
-    fn facts(&self) -> &KindProperties {
+    fn properties(&self) -> &KindProperties {
         self
     }
 }
@@ -153,7 +153,7 @@ object_variants! { Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBud
 
 /// A [`Strategy`] that takes an [`ObjectDraft`] of any kind, so that one table can hold the strategies of all kinds.
 pub trait AnyStrategy: Sync {
-    fn facts(&self) -> &KindProperties;
+    fn properties(&self) -> &KindProperties;
     fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext);
     fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext);
     fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext);
@@ -166,8 +166,8 @@ pub trait AnyStrategy: Sync {
 }
 
 impl<S: Strategy> AnyStrategy for S {
-    fn facts(&self) -> &KindProperties {
-        Strategy::facts(self)
+    fn properties(&self) -> &KindProperties {
+        Strategy::properties(self)
     }
 
     fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext) {

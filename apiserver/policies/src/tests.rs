@@ -16,19 +16,19 @@ fn document(kind: Kind, spec: &str) -> Json {
     document
 }
 
-fn verdict(policy: &str, actions: &str) -> AdmissionDecision {
+fn decision(policy: &str, actions: &str) -> AdmissionDecision {
     let policy = Policy::read(&object("p", policy)).expect("a policy");
     let binding = Binding::read(&object("b", &format!("validationActions: [{actions}]"))).expect("a binding");
     let request = json!({"object": {"size": 7}, "oldObject": null, "requestResource": {"resource": "pods"}});
     let authorize =
         |it: &AccessRequest| Decision { allowed: it.resource == "pods" && it.verb == "get", reason: String::new() };
-    let mut verdict = AdmissionDecision::default();
+    let mut decision = AdmissionDecision::default();
     let evaluate = || {
         let input = Input { request: &request, namespace: &json!({"team": "a"}), authorize: &authorize };
-        verdict.evaluate(&policy, &binding, &json!({"max": 5}), &input);
+        decision.evaluate(&policy, &binding, &json!({"max": 5}), &input);
     };
     on_large_stack(evaluate).expect("a thread");
-    verdict
+    decision
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn policies_decide() {
         (format!("{never}, matchConditions: [{broken}, {unmet}]"), "allowed"),
     ] {
         let found =
-            verdict(&policy, "Deny").denial.map_or("allowed".into(), |it| format!("{} {}", it.code, it.message));
+            decision(&policy, "Deny").denial.map_or("allowed".into(), |it| format!("{} {}", it.code, it.message));
         let found = found.replace("ValidatingAdmissionPolicy 'p' with binding 'b' denied request: ", "");
         assert!(found.starts_with(want), "{policy}: {found}");
     }
@@ -72,7 +72,7 @@ fn warn_and_audit_deny_nothing() {
         audited: vec![audited],
         annotations: vec![("p/size".into(), "7".into())],
     };
-    assert_eq!(verdict(policy, "Warn, Audit"), want);
+    assert_eq!(decision(policy, "Warn, Audit"), want);
 }
 
 #[test]

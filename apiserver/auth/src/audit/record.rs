@@ -49,7 +49,7 @@ pub struct AuditRecord {
     /// The present value of `responseStatus`.
     status: Json,
     response_type: ResponseType,
-    answer: Vec<u8>,
+    response: Vec<u8>,
     pub details: SharedAuditDetails,
 }
 
@@ -117,7 +117,7 @@ impl AuditLog {
             is_long: crate::permissions::is_long_running(path),
             status: status_of(Code::Cancelled, ""),
             response_type: ResponseType::of(call),
-            answer: Vec::new(),
+            response: Vec::new(),
             details: SharedAuditDetails::new(details),
         });
         record.write(Stage::RequestReceived);
@@ -161,7 +161,7 @@ fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal
     if let Some(refusal) = refusal {
         fields["annotations"]["authorization.k8s.io/reason"] = truncate(refusal.message()).into();
     }
-    if peer.is_some_and(|peer| matches!(peer.login, PeerCredentials::Root)) {
+    if peer.is_some_and(|peer| matches!(peer.credentials, PeerCredentials::Root)) {
         fields["annotations"]["minipod.dev/port"] = "plain".into();
     }
 
@@ -171,26 +171,26 @@ fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal
 impl AuditRecord {
     /// Records the status of the answer. If a gRPC answer has its status in the trailers, this wraps the body, so that
     /// the last events are written when the body ends. Otherwise they are written at once.
-    pub fn follow(mut self: Box<Self>, answer: Response<Body>, is_grpc: bool) -> Response<Body> {
+    pub fn follow(mut self: Box<Self>, response: Response<Body>, is_grpc: bool) -> Response<Body> {
         if !is_grpc {
-            self.status = json!({"metadata": {}, "code": answer.status().as_u16()});
-            return answer;
+            self.status = json!({"metadata": {}, "code": response.status().as_u16()});
+            return response;
         }
-        if let Some(status) = Status::from_header_map(answer.headers()) {
+        if let Some(status) = Status::from_header_map(response.headers()) {
             self.status = status_of(status.code(), status.message());
-            return answer;
+            return response;
         }
 
         self.status = status_of(Code::Ok, "");
         if self.is_long {
             self.write(Stage::ResponseStarted);
         }
-        answer.map(|body| Body::new(AuditedBody { body, record: Some(self) }))
+        response.map(|body| Body::new(AuditedBody { body, record: Some(self) }))
     }
 
     /// Writes an event for each target.
     fn write(&self, stage: Stage) {
-        let message = |wanted| self.answer.get(PREFIX_BYTES..).filter(|_| self.response_type == wanted);
+        let message = |wanted| self.response.get(PREFIX_BYTES..).filter(|_| self.response_type == wanted);
         let object = message(ResponseType::Object).and_then(|bytes| Object::decode(bytes).ok());
         let many = message(ResponseType::CreateResults).and_then(|bytes| CreateManyResponse::decode(bytes).ok());
         let results = many.unwrap_or_default().results;
@@ -199,14 +199,14 @@ impl AuditRecord {
         }
     }
 
-    fn event(&self, stage: Stage, entry: &Entry, answer: Option<&Object>, result: Option<&CreateResult>) -> Json {
+    fn event(&self, stage: Stage, entry: &Entry, response: Option<&Object>, result: Option<&CreateResult>) -> Json {
         let mut event = self.common.clone();
         event["level"] = json!(entry.level);
         event["stage"] = json!(stage);
         event["stageTimestamp"] = json!(now());
 
         // Prefer the name in the answer: with `generateName`, the request has none.
-        let name = answer.map(|object| &object.meta().name).or(result.map(|result| &result.name));
+        let name = response.map(|object| &object.meta().name).or(result.map(|result| &result.name));
         let details = self.details.lock();
         self.describe(&mut event, &entry.target, name.filter(|name| !name.is_empty()), &details);
         if stage == Stage::RequestReceived {
@@ -222,9 +222,10 @@ impl AuditRecord {
         }
 
         if entry.level == Level::RequestResponse
-            && let Some(answer) = answer.and_then(targets::loggable_json).or_else(|| details.response_object.clone())
+            && let Some(response) =
+                response.and_then(targets::loggable_json).or_else(|| details.response_object.clone())
         {
-            event["responseObject"] = answer;
+            event["responseObject"] = response;
         }
         event
     }
@@ -310,7 +311,7 @@ impl http_body::Body for AuditedBody {
         let next = ready!(Pin::new(&mut self.body).poll_frame(context));
         if let (Some(Ok(frame)), Some(record)) = (&next, &mut self.record) {
             if let Some(data) = frame.data_ref().filter(|_| record.response_type != ResponseType::Other) {
-                record.answer.extend_from_slice(data);
+                record.response.extend_from_slice(data);
             }
             if let Some(status) = frame.trailers_ref().and_then(Status::from_header_map) {
                 record.status = status_of(status.code(), status.message());

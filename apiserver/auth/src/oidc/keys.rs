@@ -109,10 +109,10 @@ impl Keys {
 
     async fn get(&self, url: &str) -> Result<Json, String> {
         let failed = |error: reqwest::Error| report::chain(&error);
-        let mut answer =
+        let mut response =
             self.client.get(url).send().await.and_then(reqwest::Response::error_for_status).map_err(failed)?;
         let mut body = Vec::new();
-        while let Some(chunk) = answer.chunk().await.map_err(failed)? {
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
             body.extend_from_slice(&chunk);
             if body.len() > LIMIT_BYTES {
                 return Err(format!("{url}: the answer has more than {LIMIT_BYTES} bytes"));

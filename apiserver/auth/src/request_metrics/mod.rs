@@ -86,7 +86,7 @@ impl RequestMetrics {
 
     /// Begins to follow a request that has arrived at `begun`.
     pub fn observe(&self, head: &Parts, call: Option<&ResourceRequest>, begun: Instant) -> Observation<'_> {
-        if let Some(Peer { login: PeerCredentials::Certificate(certificate), .. }) = head.extensions.get() {
+        if let Some(Peer { credentials: PeerCredentials::Certificate(certificate), .. }) = head.extensions.get() {
             self.certificates.observe(certificate.not_after.duration_since(minipod_clock::now()).unwrap_or_default());
         }
 
@@ -171,17 +171,18 @@ pub(super) struct Observation<'a> {
 
 impl Observation<'_> {
     /// Records the answer. A watch or a log counts as open until its body is dropped.
-    pub fn finish(mut self, answer: HttpResponse) -> HttpResponse {
-        let of_grpc = answer.headers().get("grpc-status").map(|it| code_and_reason(Code::from_bytes(it.as_bytes())).0);
-        let code = of_grpc.unwrap_or(answer.status().as_u16());
-        let Some(series) = self.record(code).filter(|it| it.labels.is_long && code == 200) else { return answer };
+    pub fn finish(mut self, response: HttpResponse) -> HttpResponse {
+        let of_grpc =
+            response.headers().get("grpc-status").map(|it| code_and_reason(Code::from_bytes(it.as_bytes())).0);
+        let code = of_grpc.unwrap_or(response.status().as_u16());
+        let Some(series) = self.record(code).filter(|it| it.labels.is_long && code == 200) else { return response };
         let help = "Open watches, logs and answers of the subresource proxy.";
         let open = GaugeGuard::new(self.metrics.registry.gauge(
             "apiserver_longrunning_requests",
             &series.labels.pairs(&[]),
             help,
         ));
-        answer.map(|body| {
+        response.map(|body| {
             Body::new(body.map_err(move |error| {
                 let _owned_by_the_body = &open;
                 error

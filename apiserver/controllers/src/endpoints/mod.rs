@@ -78,7 +78,8 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             // Services have only IPv4. A pod in the network of a node with IPv6 only has no such address.
             let has_address = |pod: &Pod| !pod.status().pod_ip.is_empty() && !pod.status().pod_ip.contains(':');
             for (_, pod) in pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && has_address(pod)) {
-                let ports = service.spec().ports.iter().filter_map(|port| pods::port_behind(port, pod)).collect();
+                let ports =
+                    service.spec().ports.iter().filter_map(|port| pods::resolve_target_port(port, pod)).collect();
                 let endpoint = hints::add(endpoint(&service, pod, &stopping), &service, context.view);
                 group_for(&mut groups, ports).endpoints.push(endpoint);
             }

@@ -68,7 +68,7 @@ fn a_named_port_of_a_helper_leads_to_the_version_that_serves() {
     for (ready, wanted) in [("Predecessor", 8000), ("Predecessor Current", 8001), ("Current", 8001), ("", 8001)] {
         let report = |name: &str| PodHelperStatus { run_name: name.into(), ready: true, ..PodHelperStatus::default() };
         pod.status_mut().helpers = ready.split(' ').map(report).collect();
-        assert_eq!(crate::pods::port_behind(&port, &pod).map(|found| found.port()), Some(wanted), "{ready}");
+        assert_eq!(crate::pods::resolve_target_port(&port, &pod).map(|found| found.port()), Some(wanted), "{ready}");
     }
 }
 

@@ -97,7 +97,9 @@ fn of_added_ports(
     let pod = present.first()?;
     let service = services.iter().find(|service| {
         let ports = &service.spec.ports;
-        ports.iter().any(|port| pods::port_behind(port, next).is_none() && pods::port_behind(port, pod).is_some())
+        ports.iter().any(|port| {
+            pods::resolve_target_port(port, next).is_none() && pods::resolve_target_port(port, pod).is_some()
+        })
     })?;
     let has_policies = !view.list(Kind::NetworkPolicy, pod.namespace()).is_empty();
     has_policies

@@ -41,7 +41,7 @@ fn kept_by(nodes: &str) -> ImageVersion {
 #[test]
 fn copies_follow_the_nodes() {
     // The nodes, the keepers, who may get a copy, the keepers that stay, and the conditions Available and Redundant.
-    for (nodes, keepers, next, staying, conditions) in [
+    for (nodes, holders, next, staying, conditions) in [
         ("fff", "ab", "", "ab", "True True"),
         ("f", "a", "", "a", "True False"),
         ("fff", "a", "bc", "a", "True False"),
@@ -65,10 +65,10 @@ fn copies_follow_the_nodes() {
         ("fff", "bc/a", "", "bc", "True True"),
     ] {
         let states = states(nodes);
-        let case = format!("{nodes} {keepers}");
-        assert_eq!(candidate_holders(&kept_by(keepers), &states), names(next), "{case}");
+        let case = format!("{nodes} {holders}");
+        assert_eq!(candidate_holders(&kept_by(holders), &states), names(next), "{case}");
 
-        let mut status = ClusterImageStatus { versions: vec![kept_by(keepers)], conditions: Vec::new() };
+        let mut status = ClusterImageStatus { versions: vec![kept_by(holders)], conditions: Vec::new() };
         reconcile_status(&mut status, &states, Time::default());
         assert_eq!(status.versions, [kept_by(staying)], "{case}");
 

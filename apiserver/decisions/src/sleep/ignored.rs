@@ -70,7 +70,7 @@ fn service_ports(ignored: &Ignored, workload: &StoredDocument, service: &Service
     let Some(pod) = consumers::first_pod_of(&workload.object, view) else { return Vec::new() };
     let numbers: Vec<i64> = ignored.ports_of(&pod).into_iter().map(i64::from).collect();
     let tcp_ports = service.spec.ports.iter().filter(|port| port.protocol == Protocol::TCP);
-    let ports =
-        tcp_ports.filter(|port| pods::port_behind(port, &pod).is_some_and(|target| numbers.contains(&target.port())));
+    let ports = tcp_ports
+        .filter(|port| pods::resolve_target_port(port, &pod).is_some_and(|target| numbers.contains(&target.port())));
     ports.filter_map(|port| u16::try_from(port.port).ok()).collect()
 }

@@ -79,7 +79,7 @@ pub(super) fn target_ports(workload: &StoredDocument, view: &dyn ClusterView) ->
     let ports = services.iter().flat_map(|service| &service.spec.ports);
     let numbers = ports
         .filter(|port| port.protocol == Protocol::TCP)
-        .filter_map(|port| u16::try_from(pods::port_behind(port, &pod)?.port?).ok());
+        .filter_map(|port| u16::try_from(pods::resolve_target_port(port, &pod)?.port?).ok());
     numbers.collect::<BTreeSet<u16>>().into_iter().collect()
 }
 

@@ -69,7 +69,8 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
     let of_receiver = NamespacePolicies::read(view, &service.meta().namespace);
     let is_allowed = |pod: &Pod| {
         // A webhook may add a port with this name. With the number 0, only the rules for all ports match.
-        let port = pods::port_behind(port, pod).and_then(|target| u16::try_from(target.port()).ok()).unwrap_or(0);
+        let port =
+            pods::resolve_target_port(port, pod).and_then(|target| u16::try_from(target.port()).ok()).unwrap_or(0);
 
         // The pod has no address yet. That of the bridge lies in the same range.
         let to = ConnectionEnd::of_pod(view, pod, bridge);

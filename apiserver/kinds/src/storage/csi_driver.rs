@@ -4,7 +4,7 @@ use super::{CheckedStrategy, drivers};
 use crate::{Generation, KindProperties};
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindProperties {
+    properties: KindProperties {
         generation: Generation::CountsSpec,
         put_needs_version: true,
         returns_deleted_object: true,

@@ -4,7 +4,7 @@ use super::{CheckedStrategy, drivers};
 use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindProperties { put_needs_version: true, returns_deleted_object: true, ..KindProperties::DEFAULT },
+    properties: KindProperties { put_needs_version: true, returns_deleted_object: true, ..KindProperties::DEFAULT },
     find: drivers::node,
     immutable: &[],
 };

@@ -4,7 +4,7 @@ use super::{CheckedStrategy, devices};
 use crate::{Generation, KindProperties};
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindProperties { generation: Generation::CountsSpec, ..KindProperties::DEFAULT },
+    properties: KindProperties { generation: Generation::CountsSpec, ..KindProperties::DEFAULT },
     find: devices::class,
     immutable: &[],
 };

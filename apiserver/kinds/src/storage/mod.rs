@@ -26,7 +26,7 @@ type Finder = fn(&ObjectDraft) -> Vec<Problem>;
 
 /// The strategy of a kind whose only code is its validation by [`problems`].
 pub struct CheckedStrategy {
-    facts: KindProperties,
+    properties: KindProperties,
     find: Finder,
     immutable: &'static [&'static str],
 }
@@ -34,8 +34,8 @@ pub struct CheckedStrategy {
 impl Strategy for CheckedStrategy {
     type Resource = ObjectDraft;
 
-    fn facts(&self) -> &KindProperties {
-        &self.facts
+    fn properties(&self) -> &KindProperties {
+        &self.properties
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {

@@ -4,4 +4,4 @@ use super::{CheckedStrategy, devices};
 use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy =
-    CheckedStrategy { facts: KindProperties::DEFAULT, find: devices::claim, immutable: &["spec"] };
+    CheckedStrategy { properties: KindProperties::DEFAULT, find: devices::claim, immutable: &["spec"] };

@@ -4,7 +4,7 @@ use super::{CheckedStrategy, drivers};
 use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindProperties {
+    properties: KindProperties {
         status_metadata: &[],
         server_annotations: &["minipod.dev/volume-handle"],
         put_needs_version: true,

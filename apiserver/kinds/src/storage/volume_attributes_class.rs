@@ -4,7 +4,7 @@ use super::{CheckedStrategy, drivers};
 use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindProperties::DEFAULT,
+    properties: KindProperties::DEFAULT,
     find: drivers::attributes_class,
     immutable: &["driverName", "parameters"],
 };

@@ -150,7 +150,9 @@ async fn write_class(chain: &WriteChain) -> Result<(), ApiError> {
     let kind = ApiKind::GatewayClass;
     let api_version = format!("{GROUP}/v1");
     let served = chain.extensions.custom_version(&api_version, kind.plural()).await?;
-    let Some(served) = served.filter(|served| chain.extensions.check_open(served).is_ok()) else { return Ok(()) };
+    let Some(served) = served.filter(|served| chain.extensions.check_not_terminating(served).is_ok()) else {
+        return Ok(());
+    };
     let collection = Source::new(kind, "", "").stored_key();
     let mut class = Document { api_version, kind: kind.name().to_owned(), collection, ..Document::default() };
     CLASS.clone_into(&mut class.meta_mut().name);

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn further_ranges_leave_out_the_addresses_of_another_balancer() {
+    fn additional_ranges_leave_out_the_addresses_of_another_balancer() {
         let json = json!({
             "apiVersion": "v1",
             "kind": "Service",

@@ -97,8 +97,8 @@ fn check_existing_pods(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft
 
     let (entries, _) = registry.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, &new.meta().name, "", "")?);
     let pods = entries.iter().take(CHECKED_PODS).filter_map(|entry| entry.object.as_pod());
-    let stand_ins = consumers::placeholder_pods(&*registry.cache, &new.meta().name);
-    let warning = warn_of_existing(enforced, pods.chain(&stand_ins));
+    let placeholders = consumers::placeholder_pods(&*registry.cache, &new.meta().name);
+    let warning = warn_of_existing(enforced, pods.chain(&placeholders));
     notes::add(|notes| notes.warnings.extend(warning));
     if entries.len() > CHECKED_PODS {
         let warning = format!("only {CHECKED_PODS} of {} pods were compared with the new standard", entries.len());
@@ -176,5 +176,5 @@ fn calls_of_template(workload: &ObjectDraft) -> BTreeSet<HostCall> {
 
 fn note_violations(kind: Kind, meta: &ObjectMeta, texts: Vec<String>) {
     let violation = |text| Violation { kind, namespace: meta.namespace.clone(), name: meta.name.clone(), text };
-    notes::audit(|facts| facts.violations.extend(texts.into_iter().map(violation)));
+    notes::audit(|details| details.violations.extend(texts.into_iter().map(violation)));
 }

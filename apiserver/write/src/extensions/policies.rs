@@ -192,9 +192,9 @@ impl Extensions {
         let before = std::mem::take(budget);
         let answer =
             run_blocking(move || on_large_stack(|| evaluate(&evaluations, &namespace, &authorize, before))).await?;
-        let (verdict, after) = answer.map_err(|message| ApiError::Refused { code: 500, message })?;
+        let (decision, after) = answer.map_err(|message| ApiError::Refused { code: 500, message })?;
         *budget = after;
-        apply_decision(verdict, request, &meta.name)
+        apply_decision(decision, request, &meta.name)
     }
 
     /// The value of `namespaceObject`.
@@ -314,11 +314,11 @@ fn evaluate(
     authorize: &dyn Fn(&AccessRequest) -> Decision,
     mut budget: PolicyBudget,
 ) -> (AdmissionDecision, PolicyBudget) {
-    let mut verdict = AdmissionDecision::default();
+    let mut decision = AdmissionDecision::default();
     for Evaluation { bound: BoundPolicy { policy, binding, .. }, request, params } in evaluations {
         let input = Input { request, namespace, authorize };
         if let Err(why) = params {
-            verdict.fail(policy, binding, why);
+            decision.fail(policy, binding, why);
         }
 
         for params in params.iter().flatten() {
@@ -328,26 +328,26 @@ fn evaluate(
                     let binding = &binding.name;
                     tracing::warn!(policy, binding, why, "a validating policy and those after it cannot run");
                 }
-                verdict.skip(policy, binding, why);
+                decision.skip(policy, binding, why);
                 break;
             }
 
-            let ((), time) = timed(|| verdict.evaluate(policy, binding, params, &input));
+            let ((), time) = timed(|| decision.evaluate(policy, binding, params, &input));
             budget.count_run(time);
         }
     }
 
-    (verdict, budget)
+    (decision, budget)
 }
 
 /// Passes the warnings to the client and the annotations to the audit log, and turns a denial into the error.
-fn apply_decision(verdict: AdmissionDecision, request: &WriteRequest, name: &str) -> Result<(), ApiError> {
-    let AdmissionDecision { denial, warnings, audited, mut annotations } = verdict;
+fn apply_decision(decision: AdmissionDecision, request: &WriteRequest, name: &str) -> Result<(), ApiError> {
+    let AdmissionDecision { denial, warnings, audited, mut annotations } = decision;
     if !audited.is_empty() {
         annotations.push((AUDIT_KEY.to_owned(), Json::Array(audited).to_string()));
     }
     notes::add(|notes| notes.warnings.extend(warnings));
-    notes::audit(|facts| facts.annotations.extend(annotations));
+    notes::audit(|details| details.annotations.extend(annotations));
     let Some(Denial { code, reason, message }) = denial else { return Ok(()) };
     Err(forbidden(request, name, code, &reason, &message))
 }

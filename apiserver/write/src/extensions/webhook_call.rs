@@ -41,7 +41,7 @@ impl Extensions {
 
         // Kubernetes adds the timeout to the URL, and programs look for that form in the error. The call itself has no
         // query, because webhooks that were written for minipod may compare their whole path.
-        let Ok(answer) = tokio::time::timeout(timeout, self.sender.post(config, &url, review)).await else {
+        let Ok(reply) = tokio::time::timeout(timeout, self.sender.post(config, &url, review)).await else {
             let seconds = timeout.as_secs();
             return Err(format!(
                 "failed to call webhook: Post \"{url}?timeout={seconds}s\": context deadline exceeded: no answer within \
@@ -49,11 +49,11 @@ impl Extensions {
             ));
         };
 
-        let mut answer = answer.map_err(|why| format!("failed to call webhook: Post {url:?}: {why}"))?;
+        let mut reply = reply.map_err(|why| format!("failed to call webhook: Post {url:?}: {why}"))?;
         // As in Kubernetes, only a review of v1 must come back with its uid.
         let is_ours =
             |response: &Json| response["uid"] == uid || (api_version.ends_with("/v1beta1") && response.is_object());
-        let response = answer.get_mut("response").map(Json::take).filter(is_ours);
+        let response = reply.get_mut("response").map(Json::take).filter(is_ours);
         response.ok_or_else(|| "its answer lacks a response with the uid of the request".to_owned())
     }
 }

@@ -123,7 +123,7 @@ impl Extensions {
         let annotations = response.audit_annotations.iter().flatten();
         let annotations =
             annotations.map(|(key, value)| (format!("{}/{key}", webhook.spec.name), text(value).to_owned()));
-        notes::audit(|facts| facts.annotations.extend(annotations));
+        notes::audit(|details| details.annotations.extend(annotations));
         if let Some(denial) = response.denial(&webhook.spec.name) {
             return Err(denial);
         }

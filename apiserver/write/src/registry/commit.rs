@@ -108,13 +108,13 @@ impl Registry {
                 Some(entry) => entry,
                 None => Arc::new(self.read(kind, key).await?.ok_or_else(missing)?),
             };
-            let verdict = match decide(&entry.object) {
+            let decision = match decide(&entry.object) {
                 // These results write nothing, so no guard would detect a stale cache. Decide again with the store's
                 // state.
                 Ok(UpdateDecision::Keep) | Err(_) if is_cached => continue,
-                verdict => verdict?,
+                decision => decision?,
             };
-            let mut new = match verdict {
+            let mut new = match decision {
                 UpdateDecision::Keep => {
                     return Ok(WriteResult { object: entry.object.clone(), revision: entry.revision, gone: false });
                 }

@@ -202,11 +202,11 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<U
         return Ok(UpdateDecision::Delete);
     }
 
-    let mut verdict = mark(object, grace_seconds, now);
-    if let UpdateDecision::Put(marked) = &mut verdict {
+    let mut decision = mark(object, grace_seconds, now);
+    if let UpdateDecision::Put(marked) = &mut decision {
         kinds::prepare_delete(marked)?;
     }
-    Ok(verdict)
+    Ok(decision)
 }
 
 /// Decides to remove a pod without waiting for its node. If a finalizer keeps the pod, a pod that has not ended gets

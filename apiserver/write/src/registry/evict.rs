@@ -29,7 +29,7 @@ pub(crate) const EVICTION_MESSAGE: &str = "evicted through the API";
 #[derive(Debug)]
 struct Disruption {
     /// The write to the pod.
-    verdict: UpdateDecision,
+    decision: UpdateDecision,
     charge: Charge,
 }
 
@@ -71,11 +71,11 @@ impl Registry {
     ) -> Result<(), ApiError> {
         let decide = |old: &Object, budgets: &[BudgetWithCounts]| {
             let Some(new) = change(old)? else {
-                return Ok(Disruption { verdict: UpdateDecision::Keep, charge: Charge::default() });
+                return Ok(Disruption { decision: UpdateDecision::Keep, charge: Charge::default() });
             };
             let healthy = old.as_pod().filter(|pod| disruption::is_healthy(pod));
             let charge = healthy.map(|pod| charge(pod, budgets, self.now())).transpose()?.unwrap_or_default();
-            Ok(Disruption { verdict: UpdateDecision::put(new), charge })
+            Ok(Disruption { decision: UpdateDecision::put(new), charge })
         };
         self.write_with_budgets(namespace, key, false, decide).await.map(drop)
     }
@@ -94,10 +94,10 @@ impl Registry {
             self.catch_up().await?;
             let (budgets, old) = self.cache.budgets_and_pod(namespace, key);
             let old = old.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.to_owned() })?;
-            let Disruption { verdict, charge } = decide(&old.object, &budgets)?;
-            let gone = matches!(verdict, UpdateDecision::Delete);
-            let writes = !dry_run && !matches!(verdict, UpdateDecision::Keep);
-            let mut pod = if let UpdateDecision::Put(new) = verdict { *new } else { Object::clone(&old.object) };
+            let Disruption { decision, charge } = decide(&old.object, &budgets)?;
+            let gone = matches!(decision, UpdateDecision::Delete);
+            let writes = !dry_run && !matches!(decision, UpdateDecision::Keep);
+            let mut pod = if let UpdateDecision::Put(new) = decision { *new } else { Object::clone(&old.object) };
             if !writes {
                 return Ok(DeleteResponse { object: Some(pod), gone });
             }
@@ -190,13 +190,13 @@ pub(super) fn delete_with_reason(
     why: (&str, &str),
     now: Time,
 ) -> Result<UpdateDecision, ApiError> {
-    let mut verdict = delete::decide(pod, grace, now)?;
-    if let UpdateDecision::Put(marked) = &mut verdict
+    let mut decision = delete::decide(pod, grace, now)?;
+    if let UpdateDecision::Put(marked) = &mut decision
         && let Some(pod) = marked.as_pod_mut()
     {
         pod.set_condition(disruption::DISRUPTION_TARGET, "True", why.0, why.1, now);
     }
-    Ok(verdict)
+    Ok(decision)
 }
 
 /// Decides on an eviction. `budgets` are those of the pod's namespace.
@@ -208,7 +208,7 @@ fn decide(
     now: Time,
 ) -> Result<Disruption, ApiError> {
     let Some(pod) = object.as_pod() else { return Err(ApiError::Invalid("only a pod can be evicted".into())) };
-    Ok(Disruption { charge: charge(pod, budgets, now)?, verdict: delete_with_reason(object, grace, why, now)? })
+    Ok(Disruption { charge: charge(pod, budgets, now)?, decision: delete_with_reason(object, grace, why, now)? })
 }
 
 /// Asks the budgets of a pod's namespace for one disruption.
@@ -349,7 +349,7 @@ mod tests {
                     .map(|(key, object)| format!("{key} allows {}", allowed(object)))
                     .collect();
 
-                let verdict = match plan.verdict {
+                let decision = match plan.decision {
                     UpdateDecision::Keep => "kept".to_owned(),
                     UpdateDecision::Delete => "removed".to_owned(),
                     UpdateDecision::Put(object) => {
@@ -358,7 +358,7 @@ mod tests {
                         format!("at {}", object.meta().deletion_timestamp.map_or(0, |at| at.seconds))
                     }
                 };
-                format!("{verdict}, compared [{}], taken [{}]", budget_revisions.join(" "), budget_updates.join(" "))
+                format!("{decision}, compared [{}], taken [{}]", budget_revisions.join(" "), budget_updates.join(" "))
             });
             assert_eq!(
                 shown.map_err(|error| error.to_string()),

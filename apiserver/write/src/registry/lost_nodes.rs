@@ -51,25 +51,25 @@ impl Registry {
         message: &str,
         node: Guard,
     ) -> Result<UpdateDecision, ApiError> {
-        let verdict = evict::delete_with_reason(&entry.object, None, ("DeletionByTaintManager", message), self.now())?;
-        self.attempt(entry, verdict, &[node]).await
+        let decision = evict::delete_with_reason(&entry.object, None, ("DeletionByTaintManager", message), self.now())?;
+        self.attempt(entry, decision, &[node]).await
     }
 
     async fn attempt(
         &self,
         entry: &CachedObject,
-        verdict: UpdateDecision,
+        decision: UpdateDecision,
         guards: &[Guard],
     ) -> Result<UpdateDecision, ApiError> {
-        let new = match &verdict {
-            UpdateDecision::Keep => return Ok(verdict),
+        let new = match &decision {
+            UpdateDecision::Keep => return Ok(decision),
             UpdateDecision::Put(object) => Some(&**object),
             UpdateDecision::Delete => None,
         };
         let mut transaction = self.transaction(Kind::Pod, &entry.key, Some(entry), new, None, None).await?;
         transaction.part.guards.extend_from_slice(guards);
         Ok(match transaction.run(self).await? {
-            CommitOutcome::Done { .. } => verdict,
+            CommitOutcome::Done { .. } => decision,
             CommitOutcome::Conflict { .. } => UpdateDecision::Keep,
         })
     }
