@@ -7,16 +7,16 @@
 mod uapi_answer;
 
 use libfuzzer_sys::fuzz_target;
-use uapi_answer::parse_answer;
+use uapi_answer::parse_response;
 
 fuzz_target!(|text: &str| {
     // The text is also a part of a valid answer, because the fuzzer must reach the code that reads a peer.
     let peer = format!("public_key={}\n", "ab".repeat(32));
     for start in ["", &peer, &format!("{peer}allowed_ip="), &format!("{peer}endpoint=")] {
         let whole = format!("{start}{text}\nerrno=0\n");
-        let Ok(answer) = parse_answer(&whole) else { continue };
+        let Ok(answer) = parse_response(&whole) else { continue };
         assert!(answer.peers.iter().flat_map(|peer| &peer.allowed).all(|(_, prefix)| *prefix <= 32));
-        if let Ok(cut) = parse_answer(&whole[..whole.len() - 1]) {
+        if let Ok(cut) = parse_response(&whole[..whole.len() - 1]) {
             assert_eq!(cut, answer);
         }
     }

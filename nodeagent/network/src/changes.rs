@@ -13,7 +13,7 @@ use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProto
 use tokio::io::unix::AsyncFd;
 
 use super::encryption::ip_rules;
-use super::links::{ROUTE_PROTOCOL, moving_address};
+use super::links::{ROUTE_PROTOCOL, virtual_ip_address};
 use super::netlink::messages;
 use super::network::is_veth_name;
 
@@ -23,12 +23,12 @@ const GROUPS: u32 = 0x1 | 0x10 | 0x40 | 0x80;
 const DATAGRAM_BYTES: usize = 64 << 10;
 
 /// Receives the changes of the network namespace in which it was opened.
-pub struct Changes {
+pub struct NetworkChanges {
     socket: AsyncFd<OwnedFd>,
     datagram: Vec<u8>,
 }
 
-impl Changes {
+impl NetworkChanges {
     /// Starts to receive changes.
     ///
     /// # Errors
@@ -94,7 +94,7 @@ fn concerns_routes(message: &RouteNetlinkMessage) -> bool {
     let is_ours = |route: &RouteMessage| route.header.protocol == ROUTE_PROTOCOL;
     match message {
         RouteNetlinkMessage::NewLink(link) | RouteNetlinkMessage::DelLink(link) => !is_bridge_port(link),
-        RouteNetlinkMessage::NewAddress(address) => moving_address(address).is_none(),
+        RouteNetlinkMessage::NewAddress(address) => virtual_ip_address(address).is_none(),
         RouteNetlinkMessage::NewRoute(route) => !is_ours(route),
         RouteNetlinkMessage::NewRule(_) => ip_rules::is_competing_rule(message),
         RouteNetlinkMessage::DelRoute(_) | RouteNetlinkMessage::DelAddress(_) | RouteNetlinkMessage::DelRule(_) => true,

@@ -24,7 +24,7 @@ const ECHO_REPLY: u8 = 0;
 const IP_HEADER_BYTES: usize = 20;
 /// The data of the agent's requests, repeated to the wanted size. This data distinguishes them from requests of other
 /// programs.
-const MARK: &[u8; 7] = b"minipod";
+const PAYLOAD_PATTERN: &[u8; 7] = b"minipod";
 /// Number of requests to each node. The first packet may be lost while the kernel looks for the node's MAC address.
 const ATTEMPTS: u32 = 3;
 /// Room for one round of the search for the MTU, with 64 nodes. The kernel takes memory only for waiting packets.
@@ -73,7 +73,7 @@ impl EchoSocket {
         let mut packet = [0; 256];
         loop {
             match recvfrom::<SockaddrIn>(self.0.as_raw_fd(), &mut packet) {
-                Ok((length, Some(sender))) if is_our_answer(&packet[..length]) => {
+                Ok((length, Some(sender))) if is_our_reply(&packet[..length]) => {
                     return Ok(Some((sender.ip(), u16::from_be_bytes([packet[2], packet[3]]).into())));
                 }
                 Ok(_) | Err(Errno::EINTR) => {}
@@ -159,18 +159,20 @@ pub(super) fn wait_for_input<const N: usize>(files: [BorrowedFd<'_>; N], timeout
 /// Makes a request for a packet of `size` bytes: type, code, checksum, identifier, sequence number, data. All requests
 /// have the same identifier and number, because the agent distinguishes the answers by their sender and size.
 fn request(size: u32) -> Vec<u8> {
-    let mut packet = vec![ECHO_REQUEST, 0, 0, 0, MARK[0], MARK[1], 0, 0];
-    packet.extend(MARK.iter().cycle().take(size.max(SMALL_BYTES) as usize - IP_HEADER_BYTES - packet.len()));
+    let mut packet = vec![ECHO_REQUEST, 0, 0, 0, PAYLOAD_PATTERN[0], PAYLOAD_PATTERN[1], 0, 0];
+    packet.extend(PAYLOAD_PATTERN.iter().cycle().take(size.max(SMALL_BYTES) as usize - IP_HEADER_BYTES - packet.len()));
     let sum = checksum(&packet).to_be_bytes();
     packet[2..4].copy_from_slice(&sum);
     packet
 }
 
 /// Whether a packet, with its IPv4 header, answers one of the agent's requests.
-fn is_our_answer(packet: &[u8]) -> bool {
+fn is_our_reply(packet: &[u8]) -> bool {
     let header = packet.first().map_or(0, |first| usize::from(first & 0xf) * 4);
     let Some([kind, _, _, _, _, _, _, _, data @ ..]) = packet.get(header..) else { return false };
-    *kind == ECHO_REPLY && data.starts_with(MARK) && data.chunks(MARK.len()).all(|part| MARK.starts_with(part))
+    *kind == ECHO_REPLY
+        && data.starts_with(PAYLOAD_PATTERN)
+        && data.chunks(PAYLOAD_PATTERN.len()).all(|part| PAYLOAD_PATTERN.starts_with(part))
 }
 
 /// The Internet checksum (RFC 1071).
@@ -191,12 +193,12 @@ mod tests {
     fn only_answers_to_our_requests_count() {
         let mut header = vec![0x46; 24];
         header.extend(request(SMALL_BYTES));
-        assert!(!is_our_answer(&header), "a request");
+        assert!(!is_our_reply(&header), "a request");
 
         header[24] = ECHO_REPLY;
-        assert!(is_our_answer(&header));
+        assert!(is_our_reply(&header));
         header.push(0);
-        assert!(!is_our_answer(&header), "of another program");
+        assert!(!is_our_reply(&header), "of another program");
 
         // The checksum over a packet that contains its own checksum is 0.
         assert_eq!(checksum(&request(1_001)), 0);
@@ -209,7 +211,7 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(7);
         for _ in 0..20_000 {
             let packet: Vec<u8> = (0..random.usize(..80)).map(|_| random.u8(..)).collect();
-            assert!(!is_our_answer(&packet), "{packet:?}");
+            assert!(!is_our_reply(&packet), "{packet:?}");
         }
     }
 }

@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pods_own_words_are_added_within_what_resolvers_read() {
+    fn dns_config_is_merged_within_resolver_limits() {
         let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
         let input = DnsInput {
             policy: DnsPolicy::Default,

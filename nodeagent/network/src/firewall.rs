@@ -7,8 +7,8 @@ use std::path::Path;
 
 use netlink_packet_core::NLM_F_ACK;
 
-use super::encryption::packet_rules::EncryptionRules;
-use super::machine_rules::{self, SERVICE_MARK};
+use super::encryption::firewall_rules::EncryptionRules;
+use super::host_firewall::{self, SERVICE_MARK};
 use super::nfnetlink::{self, NFNL_SUBSYS_NFTABLES};
 use super::nodes::NodeRules;
 use super::ports::PortForward;
@@ -75,14 +75,14 @@ pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool) -> io::R
     }
 
     let forwarding = sysctls::enable_forwarding();
-    let mut rules = machine_rules::for_pods(&config.bridge, DNS_PORT);
+    let mut rules = host_firewall::for_pods(&config.bridge, DNS_PORT);
     if has_encryption {
-        for ((_, rules), (_, more)) in rules.iter_mut().zip(machine_rules::for_encryption()) {
+        for ((_, rules), (_, more)) in rules.iter_mut().zip(host_firewall::for_encryption()) {
             rules.extend(more);
         }
     }
 
-    let accepted = machine_rules::add(rules);
+    let accepted = host_firewall::add(rules);
     let usable = check_nft(run_nft(&["--version"], ""), try_sample);
     usable.and(forwarding).and(accepted)
 }
@@ -163,7 +163,7 @@ pub(super) fn disable(bridge: &str) {
     let name = table_name(bridge);
     let tables = ["", SERVICES, POLICIES, SLEEP].map(|end| delete_table(&format!("{name}{end}")));
     let removed = nft(&(tables.concat() + &delete_ipv6_table(&name, Path::new(IPV6).exists())));
-    if let Err(error) = removed.and(machine_rules::remove(machine_rules::for_pods(bridge, DNS_PORT))) {
+    if let Err(error) = removed.and(host_firewall::remove(host_firewall::for_pods(bridge, DNS_PORT))) {
         tracing::debug!(%error, "packet rules are not removed");
     }
 }
@@ -193,7 +193,7 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// notice (RFC 2923).
 ///
 /// Chain `to_backends`: marks the connections of Services, so that the machine's own rules can accept them
-/// ([`machine_rules`]).
+/// ([`host_firewall`]).
 ///
 /// Chain `neighbours`: drops the ICMP redirects with which the kernel would tell a pod to reach another pod of the node
 /// directly. Answers would then bypass the rules of Services.
@@ -440,18 +440,18 @@ mod tests {
     }
 
     #[test]
-    fn an_old_nft_is_judged_by_what_it_takes() {
-        let judge = |version: &str, takes_sample: bool| {
+    fn an_old_nft_must_accept_the_sample_rules() {
+        let check_version = |version: &str, takes_sample: bool| {
             let sample = || if takes_sample { Ok(()) } else { Err(io::Error::other("no")) };
             check_nft(Ok(format!("nftables {version} (Name)\n")), sample).map_err(|error| error.to_string())
         };
         for (version, takes_sample) in [("v1.0.6", false), ("v1.0.10", false), ("v1.1.0", false), ("v1.0.4", true)] {
-            assert_eq!(judge(version, takes_sample), Ok(()), "{version}");
+            assert_eq!(check_version(version, takes_sample), Ok(()), "{version}");
         }
 
         let old = "install nftables 1.0.6 or newer: version 1.0.2 refuses the rules of Services: no";
-        assert_eq!(judge("v1.0.2", false), Err(old.to_owned()));
-        assert!(judge("v0.9.8", false).is_err() && judge("", false).is_err());
+        assert_eq!(check_version("v1.0.2", false), Err(old.to_owned()));
+        assert!(check_version("v0.9.8", false).is_err() && check_version("", false).is_err());
 
         let missing = check_nft(Err(io::Error::other("run nft: not found")), || Ok(())).expect_err("no nft");
         assert_eq!(missing.to_string(), "install nftables 1.0.6 or newer: run nft: not found");

@@ -19,10 +19,10 @@ pub struct Attachment {
 
 /// The entries of the address books of all ranges that the node has had: a pod's uid and its address.
 pub(super) fn reserved(data_dir: &Path) -> Result<Vec<(String, Ipv4Addr)>, NetError> {
-    let books = data_dir.join("ipam");
+    let ipam_dir = data_dir.join("ipam");
     let mut all = Vec::new();
-    for book in fs::read_dir(&books).map_err(file_error("list", &books))?.flatten() {
-        for file in fs::read_dir(book.path()).into_iter().flatten().flatten() {
+    for range_dir in fs::read_dir(&ipam_dir).map_err(file_error("list", &ipam_dir))?.flatten() {
+        for file in fs::read_dir(range_dir.path()).into_iter().flatten().flatten() {
             let ip = file.file_name().to_str().and_then(|name| name.parse().ok());
             // An empty or unreadable file means a free address.
             let uid = fs::read_to_string(file.path()).ok().filter(|uid| !uid.is_empty());

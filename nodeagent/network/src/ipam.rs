@@ -19,7 +19,7 @@ use super::{Cidr, NetError};
 /// Longest uid that is accepted. Those of Kubernetes have 36 bytes.
 const MAX_UID_BYTES: usize = 128;
 /// The prefix of a file's temporary name. The pod's uid follows.
-const DRAFT: &str = ".draft-";
+const TEMP_PREFIX: &str = ".draft-";
 
 /// The addresses in this node's pod CIDR.
 #[derive(Debug)]
@@ -73,12 +73,12 @@ impl Ipam {
         // A deliberate bug that the chaos tests must find. Only a build with the feature `failpoints` has it.
         fail::fail_point!("bug:address-given-twice", |_| Ok(self.cidr.pod_address(0)));
         let size = self.cidr.pod_addresses();
-        let draft = self.dir.join(format!("{DRAFT}{uid}"));
+        let temp_path = self.dir.join(format!("{TEMP_PREFIX}{uid}"));
         for step in 0..size {
             let number = (u64::from(self.cursor) + u64::from(step)) % u64::from(size);
             let number = u32::try_from(number).unwrap_or(0);
             let ip = self.cidr.pod_address(number);
-            if !self.in_use.contains(&ip) && !avoided.contains(&ip) && self.claim(ip, uid, &draft)? {
+            if !self.in_use.contains(&ip) && !avoided.contains(&ip) && self.claim(ip, uid, &temp_path)? {
                 self.cursor = number + 1;
                 return Ok(ip);
             }
@@ -106,16 +106,18 @@ impl Ipam {
     }
 
     /// Writes the file of the address. Returns `false` if another process has taken the address.
-    fn claim(&mut self, ip: Ipv4Addr, uid: &str, draft: &Path) -> Result<bool, NetError> {
+    fn claim(&mut self, ip: Ipv4Addr, uid: &str, temp_path: &Path) -> Result<bool, NetError> {
         let file = self.dir.join(ip.to_string());
-        fs::File::create(draft).and_then(|mut f| f.write_all(uid.as_bytes())).map_err(file_error("write", draft))?;
-        let linked = match fs::hard_link(draft, &file) {
+        fs::File::create(temp_path)
+            .and_then(|mut f| f.write_all(uid.as_bytes()))
+            .map_err(file_error("write", temp_path))?;
+        let linked = match fs::hard_link(temp_path, &file) {
             Ok(()) => true,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
             Err(error) => return Err(file_error("create", &file)(error).into()),
         };
 
-        remove::file(draft)?;
+        remove::file(temp_path)?;
         self.in_use.insert(ip);
         if linked {
             self.by_uid.insert(uid.to_owned(), ip);
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn freed_addresses_rest() {
+    fn freed_addresses_are_reused_last() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut ipam = Ipam::open(dir.path(), cidr("10.9.0.0/29")).expect("open");
         let first = ipam.reserve("a").expect("reserve");
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_uids_that_walk() {
+    fn rejects_uids_with_path_traversal() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut ipam = Ipam::open(dir.path(), cidr("10.9.0.0/24")).expect("open");
         for uid in ["", "../x", "a/b", "a b", "a\n", "ü", &"x".repeat(129)] {

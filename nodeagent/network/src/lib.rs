@@ -8,7 +8,7 @@
 //! - [`ServiceRules`] makes the packet rules for Services.
 //! - [`PolicyRules`] makes those for NetworkPolicies, from [`KnownPolicies`].
 //! - [`sleep`] sees the use of pods, and holds packets while a workload wakes.
-//! - [`Changes`] reports that somebody has changed the node's links, addresses or routes.
+//! - [`NetworkChanges`] reports that somebody has changed the node's links, addresses or routes.
 //! - [`virtual_ip`] elects the holders of the addresses that move between the nodes.
 //! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
 //! - [`remove_from_machine`] removes the network of a stopped agent.
@@ -34,17 +34,16 @@ pub mod encryption;
 mod error;
 pub mod files;
 mod firewall;
+mod host_firewall;
 mod inspect;
 mod ipam;
 mod links;
-mod machine_rules;
 mod netlink;
 mod netns;
 mod network;
 mod nfnetlink;
 mod nodes;
 mod path_mtu;
-mod plain_mtu;
 mod policies;
 mod ports;
 mod programs;
@@ -55,10 +54,11 @@ mod routes;
 mod services;
 pub mod sleep;
 mod sysctls;
+mod unencrypted_mtu;
 mod uplink;
 pub mod virtual_ip;
 
-pub use changes::Changes;
+pub use changes::NetworkChanges;
 pub use cidr::{Cidr, mac_of};
 pub use error::NetError;
 pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};

@@ -158,20 +158,20 @@ pub(super) fn all_addresses() -> RouteNetlinkMessage {
 /// address.
 pub(super) fn own_address(answer: &RouteNetlinkMessage) -> Option<(Ipv4Addr, Cidr)> {
     let RouteNetlinkMessage::NewAddress(address) = answer else { return None };
-    let ip = local_address(address).filter(|_| moving_address(address).is_none())?;
+    let ip = local_address(address).filter(|_| virtual_ip_address(address).is_none())?;
     Some((ip, Cidr::around(ip, address.header.prefix_len)))
 }
 
 /// The time after which the kernel removes a moving address that nobody has renewed.
-pub(super) const MOVING_LIFETIME_S: u32 = 5;
+pub(super) const VIRTUAL_IP_LIFETIME_S: u32 = 5;
 
 /// A moving address, with the seconds that it has left. Only moving addresses are single ones with such a short life.
-pub(super) fn moving_address(address: &AddressMessage) -> Option<(Ipv4Addr, u32)> {
+pub(super) fn virtual_ip_address(address: &AddressMessage) -> Option<(Ipv4Addr, u32)> {
     let seconds_left = address.attributes.iter().find_map(|attribute| match attribute {
         AddressAttribute::CacheInfo(lifetime) => Some(lifetime.ifa_valid),
         _ => None,
     })?;
-    let is_moving = address.header.prefix_len == 32 && seconds_left <= MOVING_LIFETIME_S;
+    let is_moving = address.header.prefix_len == 32 && seconds_left <= VIRTUAL_IP_LIFETIME_S;
     Some((local_address(address).filter(|_| is_moving)?, seconds_left))
 }
 

@@ -13,7 +13,7 @@ use netlink_sys::{Socket, SocketAddr};
 use crate::netns::Netns;
 
 /// Size of the receive buffer. The kernel puts at most 32 KiB into one answer of a dump.
-pub(super) const ANSWER_BYTES: usize = 64 << 10;
+pub(super) const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 
 /// A connection to the kernel for the network namespace in which it was opened. Any thread may use it.
 pub(super) struct Netlink {
@@ -41,7 +41,7 @@ impl Netlink {
         let socket = connect_to_kernel(socket)?;
         // With this option, the kernel's error messages have no copy of the request.
         socket.set_cap_ack(true)?;
-        Ok(Self { socket, sequence: 0, answer: Vec::with_capacity(ANSWER_BYTES) })
+        Ok(Self { socket, sequence: 0, answer: Vec::with_capacity(RECEIVE_BUFFER_BYTES) })
     }
 
     /// Opens a socket in another namespace.
@@ -84,15 +84,15 @@ impl Netlink {
 
     /// Sends one request that is answered with one object.
     pub(super) fn get(&mut self, message: RouteNetlinkMessage) -> io::Result<RouteNetlinkMessage> {
-        self.ask(message, 0)?.pop().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        self.query(message, 0)?.pop().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
     /// Requests all objects of a kind.
     pub(super) fn dump(&mut self, message: RouteNetlinkMessage) -> io::Result<Vec<RouteNetlinkMessage>> {
-        self.ask(message, NLM_F_DUMP)
+        self.query(message, NLM_F_DUMP)
     }
 
-    fn ask(&mut self, message: RouteNetlinkMessage, flags: u16) -> io::Result<Vec<RouteNetlinkMessage>> {
+    fn query(&mut self, message: RouteNetlinkMessage, flags: u16) -> io::Result<Vec<RouteNetlinkMessage>> {
         let mut bytes = Vec::new();
         self.append(&mut bytes, message, flags);
         self.send(&bytes)?;

@@ -25,7 +25,7 @@ use super::ipam::{Ipam, check_uid};
 use super::links::{self, Link, VethPair};
 use super::netlink::Netlink;
 use super::nodes::{NodeRules, OtherNodes};
-use super::policies::frames;
+use super::policies::bridge_filter;
 use super::ports::{PortForward, PortForwards, PortMapping};
 use super::requests::{
     all_links, creation_error, delete_link, delete_link_named, find_link, ignore_errno, is_errno, netlink_error,
@@ -429,7 +429,7 @@ impl Network {
         // The next two calls run without the lock, because iptables waits while another program changes the rules.
         let prepared = self.shared.prepare_machine();
         let were_gone = self.has_lost_rules();
-        let repaired = self.shared.update_others(OtherNodes::distrust_rules);
+        let repaired = self.shared.update_others(OtherNodes::invalidate_rules);
         let mut state = self.shared.lock();
         state.rules_outcome = match (&prepared, &repaired) {
             (Err(error), _) | (_, Err(NetError::Rules(error))) => Err(error.to_string()),
@@ -456,7 +456,7 @@ impl Network {
 pub fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
     check_bridge_name(bridge)?;
     firewall::disable(bridge);
-    frames::remove(bridge);
+    bridge_filter::remove(bridge);
     let netlink = &mut Netlink::open().map_err(|error| netlink_error("open", "netlink", error))?;
     route_table::remove(netlink, RouteKey::is_of_pods)?;
     encryption::setup::remove_from_kernel(netlink, bridge)?;
@@ -568,7 +568,7 @@ impl Shared {
     ) -> Result<Option<Link>, NetError> {
         let pair = VethPair {
             host_name: name,
-            host_group: frames::group_of(ip),
+            host_group: bridge_filter::group_of(ip),
             bridge_index: self.bridge_index,
             pod_name: POD_IFNAME,
             pod_mac: mac_of(ip),
@@ -591,7 +591,7 @@ impl Shared {
         let state = &mut *self.lock();
         for link in self.veths(&mut state.netlink)? {
             let Some(ip) = link.alias.strip_prefix(ALIAS).and_then(|uid| state.ipam.get(uid)) else { continue };
-            let grouped = state.netlink.call(links::set_group(&link.name, frames::group_of(ip)), 0);
+            let grouped = state.netlink.call(links::set_group(&link.name, bridge_filter::group_of(ip)), 0);
             // The veth of a pod that ends may be gone by now.
             ignore_errno(grouped, Errno::ENODEV).map_err(|e| netlink_error("set the group of veth", &link.name, e))?;
         }
@@ -635,8 +635,8 @@ impl Shared {
 }
 
 /// Deletes the kernel's entries for these UDP and SCTP connections, so that new packets follow the present rules.
-pub(super) fn delete_connections(is_meant: impl Fn(&conntrack::Connection) -> bool) {
-    if let Err(error) = conntrack::delete_entries(is_meant) {
+pub(super) fn delete_connections(is_selected: impl Fn(&conntrack::Connection) -> bool) {
+    if let Err(error) = conntrack::delete_entries(is_selected) {
         tracing::warn!(%error, "who has sent by UDP or SCTP before may go on to reach the wrong pod, or nobody");
     }
 }

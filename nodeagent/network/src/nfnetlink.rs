@@ -7,7 +7,7 @@ use netlink_packet_core::NLM_F_REQUEST;
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
-use crate::netlink::{ANSWER_BYTES, connect_to_kernel};
+use crate::netlink::{RECEIVE_BUFFER_BYTES, connect_to_kernel};
 
 /// Bytes of `nlmsghdr` and `nfgenmsg`.
 const HEADERS: usize = 16 + 4;
@@ -67,7 +67,7 @@ pub(crate) fn request(bytes: &[u8]) -> io::Result<()> {
 
 /// Reads one answer completely: all parts of a dump, or the acknowledgement.
 pub(crate) fn receive(socket: &Socket, mut on_message: impl FnMut(&[u8])) -> io::Result<()> {
-    let mut answer = Vec::with_capacity(ANSWER_BYTES);
+    let mut answer = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
     loop {
         answer.clear();
         socket.recv(&mut answer, 0)?;

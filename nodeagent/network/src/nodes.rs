@@ -9,16 +9,16 @@ use minipod_proto::v1::{NodePath, node_path};
 use serde::{Deserialize, Serialize};
 
 use crate::echo::EchoSizes;
-use crate::encryption::packet_rules::EncryptionRules;
+use crate::encryption::firewall_rules::EncryptionRules;
 use crate::encryption::saved::ClusterView;
 use crate::encryption::setup::Encryption;
-use crate::encryption::{EncryptionReport, Stage, verdict};
+use crate::encryption::{EncryptionReport, Stage, diagnosis};
 use crate::netlink::Netlink;
-use crate::plain_mtu::PlainMtus;
 use crate::reachability::{PROBES_AT_A_TIME, ProbeResult, ProbedNodes};
 use crate::requests::{netlink_error, packet_counts};
 use crate::route_table::{self, RouteKey};
-use crate::routes::{self, LocalNode, Plan};
+use crate::routes::{self, LocalNode, RoutePlan};
+use crate::unencrypted_mtu::UnencryptedMtus;
 use crate::{Cidr, NetConfig, NetError, NodeRoute, ProbeOutcome, Reachability};
 
 /// Another node of the cluster.
@@ -35,8 +35,8 @@ pub struct OtherNode {
 
 impl OtherNode {
     /// `None` if the node has no IPv4 address.
-    pub(crate) fn plain_route(&self) -> Option<NodeRoute> {
-        plain_route(self.pod_cidr, self.address)
+    pub(crate) fn unencrypted_route(&self) -> Option<NodeRoute> {
+        unencrypted_route(self.pod_cidr, self.address)
     }
 
     /// Says for a message why the node's pods cannot be reached.
@@ -66,7 +66,7 @@ pub(crate) struct OtherNodes {
     /// Whether the kernel is known to have `rules`.
     has_rules: bool,
     probed: ProbedNodes,
-    mtus: PlainMtus,
+    mtus: UnencryptedMtus,
     /// The nodes, by pod CIDR, that answer at their own address while their encrypted path is broken.
     answering: BTreeSet<Cidr>,
     /// The names of the nodes that the device lacks as peers.
@@ -94,14 +94,14 @@ impl OtherNodes {
             rules: NodeRules { tunnel_peers: routes::peers(&existing, config), encryption: None },
             has_rules: false,
             probed: ProbedNodes::default(),
-            mtus: PlainMtus::default(),
+            mtus: UnencryptedMtus::default(),
             answering: BTreeSet::new(),
             without_peer: Vec::new(),
         })
     }
 
     /// Makes the next update give the packet rules to the kernel, also if they have not changed.
-    pub(crate) fn distrust_rules(&mut self) {
+    pub(crate) fn invalidate_rules(&mut self) {
         self.has_rules = false;
     }
 
@@ -117,7 +117,7 @@ impl OtherNodes {
         load: impl Fn(&NodeRules) -> io::Result<()>,
     ) -> Result<(), NetError> {
         let stage = self.view.stage;
-        let plain: Vec<NodeRoute> = self.view.nodes().iter().filter_map(OtherNode::plain_route).collect();
+        let plain: Vec<NodeRoute> = self.view.nodes().iter().filter_map(OtherNode::unencrypted_route).collect();
         self.probed.set_nodes(&plain, &self.view.tunnelled);
         if self.view.nodes.is_some() {
             self.view.tunnelled = self.probed.tunnelled();
@@ -132,11 +132,11 @@ impl OtherNodes {
         let encrypted = self.encryption.plan(&mut self.netlink, config, cluster_cidr, &self.view, &local)?;
         self.without_peer = encrypted.iter().flat_map(|plan| plan.unreachable.keys().cloned()).collect();
         let plan = match stage {
-            Stage::On => Some(Plan::default()),
+            Stage::On => Some(RoutePlan::default()),
             _ => self.view.nodes.as_ref().map(|_| routes::plan(&mut self.netlink, &local, &plain)),
         };
-        let tunnel_peers = plan.as_ref().map_or_else(|| self.rules.tunnel_peers.clone(), Plan::peers);
-        let encryption = encrypted.as_ref().map(|plan| plan.packet_rules.clone());
+        let tunnel_peers = plan.as_ref().map_or_else(|| self.rules.tunnel_peers.clone(), RoutePlan::peers);
+        let encryption = encrypted.as_ref().map(|plan| plan.firewall_rules.clone());
 
         // A tunnel that goes keeps its guard until it is gone.
         let guarded = if tunnel_peers.is_empty() { &self.rules.tunnel_peers } else { &tunnel_peers }.clone();
@@ -151,7 +151,7 @@ impl OtherNodes {
         let tunnel = routes::make_tunnel(&mut self.netlink, config, &plan)?;
         self.set_rules(NodeRules { tunnel_peers, encryption }, &load).map_err(NetError::Rules)?;
         if let Some(encrypted) = encrypted.filter(|_| stage >= Stage::Sending) {
-            self.mtus = PlainMtus::default();
+            self.mtus = UnencryptedMtus::default();
             return routes::outcome(encrypted.unreachable.into_values().collect());
         }
 
@@ -172,8 +172,8 @@ impl OtherNodes {
             return self.probed.next_to_probe();
         }
         let paths = self.encryption.paths();
-        let public = verdict::broken_peers(&paths, &self.view.peers).filter(|(peer, _)| !peer.is_behind_nat);
-        public.filter_map(|(peer, _)| plain_route(peer.pod_cidr, peer.address)).take(PROBES_AT_A_TIME).collect()
+        let public = diagnosis::broken_peers(&paths, &self.view.peers).filter(|(peer, _)| !peer.is_behind_nat);
+        public.filter_map(|(peer, _)| unencrypted_route(peer.pod_cidr, peer.address)).take(PROBES_AT_A_TIME).collect()
     }
 
     /// The large echoes that follow these answers, and the number of packets that this node's pods have sent.
@@ -194,7 +194,7 @@ impl OtherNodes {
             self.answering = answering(answers, ProbeResult::NodeOnly).collect();
             return ProbeOutcome {
                 has_new_paths: false,
-                is_undecided: verdict::is_undecided(&self.encryption.paths()),
+                is_undecided: diagnosis::is_undecided(&self.encryption.paths()),
             };
         }
 
@@ -224,7 +224,7 @@ impl OtherNodes {
             Some(problem) if is_encrypted => Reachability::Broken(format!("this node cannot encrypt: {problem}")),
             _ if self.view.nodes.is_none() => Reachability::Unknown,
             _ if is_encrypted => {
-                verdict::reachability(&self.encryption.paths(), &self.view, &self.answering, config.wireguard_port)
+                diagnosis::reachability(&self.encryption.paths(), &self.view, &self.answering, config.wireguard_port)
             }
             _ => self.probed.reachability(config.tunnel),
         }
@@ -233,7 +233,7 @@ impl OtherNodes {
     pub(crate) fn report(&self) -> EncryptionReport {
         let wanted = self.view.stage;
         let paths = match wanted {
-            Stage::Off => self.view.nodes().iter().filter_map(|node| self.notable_plain_path(node)).collect(),
+            Stage::Off => self.view.nodes().iter().filter_map(|node| self.notable_unencrypted_path(node)).collect(),
             _ => {
                 // The stage may arrive before the keys. The default state of a path is "undecided".
                 let waiting =
@@ -251,13 +251,13 @@ impl OtherNodes {
             awaits_sources: self.view.awaits_sources,
             implementation: self.encryption.implementation(),
             key: self.encryption.key(),
-            paths: verdict::notable(paths),
+            paths: diagnosis::notable(paths),
         }
     }
 
     /// A plain path is never listed as undecided: a node may ignore echoes for ever.
-    fn notable_plain_path(&self, node: &OtherNode) -> Option<NodePath> {
-        let is_broken = node.plain_route().is_some_and(|route| self.probed.is_broken(route.via));
+    fn notable_unencrypted_path(&self, node: &OtherNode) -> Option<NodePath> {
+        let is_broken = node.unencrypted_route().is_some_and(|route| self.probed.is_broken(route.via));
         let mtu = self.mtus.mtu(node.pod_cidr);
         let state = if is_broken { node_path::State::Broken } else { node_path::State::Works };
         (is_broken || mtu.is_some()).then(|| NodePath {
@@ -269,7 +269,7 @@ impl OtherNodes {
     }
 }
 
-fn plain_route(pod_cidr: Cidr, address: Option<IpAddr>) -> Option<NodeRoute> {
+fn unencrypted_route(pod_cidr: Cidr, address: Option<IpAddr>) -> Option<NodeRoute> {
     let Some(IpAddr::V4(via)) = address else { return None };
     Some(NodeRoute { pod_cidr, via })
 }

@@ -190,7 +190,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_book_survives_and_forgets() {
+    fn port_forwards_persist_until_removed() {
         let dir = tempfile::tempdir().expect("a directory");
         let open = || PortForwards::open(dir.path()).expect("a book");
         let web = vec![

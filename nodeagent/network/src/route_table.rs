@@ -65,9 +65,9 @@ pub(crate) struct AgentRoute {
 pub(crate) type AgentRoutes = BTreeMap<RouteKey, AgentRoute>;
 
 /// The existing routes that an agent has made and whose key is meant.
-pub(crate) fn read(netlink: &mut Netlink, is_meant: impl Fn(&RouteKey) -> bool) -> Result<AgentRoutes, NetError> {
+pub(crate) fn read(netlink: &mut Netlink, is_selected: impl Fn(&RouteKey) -> bool) -> Result<AgentRoutes, NetError> {
     let messages = netlink.dump(links::all_routes()).map_err(|e| netlink_error("list", "routes", e))?;
-    Ok(messages.iter().filter_map(parse).filter(|(key, _)| is_meant(key)).collect())
+    Ok(messages.iter().filter_map(parse).filter(|(key, _)| is_selected(key)).collect())
 }
 
 /// Changes the routes `existing` into `wanted`. The removals come last, so that no packet finds a gap and takes the
@@ -94,8 +94,8 @@ pub(crate) fn change(
 }
 
 /// Removes the routes that an agent has made and whose key is meant.
-pub(crate) fn remove(netlink: &mut Netlink, is_meant: impl Fn(&RouteKey) -> bool) -> Result<(), NetError> {
-    let existing = read(netlink, is_meant)?;
+pub(crate) fn remove(netlink: &mut Netlink, is_selected: impl Fn(&RouteKey) -> bool) -> Result<(), NetError> {
+    let existing = read(netlink, is_selected)?;
     change(netlink, &existing, &AgentRoutes::new()).map(drop)
 }
 

@@ -21,11 +21,11 @@ use nix::errno::Errno;
 
 use super::links::{self, Hop, Link};
 use super::netlink::Netlink;
-use super::plain_mtu::PlainMtus;
 use super::requests::{
     all_links, creation_error, delete_link, delete_link_named, find_link, netlink_error, set_single_addresses,
 };
 use super::route_table::{self, AgentRoute, AgentRoutes, NextHop, RouteKey};
+use super::unencrypted_mtu::UnencryptedMtus;
 use super::{Cidr, NetConfig, NetError, sysctls};
 
 /// Bytes that the tunnel adds to a packet: 20 of IPv4, 8 of UDP, 8 of VXLAN.
@@ -77,7 +77,7 @@ impl NodePath {
 
 /// The routes that the node should have.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Plan {
+pub(super) struct RoutePlan {
     paths: BTreeMap<Cidr, NodePath>,
     /// The MTU of the link on which each path begins, in bytes.
     link_mtus: BTreeMap<Cidr, u32>,
@@ -89,7 +89,7 @@ pub(super) struct Plan {
     link_mtu: Option<u32>,
 }
 
-impl Plan {
+impl RoutePlan {
     /// The nodes that may send through the tunnel, in the order of their pod CIDRs.
     pub(super) fn peers(&self) -> Vec<Ipv4Addr> {
         self.paths.values().filter(|_| self.link_mtu.is_some()).map(|path| path.node_address()).collect()
@@ -155,7 +155,7 @@ impl LocalNode {
 }
 
 /// Finds out how the kernel reaches each node, and decides on the route to the node's pods.
-pub(super) fn plan(netlink: &mut Netlink, local: &LocalNode, nodes: &[NodeRoute]) -> Plan {
+pub(super) fn plan(netlink: &mut Netlink, local: &LocalNode, nodes: &[NodeRoute]) -> RoutePlan {
     let hops = nodes.iter().map(|node| {
         let answer = netlink.get(links::look_up_route(node.via)).map_err(|error| error.to_string());
         (*node, answer.and_then(|answer| Hop::of(&answer).ok_or_else(|| "the kernel names no link".to_owned())))
@@ -163,8 +163,8 @@ pub(super) fn plan(netlink: &mut Netlink, local: &LocalNode, nodes: &[NodeRoute]
     decide(local, hops)
 }
 
-fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, String>)>) -> Plan {
-    let mut plan = Plan::default();
+fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, String>)>) -> RoutePlan {
+    let mut plan = RoutePlan::default();
     for (node, hop) in hops {
         let has_its_bridge_here = || local.addresses.keys().any(|ip| node.pod_cidr.contains(*ip));
         if hop.as_ref().is_ok_and(|hop| hop.is_local) && has_its_bridge_here() {
@@ -215,7 +215,7 @@ pub(super) type TunnelLink = Result<Link, String>;
 ///
 /// # Errors
 /// When the device cannot be removed. Neighbours need no tunnel, so a missing one is only an error of some routes.
-pub(super) fn make_tunnel(netlink: &mut Netlink, config: &NetConfig, plan: &Plan) -> Result<TunnelLink, NetError> {
+pub(super) fn make_tunnel(netlink: &mut Netlink, config: &NetConfig, plan: &RoutePlan) -> Result<TunnelLink, NetError> {
     let Some(link_mtu) = plan.link_mtu else {
         delete_link_named(netlink, &tunnel_name(&config.bridge))?;
         return Ok(Err("there is no tunnel".to_owned()));
@@ -232,9 +232,9 @@ pub(super) fn make_tunnel(netlink: &mut Netlink, config: &NetConfig, plan: &Plan
 pub(super) fn apply(
     netlink: &mut Netlink,
     config: &NetConfig,
-    mut plan: Plan,
+    mut plan: RoutePlan,
     tunnel: &TunnelLink,
-    mtus: &mut PlainMtus,
+    mtus: &mut UnencryptedMtus,
 ) -> Result<Vec<String>, NetError> {
     let source = config.pod_cidr.gateway();
     let mut hops = Vec::new();

@@ -67,9 +67,9 @@ fn veths_here() -> Vec<String> {
     links_here().into_iter().filter(|link| link.alias.starts_with("minipod:")).map(|link| link.name).collect()
 }
 
-pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut is_met: impl FnMut() -> bool) {
     let end = Instant::now() + Duration::from_secs(60);
-    while !is_so() {
+    while !is_met() {
         assert!(Instant::now() < end, "not within 60 s: {what}; links: {:?}", links_here());
         thread::sleep(Duration::from_millis(5));
     }
@@ -743,7 +743,7 @@ fn a_load_balancer_accepts_only_its_source_ranges() {
                     source_ranges: ranges.iter().map(|range| (*range).to_owned()).collect(),
                     is_on_nodes: true,
                     addresses: vec!["203.0.113.7".into()],
-                    moving_address: String::new(),
+                    virtual_ip_address: String::new(),
                 }),
                 ..ServiceRoute::default()
             };
@@ -883,7 +883,7 @@ fn source_seen(from: &Netns, to: &Netns, ip: Ipv4Addr) -> IpAddr {
 }
 
 #[test]
-fn who_sends_on_to_a_port_reaches_the_pod_that_has_it_now() {
+fn an_ongoing_udp_flow_follows_its_host_port_to_a_new_pod() {
     on_a_node(|dir| {
         let network = open(dir);
         ip(&["link", "set", "lo", "up"]);
@@ -910,7 +910,7 @@ fn who_sends_on_to_a_port_reaches_the_pod_that_has_it_now() {
 }
 
 #[test]
-fn who_has_sent_while_the_rules_were_gone_reaches_the_pod_once_they_are_back() {
+fn a_udp_flow_started_without_rules_reaches_the_pod_after_repair() {
     on_a_node(|dir| {
         let network = open(dir);
         ip(&["link", "set", "lo", "up"]);

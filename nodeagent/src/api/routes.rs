@@ -78,7 +78,7 @@ pub fn peer(route: &Route) -> Option<Peer> {
     let is_relay = peer.is_relay;
     let is_behind_nat = peer.is_behind_nat;
     let endpoints = peer.endpoints.iter().filter_map(|endpoint| endpoint.parse().ok()).collect();
-    Some(Peer { name, pod_cidr, address, key, endpoints, is_relay, is_behind_nat, moving_addresses: Vec::new() })
+    Some(Peer { name, pod_cidr, address, key, endpoints, is_relay, is_behind_nat, virtual_ips: Vec::new() })
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use minipod_proto::cidr::Ipv4Net;
 
-use super::packet_rules::ARRIVED_MARK;
+use super::firewall_rules::ARRIVED_MARK;
 use crate::Cidr;
 use crate::firewall::set_of;
 

@@ -16,7 +16,7 @@ use crate::route_table::RouteKey;
 use crate::{Cidr, NetError};
 
 /// The priority of the agent's first rule, unless another program has an earlier rule.
-pub(super) const USUAL_PRIORITY: u32 = 1090;
+pub(super) const DEFAULT_PRIORITY: u32 = 1090;
 /// Only the kernel's rule for the machine's own addresses comes before this priority.
 pub(super) const EARLIEST_PRIORITY: u32 = 1;
 /// The number of consecutive priorities that the agent's rules take.
@@ -26,14 +26,14 @@ const LOCAL_TABLE: u32 = 255;
 
 /// The ids of an agent's own tables. They come from the name of its bridge, so two agents of a machine share nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Tables {
+pub(super) struct RoutingTables {
     /// The table with the addresses of the other nodes.
     pub(super) nodes: u32,
     /// The table with the addresses that exist only inside the cluster: pods, cluster IPs and helper addresses.
     pub(super) internal: u32,
 }
 
-impl Tables {
+impl RoutingTables {
     pub(super) fn of(bridge: &str) -> Self {
         let hash = Sha256::digest(bridge);
         let nodes = u32::from_be_bytes([b'm', b'p', hash[0], hash[1] & !1]);
@@ -135,7 +135,7 @@ pub(crate) fn is_competing_rule(message: &RouteNetlinkMessage) -> bool {
 pub(super) fn first_priority(all: &[IpRule]) -> u32 {
     let earliest = all.iter().filter(|rule| rule.is_competing()).map(|rule| rule.priority).min().unwrap_or(u32::MAX);
     let rounded = earliest - earliest % PRIORITIES;
-    rounded.saturating_sub(PRIORITIES).clamp(EARLIEST_PRIORITY, USUAL_PRIORITY)
+    rounded.saturating_sub(PRIORITIES).clamp(EARLIEST_PRIORITY, DEFAULT_PRIORITY)
 }
 
 /// The rules of all programs. Empty if the kernel lacks CONFIG_IP_MULTIPLE_TABLES, which a plain network does not need.
@@ -151,14 +151,14 @@ pub(super) fn read_all(netlink: &mut Netlink) -> Result<Vec<IpRule>, NetError> {
 }
 
 /// The existing rules of the agent with these tables.
-pub(super) fn read(netlink: &mut Netlink, tables: Tables) -> Result<Vec<IpRule>, NetError> {
+pub(super) fn read(netlink: &mut Netlink, tables: RoutingTables) -> Result<Vec<IpRule>, NetError> {
     let mut rules = read_all(netlink)?;
     rules.retain(|rule| [tables.nodes, tables.internal].contains(&rule.table));
     Ok(rules)
 }
 
 /// Adds the missing rules in their order, and then removes the agent's other rules.
-pub(super) fn set(netlink: &mut Netlink, tables: Tables, wanted: &[IpRule]) -> Result<(), NetError> {
+pub(super) fn set(netlink: &mut Netlink, tables: RoutingTables, wanted: &[IpRule]) -> Result<(), NetError> {
     let mut existing = read(netlink, tables)?;
     for rule in wanted.iter().filter(|rule| !existing.contains(rule)) {
         let added = netlink.call(RouteNetlinkMessage::NewRule(rule.message()), NLM_F_CREATE | NLM_F_EXCL);
@@ -189,7 +189,7 @@ mod tests {
             (0, 52, 1),
             (0, LOCAL_TABLE, 1090),
             (1000, 0, 1090),
-            (1070, Tables::of("other").internal, 1090),
+            (1070, RoutingTables::of("other").internal, 1090),
         ] {
             let rule = IpRule { priority, table, action: RuleAction::ToTable, ..IpRule::default() };
             assert_eq!(first_priority(&[rule]), want, "table {table} at {priority}");

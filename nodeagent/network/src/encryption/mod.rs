@@ -19,11 +19,12 @@
 
 pub(crate) mod boundary;
 pub(crate) mod device;
+pub(crate) mod diagnosis;
+pub(crate) mod firewall_rules;
 pub(crate) mod ip_rules;
-pub(crate) mod keeper;
 mod key;
 mod link_settings;
-pub(crate) mod packet_rules;
+pub(crate) mod path_monitor;
 pub(crate) mod paths;
 pub(crate) mod peer;
 mod plan;
@@ -34,7 +35,6 @@ mod stage;
 pub(crate) mod testing;
 #[cfg(test)]
 mod traffic_tests;
-pub(crate) mod verdict;
 
 pub use key::{NodeKey, PublicKey};
 pub use peer::Peer;

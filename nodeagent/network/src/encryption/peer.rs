@@ -13,7 +13,7 @@ use super::key::PublicKey;
 use crate::Cidr;
 
 /// The range of all helper addresses. It is reserved (RFC 1112, section 4), so no network of a user has it.
-pub(crate) const HELPER_RANGE: Cidr = Cidr { base: Ipv4Addr::new(240, 0, 0, 0), prefix: 4 };
+pub(crate) const MONITORING_RANGE: Cidr = Cidr { base: Ipv4Addr::new(240, 0, 0, 0), prefix: 4 };
 
 /// Another node, as the API server describes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub struct Peer {
     pub is_behind_nat: bool,
     /// The moving addresses that the node holds. The plan of encryption fills this in.
     #[serde(skip)]
-    pub moving_addresses: Vec<Ipv4Addr>,
+    pub virtual_ips: Vec<Ipv4Addr>,
 }
 
 /// The facts about this node that decide which addresses its peers may have.
@@ -50,7 +50,7 @@ pub(crate) struct OwnNode {
 
 /// The address between which the agents send hellos.
 pub(crate) fn link_address(pod_cidr: Cidr) -> Ipv4Addr {
-    pod_cidr.base | HELPER_RANGE.base
+    pod_cidr.base | MONITORING_RANGE.base
 }
 
 /// The address for echoes. They take the same path as the packets of pods.
@@ -59,15 +59,15 @@ pub(crate) fn probe_address(pod_cidr: Cidr) -> Ipv4Addr {
 }
 
 /// Whether packets for this address can mean another machine. `pod_cidr` is that of this node.
-pub(super) fn can_be_of_node(ip: Ipv4Addr, pod_cidr: Cidr, cluster_cidr: Option<Cidr>) -> bool {
-    let is_taken = [pod_cidr, HELPER_RANGE].into_iter().chain(cluster_cidr).any(|range| range.contains(ip));
+pub(super) fn can_be_node_address(ip: Ipv4Addr, pod_cidr: Cidr, cluster_cidr: Option<Cidr>) -> bool {
+    let is_taken = [pod_cidr, MONITORING_RANGE].into_iter().chain(cluster_cidr).any(|range| range.contains(ip));
     !is_taken && minipod_component_base::ip::is_routable(ip.into())
 }
 
 /// The InternalIP of each peer, in the order of `peers`, if it is in the peer's range set. A node chooses that address
 /// itself, so it must not get the packets of another node or of a pod by it. Two homes may also use the same address.
 /// A relay is trusted with the packets of others, so it keeps its address against nodes that are no relays.
-pub(crate) fn carried_addresses(own: &OwnNode, peers: &[Peer]) -> Vec<Option<Ipv4Addr>> {
+pub(crate) fn routable_node_addresses(own: &OwnNode, peers: &[Peer]) -> Vec<Option<Ipv4Addr>> {
     // For each address, the number of peers that have it, and the number of relays among them.
     let mut holders: BTreeMap<Option<IpAddr>, (u32, u32)> = BTreeMap::new();
     for peer in peers {
@@ -83,16 +83,16 @@ pub(crate) fn carried_addresses(own: &OwnNode, peers: &[Peer]) -> Vec<Option<Ipv
         let is_holder = peer.address != own.address && (all == 1 || (peer.is_relay && relays == 1));
         let Some(IpAddr::V4(ip)) = peer.address.filter(|_| is_holder) else { return None };
         let is_of_pod = prefixes.iter().any(|prefix| pod_cidrs.contains(&Cidr::around(ip, *prefix)));
-        (!is_of_pod && can_be_of_node(ip, own.pod_cidr, own.cluster_cidr)).then_some(ip)
+        (!is_of_pod && can_be_node_address(ip, own.pod_cidr, own.cluster_cidr)).then_some(ip)
     });
     carried.collect()
 }
 
 /// The range set of each peer, in the order of `peers`.
 pub(crate) fn range_sets(own: &OwnNode, peers: &[Peer]) -> Vec<BTreeSet<Cidr>> {
-    let sets = peers.iter().zip(carried_addresses(own, peers)).map(|(peer, address)| {
+    let sets = peers.iter().zip(routable_node_addresses(own, peers)).map(|(peer, address)| {
         let single_addresses =
-            address.into_iter().chain([probe_address(peer.pod_cidr)]).chain(peer.moving_addresses.iter().copied());
+            address.into_iter().chain([probe_address(peer.pod_cidr)]).chain(peer.virtual_ips.iter().copied());
         single_addresses.map(|ip| Cidr::around(ip, 32)).chain([peer.pod_cidr]).collect()
     });
     sets.collect()

@@ -13,9 +13,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use netlink_packet_route::rule::RuleAction;
 
 use super::boundary::{Boundary, protected_ranges};
-use super::ip_rules::{IpRule, PRIORITIES, Tables};
-use super::packet_rules::{DEVICE_MARK, EncryptionRules, PLAIN_MARK};
-use super::peer::{HELPER_RANGE, OwnNode, can_be_of_node, carried_addresses};
+use super::firewall_rules::{DEVICE_MARK, EncryptionRules, UNENCRYPTED_MARK};
+use super::ip_rules::{IpRule, PRIORITIES, RoutingTables};
+use super::peer::{MONITORING_RANGE, OwnNode, can_be_node_address, routable_node_addresses};
 use super::saved::ClusterView;
 use super::{Peer, Stage};
 use crate::route_table::{AgentRoute, AgentRoutes, MAIN_TABLE, NextHop, RouteKey};
@@ -26,7 +26,7 @@ const NO_DEVICE: &str = "mpw";
 
 /// The node's WireGuard device.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct DeviceFacts<'a> {
+pub(super) struct DeviceInfo<'a> {
     pub(super) name: &'a str,
     pub(super) index: u32,
     pub(super) own: OwnNode,
@@ -37,7 +37,7 @@ pub(super) struct PlanInputs<'a> {
     pub(super) config: &'a NetConfig,
     pub(super) cluster_cidr: Option<Cidr>,
     pub(super) view: &'a ClusterView,
-    pub(super) device: Option<DeviceFacts<'a>>,
+    pub(super) device: Option<DeviceInfo<'a>>,
     /// The index of each agent's bridge on this machine, by its name.
     pub(super) bridges: BTreeMap<String, u32>,
     /// The priority of the first routing rule.
@@ -55,7 +55,7 @@ pub(super) struct PlanInputs<'a> {
 /// The state that the kernel should have.
 #[derive(Debug)]
 pub(crate) struct EncryptionPlan {
-    /// The routes that [`Tables::owns`].
+    /// The routes that [`RoutingTables::owns`].
     pub(super) routes: AgentRoutes,
     /// The routes to the pods of other nodes. `None` while these are plain.
     pub(super) pod_routes: Option<AgentRoutes>,
@@ -63,7 +63,7 @@ pub(crate) struct EncryptionPlan {
     /// This node, and the peers that its device should have.
     pub(super) own: Option<OwnNode>,
     pub(super) peers: Vec<Peer>,
-    pub(crate) packet_rules: EncryptionRules,
+    pub(crate) firewall_rules: EncryptionRules,
     /// A text for each node whose pods cannot be reached with encryption, by the name of the node.
     pub(crate) unreachable: BTreeMap<String, String>,
 }
@@ -83,15 +83,15 @@ impl PlanInputs<'_> {
 
     /// The addresses of the other nodes that are neither this machine's nor those of pods.
     fn node_addresses(&self) -> BTreeSet<Ipv4Addr> {
-        let all = self.view.nodes().iter().filter_map(|node| node.plain_route()).map(|route| route.via);
+        let all = self.view.nodes().iter().filter_map(|node| node.unencrypted_route()).map(|route| route.via);
         let foreign = all.filter(|ip| !self.is_own((*ip).into()));
-        foreign.filter(|ip| can_be_of_node(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
+        foreign.filter(|ip| can_be_node_address(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
     }
 
     /// The holder of each moving address. Addresses of this machine count too, because they may move at any time.
-    fn moving_addresses(&self) -> BTreeMap<Ipv4Addr, &str> {
+    fn virtual_ips(&self) -> BTreeMap<Ipv4Addr, &str> {
         let moving = self.view.moving.iter().map(|(ip, holder)| (*ip, holder.as_str()));
-        moving.filter(|(ip, _)| can_be_of_node(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
+        moving.filter(|(ip, _)| can_be_node_address(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
     }
 
     /// The machine's address that gets the packets for the InternalIP, if the peers send these through their devices.
@@ -99,7 +99,7 @@ impl PlanInputs<'_> {
         let Some(IpAddr::V4(ip)) = self.view.address else { return None };
         let is_shared = self.view.peers.iter().any(|peer| peer.address == self.view.address);
         let called = self.private_address.or(self.addresses.contains_key(&ip).then_some(ip));
-        called.filter(|_| !is_shared && can_be_of_node(ip, self.config.pod_cidr, self.cluster_cidr))
+        called.filter(|_| !is_shared && can_be_node_address(ip, self.config.pod_cidr, self.cluster_cidr))
     }
 
     /// The networks and addresses that are known to belong to machines, wherever they are.
@@ -149,16 +149,16 @@ impl PlanInputs<'_> {
 
 pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
     let PlanInputs { config, view, device, .. } = *inputs;
-    let tables = Tables::of(&config.bridge);
+    let tables = RoutingTables::of(&config.bridge);
     let cluster_cidr = inputs.cluster_cidr.unwrap_or(config.pod_cidr);
     let mut peers: Vec<Peer> =
         view.peers.iter().filter(|peer| !inputs.is_here(peer.pod_cidr, peer.address)).cloned().collect();
     let mut nodes = &inputs.node_addresses() | &inputs.departed;
-    for (ip, holder) in inputs.moving_addresses() {
+    for (ip, holder) in inputs.virtual_ips() {
         if nodes.insert(ip)
             && let Some(peer) = peers.iter_mut().find(|peer| peer.name == holder)
         {
-            peer.moving_addresses.push(ip);
+            peer.virtual_ips.push(ip);
         }
     }
     let is_sending = view.stage >= Stage::Sending;
@@ -166,7 +166,8 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
     // Packets for these ranges never leave in plain text. Without nftables, nothing translates a cluster IP or the
     // address of the name server, and their packets would take the default route.
     let untranslated = view.service_cidr.into_iter().chain([Cidr::around(NAMESERVER, 32)]).filter(|_| is_sending);
-    let open: Vec<_> = untranslated.map(|range| (MAIN_TABLE, range)).chain([(tables.internal, HELPER_RANGE)]).collect();
+    let open: Vec<_> =
+        untranslated.map(|range| (MAIN_TABLE, range)).chain([(tables.internal, MONITORING_RANGE)]).collect();
     let others = view.nodes().iter().filter(|node| !inputs.is_here(node.pod_cidr, node.address));
     let others = others.map(|node| node.pod_cidr);
     let pods = others.filter(|pods| !cluster_cidr.contains(pods.base)).chain([cluster_cidr]).filter(|_| is_sending);
@@ -178,7 +179,7 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
         closed.map(|(table, destination)| (RouteKey { table, destination, metric: worse }, dropping)).collect();
 
     let mut pod_routes = AgentRoutes::new();
-    if let Some(DeviceFacts { index, own, .. }) = device {
+    if let Some(DeviceInfo { index, own, .. }) = device {
         let into_device =
             AgentRoute { next_hop: NextHop::Device { link: index, source: own.pod_cidr.gateway() }, mtu: None };
         for (table, destination) in open {
@@ -188,10 +189,10 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
         // A UDP server of the machine answers with the source of the route, and its client expects the called address.
         let source = inputs.called_address().unwrap_or(own.pod_cidr.gateway());
         let next_hop = NextHop::Device { link: index, source };
-        for (peer, address) in peers.iter().zip(carried_addresses(&own, &peers)) {
+        for (peer, address) in peers.iter().zip(routable_node_addresses(&own, &peers)) {
             let route = AgentRoute { mtu: inputs.mtus.get(peer.name.as_str()).copied(), ..into_device };
             pod_routes.insert(RouteKey::of_pods(peer.pod_cidr), AgentRoute { next_hop, ..route });
-            for ip in address.filter(|ip| nodes.contains(ip)).into_iter().chain(peer.moving_addresses.iter().copied()) {
+            for ip in address.filter(|ip| nodes.contains(ip)).into_iter().chain(peer.virtual_ips.iter().copied()) {
                 routes
                     .insert(RouteKey { table: tables.nodes, destination: Cidr::around(ip, 32), metric: better }, route);
             }
@@ -202,7 +203,7 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
         routes.extend(internal);
     }
 
-    let packet_rules = EncryptionRules {
+    let firewall_rules = EncryptionRules {
         boundary: inputs.boundary(),
         stage: view.stage,
         bridge: config.bridge.clone(),
@@ -217,11 +218,11 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
     EncryptionPlan {
         routes,
         pod_routes: is_sending.then_some(pod_routes),
-        ip_rules: ip_rules(&packet_rules, tables, inputs.first_priority),
+        ip_rules: ip_rules(&firewall_rules, tables, inputs.first_priority),
         unreachable: unreachable(inputs, &peers),
         own: device.map(|device| device.own),
         peers,
-        packet_rules,
+        firewall_rules,
     }
 }
 
@@ -232,7 +233,7 @@ fn internal_routes<'a>(
     planned: impl Iterator<Item = (&'a RouteKey, &'a AgentRoute)>,
 ) -> AgentRoutes {
     let config = inputs.config;
-    let tables = Tables::of(&config.bridge);
+    let tables = RoutingTables::of(&config.bridge);
     let [metric, _] = tables.metrics();
     let own_pods = RouteKey { table: tables.internal, destination: config.pod_cidr, metric };
 
@@ -263,10 +264,10 @@ fn unreachable(inputs: &PlanInputs<'_>, peers: &[Peer]) -> BTreeMap<String, Stri
 }
 
 /// The exception for marked packets comes first, so that no new rule takes an open connection.
-fn ip_rules(rules: &EncryptionRules, tables: Tables, first_priority: u32) -> Vec<IpRule> {
+fn ip_rules(rules: &EncryptionRules, tables: RoutingTables, first_priority: u32) -> Vec<IpRule> {
     let last_priority = first_priority + PRIORITIES - 1;
-    let rule = |place: u32| IpRule {
-        priority: first_priority + place,
+    let rule = |offset: u32| IpRule {
+        priority: first_priority + offset,
         action: RuleAction::ToTable,
         table: tables.nodes,
         ..IpRule::default()
@@ -274,8 +275,8 @@ fn ip_rules(rules: &EncryptionRules, tables: Tables, first_priority: u32) -> Vec
     let device = Some(rules.device.clone());
     let mut all = vec![
         IpRule { priority: last_priority, action: RuleAction::Nop, ..rule(0) },
-        IpRule { mark: Some(PLAIN_MARK), action: RuleAction::Goto, target: Some(last_priority), ..rule(1) },
-        IpRule { from: Some(HELPER_RANGE), to: Some(HELPER_RANGE), table: tables.internal, ..rule(0) },
+        IpRule { mark: Some(UNENCRYPTED_MARK), action: RuleAction::Goto, target: Some(last_priority), ..rule(1) },
+        IpRule { from: Some(MONITORING_RANGE), to: Some(MONITORING_RANGE), table: tables.internal, ..rule(0) },
         IpRule { mark: Some(DEVICE_MARK), ..rule(2) },
     ];
     if rules.stage >= Stage::Sending {
@@ -312,7 +313,7 @@ pub(super) mod tests {
     use super::*;
     use crate::OtherNode;
     use crate::encryption::PublicKey;
-    use crate::encryption::ip_rules::USUAL_PRIORITY;
+    use crate::encryption::ip_rules::DEFAULT_PRIORITY;
 
     /// The node `nN` with the pods 10.42.N.0/24, at 192.0.2.N.
     pub(in crate::encryption) fn peer(number: u8) -> Peer {
@@ -324,7 +325,7 @@ pub(super) mod tests {
             endpoints: vec![([192, 0, 2, number], 7657).into()],
             is_relay: false,
             is_behind_nat: false,
-            moving_addresses: Vec::new(),
+            virtual_ips: Vec::new(),
         }
     }
 
@@ -347,10 +348,10 @@ pub(super) mod tests {
             config: &NetConfig::of_test("mp0", "/nowhere".as_ref(), "10.42.0.0/24"),
             cluster_cidr,
             view: &view,
-            device: has_device.then_some(DeviceFacts { name: "mpw0", index: 7, own }),
+            device: has_device.then_some(DeviceInfo { name: "mpw0", index: 7, own }),
             addresses: &addresses.map(|ip| (ip, Cidr::around(ip, 24))).into(),
             bridges: [("mp0".to_owned(), 3)].into(),
-            first_priority: USUAL_PRIORITY,
+            first_priority: DEFAULT_PRIORITY,
             private_address: None,
             departed: [[192, 0, 2, 8].into()].into(),
             mtus: [("n1", 1_200)].into(),
@@ -358,10 +359,10 @@ pub(super) mod tests {
     }
 
     /// The fate of a pod's packet to this address, if the packet looks in the table of the nodes.
-    fn fate(plan: &EncryptionPlan, to: &str) -> String {
+    fn route_taken(plan: &EncryptionPlan, to: &str) -> String {
         let to: Ipv4Addr = to.parse().expect("an address");
         let all = plan.routes.iter().chain(plan.pod_routes.iter().flatten());
-        let fitting = all.filter(|(key, _)| key.destination.contains(to) && key.destination != HELPER_RANGE);
+        let fitting = all.filter(|(key, _)| key.destination.contains(to) && key.destination != MONITORING_RANGE);
         let best = fitting.min_by_key(|(key, _)| (key.table == MAIN_TABLE, 32 - key.destination.prefix, key.metric));
         match best.map(|(_, route)| (route.next_hop, route.mtu)) {
             None => "plain".to_owned(),
@@ -397,12 +398,12 @@ pub(super) mod tests {
             ("a moving address without a holder", "192.0.2.103", ["dropped"; 3]),
             ("another machine", "192.0.2.77", ["plain"; 3]),
         ] {
-            assert_eq!(plans.each_ref().map(|plan| fate(plan, to)), want, "{what}");
+            assert_eq!(plans.each_ref().map(|plan| route_taken(plan, to)), want, "{what}");
         }
 
         let lacks = "10.42.3.0/24 at 192.0.2.3: node n3 has no key for WireGuard: upgrade its agent";
         assert_eq!(Vec::from_iter(plans[1].unreachable.values()), [lacks]);
-        assert!(!plans[1].packet_rules.nodes.contains(&[10, 42, 2, 5].into()), "a node names the address of a pod");
+        assert!(!plans[1].firewall_rules.nodes.contains(&[10, 42, 2, 5].into()), "a node names the address of a pod");
     }
 
     #[test]
@@ -413,12 +414,12 @@ pub(super) mod tests {
         assert!(plan.peers.is_empty() && plan.pod_routes == Some(AgentRoutes::new()), "{plan:?}");
         let taken = "10.42.0.0/24 at 192.0.2.2: pods of this node have addresses in 10.42.0.0/24";
         assert_eq!(Vec::from_iter(plan.unreachable.values()), [taken]);
-        assert_eq!(fate(&plan, "192.0.2.0"), "plain", "the machine's own address");
+        assert_eq!(route_taken(&plan, "192.0.2.0"), "plain", "the machine's own address");
     }
 
     #[test]
     fn a_node_is_a_peer_although_another_link_has_the_address_of_its_bridge() {
-        assert_eq!(fate(&plan(Stage::On, true, &[peer(9)], &[]), "10.42.9.5"), "device");
+        assert_eq!(route_taken(&plan(Stage::On, true, &[peer(9)], &[]), "10.42.9.5"), "device");
     }
 
     #[test]

@@ -12,19 +12,19 @@ use std::time::{Duration, Instant};
 use minipod_component_base::report::chain;
 
 use super::device::{self, Device};
-use super::ip_rules::{self, Tables};
-use super::keeper::{PathKeeper, stop_keepalives};
+use super::ip_rules::{self, RoutingTables};
+use super::path_monitor::{PathMonitor, stop_keepalives};
 use super::paths::{PathReport, PathState};
-use super::peer::{HELPER_RANGE, OwnNode};
-use super::plan::{self, DeviceFacts, EncryptionPlan, PlanInputs};
+use super::peer::{MONITORING_RANGE, OwnNode};
+use super::plan::{self, DeviceInfo, EncryptionPlan, PlanInputs};
 use super::saved::{ClusterView, ViewFile};
-use super::{NodeKey, PublicKey, Stage, link_settings, packet_rules};
+use super::{NodeKey, PublicKey, Stage, firewall_rules, link_settings};
 use crate::links::{self, Hop};
 use crate::netlink::Netlink;
 use crate::requests::{PacketCounts, netlink_error, packet_counts};
 use crate::route_table::{self, AgentRoutes, MAIN_TABLE, NextHop, RouteKey};
 use crate::routes::LocalNode;
-use crate::{Cidr, NetConfig, NetError, firewall, machine_rules, source_without_vpn, sysctls};
+use crate::{Cidr, NetConfig, NetError, firewall, host_firewall, source_without_vpn, sysctls};
 
 /// The agent removes a frozen device that has carried no packet for this time.
 const FROZEN_IDLE_TIME: Duration = Duration::from_secs(600);
@@ -37,7 +37,7 @@ const DEPARTED_TIME: Duration = Duration::from_secs(120);
 struct OpenDevice {
     device: Arc<Device>,
     key: PublicKey,
-    keeper: Option<PathKeeper>,
+    monitor: Option<PathMonitor>,
     /// For a frozen device: its counters, and the time since which they have not moved.
     idle: Option<(PacketCounts, Instant)>,
 }
@@ -66,7 +66,7 @@ impl Encryption {
     pub(crate) fn open(netlink: &mut Netlink, config: &NetConfig) -> (Self, Option<ClusterView>) {
         let file = ViewFile::read(&config.data_dir);
         // The rules are there without a file if somebody has deleted it. The inverted one exists from Sending on.
-        let rules = ip_rules::read(netlink, Tables::of(&config.bridge)).unwrap_or_default();
+        let rules = ip_rules::read(netlink, RoutingTables::of(&config.bridge)).unwrap_or_default();
         let saved = file.content().cloned().or(rules.iter().any(|rule| rule.is_inverted).then(ClusterView::lost));
         let is_in_kernel = saved.is_some() || !rules.is_empty();
         let (departed, mtus) = Default::default();
@@ -108,22 +108,24 @@ impl Encryption {
     }
 
     fn ensure_device(&mut self, netlink: &mut Netlink, config: &NetConfig) -> Result<(), String> {
-        if config.pod_cidr.overlaps(HELPER_RANGE) {
-            return Err(format!("encryption needs the range {HELPER_RANGE}: give the cluster another --cluster-cidr"));
+        if config.pod_cidr.overlaps(MONITORING_RANGE) {
+            return Err(format!(
+                "encryption needs the range {MONITORING_RANGE}: give the cluster another --cluster-cidr"
+            ));
         }
 
         let key = self.load_key(config)?;
         let device = Device::ensure(&key, config.wireguard_port, &config.bridge).map_err(|error| error.to_string())?;
         self.device.take_if(|open| open.device.index() != device.index());
         link_settings::set_addresses(netlink, &device, config.pod_cidr).map_err(|error| chain(&error))?;
-        let new = OpenDevice { device: Arc::new(device), key: key.public(), keeper: None, idle: None };
+        let new = OpenDevice { device: Arc::new(device), key: key.public(), monitor: None, idle: None };
         let open = self.device.get_or_insert(new);
 
-        if open.keeper.is_none() {
-            let keeper = start_keeper(&open.device, config).map_err(|error| format!("probe the paths: {error}"))?;
-            (open.keeper, open.idle) = (Some(keeper), None);
+        if open.monitor.is_none() {
+            let monitor = start_monitor(&open.device, config).map_err(|error| format!("probe the paths: {error}"))?;
+            (open.monitor, open.idle) = (Some(monitor), None);
             // A repair reports this failure, and tries again.
-            let _ = machine_rules::add(machine_rules::for_encryption());
+            let _ = host_firewall::add(host_firewall::for_encryption());
         }
 
         // The routing rules lead the filter's lookup into the device, also for the packets that stay plain.
@@ -139,10 +141,10 @@ impl Encryption {
     fn keep_frozen(&mut self, netlink: &mut Netlink, config: &NetConfig) -> bool {
         self.device = self.device.take().or_else(|| {
             let device = Arc::new(Device::find(&config.bridge).ok()??);
-            Some(OpenDevice { device, key: self.load_key(config).ok()?.public(), keeper: None, idle: None })
+            Some(OpenDevice { device, key: self.load_key(config).ok()?.public(), monitor: None, idle: None })
         });
         let Some(open) = &mut self.device else { return false };
-        open.keeper = None;
+        open.monitor = None;
         if open.idle.is_none()
             && let Err(error) = stop_keepalives(&open.device)
         {
@@ -166,7 +168,7 @@ impl Encryption {
             return Ok(None);
         }
 
-        let tables = Tables::of(&config.bridge);
+        let tables = RoutingTables::of(&config.bridge);
         let existing = route_table::read(netlink, |key| key.table == tables.nodes || key.is_of_pods())?;
         let routed = existing.keys().filter(|key| key.table == tables.nodes).map(|key| key.destination.base);
         let departed = still_departed(&mut self.departed, routed, view, Instant::now());
@@ -178,7 +180,7 @@ impl Encryption {
             config,
             cluster_cidr,
             view,
-            device: self.device.as_ref().map(|open| DeviceFacts {
+            device: self.device.as_ref().map(|open| DeviceInfo {
                 name: open.device.name(),
                 index: open.device.index(),
                 own: OwnNode { key: open.key, pod_cidr: config.pod_cidr, cluster_cidr, address: view.address },
@@ -217,7 +219,7 @@ impl Encryption {
             self.note(format!("make packet rules with nft: {error}"));
         }
         // Each part drops or encrypts packets by itself, so a failure of one must not keep the others out.
-        let tables = Tables::of(&config.bridge);
+        let tables = RoutingTables::of(&config.bridge);
         let knows_nodes = view.nodes.is_some();
         // A kernel without routing rules has only the main table. It would put the routes to the nodes' addresses
         // there, and cut the machine off.
@@ -234,8 +236,8 @@ impl Encryption {
         };
 
         if knows_nodes
-            && let Some((keeper, own)) = self.keeper().zip(plan.own)
-            && let Err(error) = keeper.set_peers(own, view.is_behind_nat, &plan.peers)
+            && let Some((monitor, own)) = self.monitor().zip(plan.own)
+            && let Err(error) = monitor.set_peers(own, view.is_behind_nat, &plan.peers)
         {
             self.note(error.to_string());
         }
@@ -268,7 +270,7 @@ impl Encryption {
         }
 
         remove_from_kernel(netlink, bridge)?;
-        firewall::nft(&packet_rules::removal(&firewall::table_name(bridge))).map_err(NetError::Rules)?;
+        firewall::nft(&firewall_rules::removal(&firewall::table_name(bridge))).map_err(NetError::Rules)?;
 
         // The plain routes must not wait for the disk. The next update tries again.
         match self.file.write(None) {
@@ -287,13 +289,13 @@ impl Encryption {
     pub(crate) fn needs_update(&self) -> bool {
         let has_new_mtu =
             |path: &PathReport| path.state == PathState::Works && path.mtu != self.mtus.get(&path.node).copied();
-        self.keeper().is_some_and(PathKeeper::take_failure)
+        self.monitor().is_some_and(PathMonitor::take_failure)
             || self.problem.is_some()
             || self.paths().iter().any(has_new_mtu)
     }
 
-    fn keeper(&self) -> Option<&PathKeeper> {
-        self.device.as_ref()?.keeper.as_ref()
+    fn monitor(&self) -> Option<&PathMonitor> {
+        self.device.as_ref()?.monitor.as_ref()
     }
 
     pub(crate) fn key(&self) -> Option<PublicKey> {
@@ -317,16 +319,16 @@ impl Encryption {
 
     /// The paths to all peers. A frozen device has none.
     pub(crate) fn paths(&self) -> Vec<PathReport> {
-        self.keeper().map(PathKeeper::report).unwrap_or_default()
+        self.monitor().map(PathMonitor::report).unwrap_or_default()
     }
 }
 
-/// Removes the device, the routing rules, the routes that [`Tables::owns`], and the rules in the machine's chains.
+/// Removes the device, the routing rules, the routes that [`RoutingTables::owns`], and the rules in the machine's chains.
 pub(crate) fn remove_from_kernel(netlink: &mut Netlink, bridge: &str) -> Result<(), NetError> {
-    let tables = Tables::of(bridge);
+    let tables = RoutingTables::of(bridge);
     ip_rules::set(netlink, tables, &[])?;
     device::remove(bridge).map_err(|e| netlink_error("remove the WireGuard device for", bridge, e))?;
-    if let Err(error) = machine_rules::remove(machine_rules::for_encryption()) {
+    if let Err(error) = host_firewall::remove(host_firewall::for_encryption()) {
         tracing::debug!(%error, "the machine's rules for WireGuard are not removed");
     }
     route_table::remove(netlink, |key| tables.owns(key))
@@ -346,7 +348,7 @@ fn diverted_range(netlink: &mut Netlink, config: &NetConfig, plan: &EncryptionPl
         return None;
     }
 
-    let tables = Tables::of(&config.bridge);
+    let tables = RoutingTables::of(&config.bridge);
     let own_routes =
         plan.routes.iter().filter(|(key, _)| key.table == tables.nodes || key.destination == config.pod_cidr);
     for (key, route) in plan.pod_routes.as_ref()?.iter().chain(own_routes) {
@@ -361,22 +363,22 @@ fn diverted_range(netlink: &mut Netlink, config: &NetConfig, plan: &EncryptionPl
     None
 }
 
-fn start_keeper(device: &Arc<Device>, config: &NetConfig) -> io::Result<PathKeeper> {
+fn start_monitor(device: &Arc<Device>, config: &NetConfig) -> io::Result<PathMonitor> {
     let changed = Arc::clone(&config.paths_changed);
-    PathKeeper::start(Arc::clone(device), config.pod_cidr, move || changed.notify_one())
+    PathMonitor::start(Arc::clone(device), config.pod_cidr, move || changed.notify_one())
 }
 
 /// Sets the routes whose key is meant. Without `knows_nodes`, it removes only plain routes.
 fn set_routes(
     netlink: &mut Netlink,
     wanted: &AgentRoutes,
-    is_meant: impl Fn(&RouteKey) -> bool,
+    is_selected: impl Fn(&RouteKey) -> bool,
     knows_nodes: bool,
 ) -> Result<(), NetError> {
-    let existing = route_table::read(netlink, &is_meant)?;
+    let existing = route_table::read(netlink, &is_selected)?;
     let is_secret = |hop| matches!(hop, NextHop::Device { .. } | NextHop::Unreachable);
     let kept = existing.iter().filter(|(_, route)| !knows_nodes && is_secret(route.next_hop));
-    let wanted = kept.chain(wanted).filter(|(key, _)| is_meant(key)).map(|(key, route)| (*key, *route)).collect();
+    let wanted = kept.chain(wanted).filter(|(key, _)| is_selected(key)).map(|(key, route)| (*key, *route)).collect();
     let refused = route_table::change(netlink, &existing, &wanted)?.into_iter().next();
     refused.map_or(Ok(()), |(to, error)| Err(netlink_error("add the route to", &to.to_string(), error)))
 }

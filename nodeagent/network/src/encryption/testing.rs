@@ -164,8 +164,8 @@ fn nat_router(site: u8, uplink: Uplink) -> Netns {
 fn wire(router: &Netns, site: u8, network: [u8; 2], inside: &Netns, addresses: &[IpAddr]) {
     let ipv4 = Ipv4Addr::new(network[0], network[1], site, 1);
     let ipv6 = format!("2001:db8:{site:x}::1");
-    let place = format!("/proc/{}/fd/{}", std::process::id(), inside.as_fd().as_raw_fd());
-    let link = format!("link add site{site} up type veth peer name eth0 gso_max_segs 1 netns {place}");
+    let netns_path = format!("/proc/{}/fd/{}", std::process::id(), inside.as_fd().as_raw_fd());
+    let link = format!("link add site{site} up type veth peer name eth0 gso_max_segs 1 netns {netns_path}");
     ip(router, &format!("{link}\naddr add {ipv4}/24 dev site{site}\naddr add {ipv6}/64 dev site{site} nodad"));
 
     let settings = addresses.iter().map(|address| match address {
@@ -192,16 +192,16 @@ fn run_in(netns: &Netns, name: &str, arguments: &[&str], input: &str) -> String 
 
 /// Sends `data` by TCP from one namespace to an address of another one, and back. Returns the client's address as the
 /// server sees it. TCP sends lost packets again, so the path may need some time to work.
-pub(crate) fn carry(from: &Netns, to: &Netns, address: Ipv4Addr, data: &[u8]) -> IpAddr {
-    const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) fn round_trip(from: &Netns, to: &Netns, address: Ipv4Addr, data: &[u8]) -> IpAddr {
+    const TIMEOUT: Duration = Duration::from_secs(60);
     let listener = to.run(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))).expect("enter").expect("listen");
     let target = (address, listener.local_addr().expect("a port").port()).into();
-    let client = from.run(|| TcpStream::connect_timeout(&target, PATIENCE)).expect("enter");
+    let client = from.run(|| TcpStream::connect_timeout(&target, TIMEOUT)).expect("enter");
     let client = client.unwrap_or_else(|error| panic!("connect to {target}: {error}"));
     let (server, seen) = listener.accept().expect("accept");
 
     for (mut sender, mut receiver) in [(&client, &server), (&server, &client)] {
-        sender.set_write_timeout(Some(PATIENCE)).and(receiver.set_read_timeout(Some(PATIENCE))).expect("timeouts");
+        sender.set_write_timeout(Some(TIMEOUT)).and(receiver.set_read_timeout(Some(TIMEOUT))).expect("timeouts");
         let mut received = vec![0; data.len()];
         thread::scope(|scope| {
             scope.spawn(move || sender.write_all(data).expect("send"));

@@ -27,7 +27,7 @@ impl Network {
     /// Sets the holder of each moving address; an empty text stands for none. The packets of pods for these addresses
     /// are encrypted like those for the holder's own address. It takes effect when the agent makes the routes the next
     /// time.
-    pub fn set_moving_addresses(&self, holders: BTreeMap<Ipv4Addr, String>) {
+    pub fn set_virtual_ips(&self, holders: BTreeMap<Ipv4Addr, String>) {
         self.shared.with_others(|others| others.view.moving = holders);
     }
 

@@ -8,7 +8,7 @@ use minipod_proto::policies::{Members, NamedPort, PolicySet};
 use minipod_proto::v1::{NetworkRules, Pod, PodPolicy};
 
 use super::PolicyPlan;
-use super::frames::Frames;
+use super::bridge_filter::BridgeFilter;
 use super::table::{Direction, Selected, Table};
 use crate::Cidr;
 
@@ -154,7 +154,7 @@ impl KnownPolicies {
     }
 
     /// Gives a pod its address. Returns whether a policy selects it.
-    pub fn place(&mut self, pod: &Pod, address: Ipv4Addr) -> bool {
+    pub fn assign_address(&mut self, pod: &Pod, address: Ipv4Addr) -> bool {
         let Some(meta) = &pod.metadata else { return false };
         // The caller's copy of a known pod may be older.
         if !self.pods.contains_key(&meta.uid) {
@@ -215,12 +215,12 @@ impl KnownPolicies {
 
         // A forged packet may harm a pod of any node.
         let has_policies = !(table.is_empty() && self.selecting.is_empty() && self.resolved.is_empty());
-        let frames = has_policies.then(|| Frames {
+        let bridge_filter = has_policies.then(|| BridgeFilter {
             range,
             no_ingress: table.isolated(Direction::Ingress).clone(),
             no_egress: table.isolated(Direction::Egress).clone(),
         });
-        PolicyPlan { table, frames, freed: mem::take(&mut self.freed) }
+        PolicyPlan { table, bridge_filter, freed: mem::take(&mut self.freed) }
     }
 }
 

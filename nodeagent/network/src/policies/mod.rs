@@ -7,7 +7,7 @@
 //! | `table.rs` | writes the table that judges connections, and the commands that change it |
 //! | `frames.rs` | writes the table of the bridge, which keeps pods from bypassing the first one |
 
-pub(crate) mod frames;
+pub(crate) mod bridge_filter;
 mod known;
 mod matches;
 mod table;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 
-use frames::Frames;
+use bridge_filter::BridgeFilter;
 pub use known::{Isolation, KnownPolicies};
 use table::Table;
 
@@ -29,7 +29,7 @@ use crate::{conntrack, firewall};
 pub struct PolicyPlan {
     table: Table,
     /// `None` in a cluster without policies.
-    frames: Option<Frames>,
+    bridge_filter: Option<BridgeFilter>,
     /// The addresses of peers that have ended since the last plan.
     freed: BTreeSet<Ipv4Addr>,
 }
@@ -41,14 +41,14 @@ pub struct PolicyRules {
     /// `None`: the kernel's tables are not known, and have to be replaced.
     applied: Option<PolicyPlan>,
     /// Whether the kernel has refused the table of the bridge.
-    lacks_frames: bool,
+    lacks_bridge_filter: bool,
 }
 
 impl PolicyRules {
     /// Changes nothing in the kernel yet.
     #[must_use]
     pub fn new(bridge: &str) -> Self {
-        Self { bridge: bridge.to_owned(), applied: None, lacks_frames: false }
+        Self { bridge: bridge.to_owned(), applied: None, lacks_bridge_filter: false }
     }
 
     /// Makes the kernel's rules match the plan, in one transaction. It runs nft only if something has changed.
@@ -77,12 +77,13 @@ impl PolicyRules {
     pub fn check(&mut self) {
         let Some(applied) = &self.applied else { return };
         let name = table_name(&self.bridge);
-        let is_whole = match &applied.frames {
-            Some(frames) if self.lacks_frames => {
-                self.lacks_frames = firewall::nft(&frames::changes(&name, None, Some(frames))).is_err();
+        let is_whole = match &applied.bridge_filter {
+            Some(bridge_filter) if self.lacks_bridge_filter => {
+                self.lacks_bridge_filter =
+                    firewall::nft(&bridge_filter::changes(&name, None, Some(bridge_filter))).is_err();
                 true
             }
-            Some(_) => frames::exists(&name),
+            Some(_) => bridge_filter::exists(&name),
             None => true,
         };
         if !is_whole || !(applied.table.is_empty() || firewall::table_exists(&name).unwrap_or(false)) {
@@ -102,8 +103,8 @@ impl PolicyRules {
     fn changes(&self, old: &PolicyPlan, new: &PolicyPlan) -> String {
         let name = table_name(&self.bridge);
         let mut commands = new.table.changes_since(&old.table, &name, &self.bridge);
-        if !self.lacks_frames && old.frames != new.frames {
-            commands += &frames::changes(&name, old.frames.as_ref(), new.frames.as_ref());
+        if !self.lacks_bridge_filter && old.bridge_filter != new.bridge_filter {
+            commands += &bridge_filter::changes(&name, old.bridge_filter.as_ref(), new.bridge_filter.as_ref());
         }
         commands
     }
@@ -111,13 +112,14 @@ impl PolicyRules {
     fn replace(&mut self, plan: &PolicyPlan) -> io::Result<()> {
         let name = table_name(&self.bridge);
         let table = firewall::delete_table(&name) + &plan.table.changes_since(&Table::default(), &name, &self.bridge);
-        let Err(error) = firewall::nft(&(frames::changes(&name, None, plan.frames.as_ref()) + &table)) else {
-            self.lacks_frames = false;
+        let Err(error) = firewall::nft(&(bridge_filter::changes(&name, None, plan.bridge_filter.as_ref()) + &table))
+        else {
+            self.lacks_bridge_filter = false;
             return Ok(());
         };
 
         firewall::nft(&table)?;
-        if !std::mem::replace(&mut self.lacks_frames, true) {
+        if !std::mem::replace(&mut self.lacks_bridge_filter, true) {
             tracing::warn!(
                 %error,
                 "nftables cannot filter bridges here: NetworkPolicies do not stop multicast, IPv6 or forged packets"

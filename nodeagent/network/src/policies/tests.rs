@@ -92,7 +92,7 @@ impl Node {
             let mapping = PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 5353, port: 53 };
             let mappings = if name == "b" { vec![mapping] } else { Vec::new() };
             known.note_pod(&pod(name));
-            known.place(&pod(name), network.attach(name, &inside, &mappings).expect("attached").ip);
+            known.assign_address(&pod(name), network.attach(name, &inside, &mappings).expect("attached").ip);
             pods.push(inside);
         }
 
@@ -102,7 +102,7 @@ impl Node {
     fn take(&mut self, message: NetworkRules) {
         self.known.take(message);
         self.rules.apply(self.known.plan(range())).expect("nft takes the rules");
-        assert!(!self.rules.lacks_frames);
+        assert!(!self.rules.lacks_bridge_filter);
     }
 
     fn set(&mut self, policies: Vec<SelectingPolicy>, groups: Vec<Group>) {
@@ -334,7 +334,7 @@ fn changes_lead_to_the_same_rules_as_a_new_start() {
             changes.groups.push(group(3, Member { protocol: 17, port: 53, ..member(&mut rng) }));
             known.take(message(changes));
             known.note_pod(&pod(name));
-            known.place(&pod(name), ip(index));
+            known.assign_address(&pod(name), ip(index));
             if rng.u8(..5) == 0 {
                 known.release(name);
             }
@@ -354,7 +354,7 @@ fn changes_lead_to_the_same_rules_as_a_new_start() {
 fn the_commands_grow_with_the_policy_and_with_the_change() {
     let mut known = KnownPolicies::default();
     known.note_pod(&pod("a"));
-    known.place(&pod("a"), ip(A));
+    known.assign_address(&pod("a"), ip(A));
     let empty = known.plan(range());
     let address = |number: u32| Ipv4Addr::from_bits(0x0a00_0000 + 2 * number);
     let rule = Rule {

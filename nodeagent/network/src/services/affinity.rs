@@ -16,7 +16,7 @@ use super::targets::Target;
 const DEFAULT_TIMEOUT_S: u32 = 10_800;
 /// Each backend costs a set and two rules, and each change of the Service writes all these rules again. With more
 /// backends, the client's address alone chooses.
-const MOST_BACKENDS: usize = 250;
+const MAX_BACKENDS: usize = 250;
 /// The kernel limits a set without a size to 65,535 elements. With a size, it would reserve 1 MiB for each set at once.
 /// By default it would look for expired elements each second.
 const SET_TYPE: &str = "type ipv4_addr; flags dynamic, timeout; gc-interval 1m;";
@@ -35,7 +35,7 @@ impl AffinityChain {
     /// room.
     pub fn of(frontend: &Frontend, target: &Target, mark: u32, by_address: &str) -> Option<AffinityChain> {
         let count = target.backends.len();
-        let affinity = target.affinity.as_ref().filter(|_| count <= MOST_BACKENDS)?;
+        let affinity = target.affinity.as_ref().filter(|_| count <= MAX_BACKENDS)?;
         let timeout_s = affinity.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S);
         let protocol = frontend.protocol.name();
         let mut sets = Vec::new();

@@ -8,16 +8,16 @@ use std::time::Duration;
 use minipod_proto::v1::{RefusedPort, ServiceRoute};
 
 pub(super) use super::grants::Frontend;
-use super::grants::{Cause, Grants, Refusal, Request};
-use super::machine::{Holder, Machine};
+use super::grants::{PortGrants, PortRefusal, PortRequest, RefusalCause};
+use super::machine::{Machine, PortHolder};
 use super::targets::{self, Affinity, NodeLocation, ServiceHealth, Target};
 use crate::Protocol;
 
 /// The Service of the API. The agent forwards it to the API server that it uses itself, see [`crate::ApiForward`].
 const API_SERVICE: &str = "default/kubernetes";
 /// The most refusals in the node's status, for one Service and for all. One has about 100 bytes.
-const REPORTED_OF_SERVICE: usize = 8;
-const REPORTED: usize = 1_000;
+const MAX_REFUSALS_PER_SERVICE: usize = 8;
+const MAX_REFUSALS: usize = 1_000;
 
 /// The new state of each Service that has changed, by key; `None`: the Service is gone.
 pub type ServiceChanges = BTreeMap<String, Option<Arc<ServiceRoute>>>;
@@ -60,8 +60,8 @@ pub(super) struct Frontends {
     pub targets: BTreeMap<Frontend, Target>,
     /// The node refuses connections to these that no target takes.
     pub cluster_ips: BTreeSet<Ipv4Addr>,
-    /// See [`Grants::left_alone`].
-    pub left_alone: BTreeSet<Frontend>,
+    /// See [`PortGrants::excluded`].
+    pub excluded: BTreeSet<Frontend>,
 }
 
 /// A change: the part `before` is replaced by `after`.
@@ -84,8 +84,8 @@ impl Routed {
         Some(Routed { cluster_ip: route.cluster_ip.parse().ok()?, route })
     }
 
-    fn requests(&self) -> Vec<Request> {
-        if self.route.key == API_SERVICE { Vec::new() } else { Request::all(&self.route) }
+    fn requests(&self) -> Vec<PortRequest> {
+        if self.route.key == API_SERVICE { Vec::new() } else { PortRequest::all(&self.route) }
     }
 }
 
@@ -97,15 +97,15 @@ pub(super) struct Routing {
     /// The Services of each cluster IP. Two can have the same for a moment, and then the first one gets it.
     by_cluster_ip: BTreeMap<Ipv4Addr, BTreeSet<String>>,
     /// No list is empty.
-    requests: BTreeMap<String, Vec<Request>>,
+    requests: BTreeMap<String, Vec<PortRequest>>,
     machine: Machine,
-    grants: Grants,
+    grants: PortGrants,
     /// The parts of `all` that belong to each Service.
     parts: BTreeMap<String, Part>,
     all: Frontends,
     waiting: Arc<WaitingPorts>,
     /// The Services whose connections wait while they have no backend.
-    patient: BTreeSet<String>,
+    wakeable: BTreeSet<String>,
     /// The `healthCheckNodePort` of each Service that has one, and the answer there.
     health: BTreeMap<String, (u16, ServiceHealth)>,
 }
@@ -145,7 +145,7 @@ impl Routing {
 
     /// Whether connections wait at a frontend, or may do so after the next change of endpoints.
     pub fn needs_queue(&self) -> bool {
-        !self.patient.is_empty()
+        !self.wakeable.is_empty()
     }
 
     /// Whether this was an address of the node at the last look.
@@ -233,11 +233,11 @@ impl Routing {
 
     /// Decides about all requests. Returns the Services that have won or lost a frontend.
     fn decide(&mut self, delta: &mut Delta) -> Vec<String> {
-        let new = Grants::decide(&self.requests, &self.machine, |ip| self.by_cluster_ip.contains_key(&ip));
+        let new = PortGrants::decide(&self.requests, &self.machine, |ip| self.by_cluster_ip.contains_key(&ip));
         let old = std::mem::replace(&mut self.grants, new);
         let new = &self.grants;
-        delta.before.left_alone = std::mem::replace(&mut self.all.left_alone, new.left_alone.clone());
-        delta.after.left_alone.clone_from(&new.left_alone);
+        delta.before.excluded = std::mem::replace(&mut self.all.excluded, new.excluded.clone());
+        delta.after.excluded.clone_from(&new.excluded);
         let keys = old.granted.keys().chain(new.granted.keys());
         keys.filter(|key| old.granted.get(*key) != new.granted.get(*key)).cloned().collect()
     }
@@ -249,7 +249,7 @@ impl Routing {
             removed.cluster_ips.insert(ip);
         }
 
-        self.patient.remove(key);
+        self.wakeable.remove(key);
         self.health.remove(key);
         for frontend in part.frontends {
             if self.waiting.0.contains_key(&frontend) {
@@ -266,7 +266,7 @@ impl Routing {
             return;
         }
 
-        self.patient.extend((route.wake_timeout_seconds > 0).then(|| key.clone()));
+        self.wakeable.extend((route.wake_timeout_seconds > 0).then(|| key.clone()));
         if let Ok(port @ 1..) = u16::try_from(route.health_check_node_port) {
             self.health.insert(key.clone(), (port, ServiceHealth::of(route, &self.here.node)));
         }
@@ -308,13 +308,13 @@ impl Routing {
     pub fn refused(&self) -> Vec<RefusedPort> {
         let mut all = Vec::new();
         for (key, refusals) in &self.grants.refused {
-            let mut refusals: Vec<&Refusal> = refusals.iter().filter(|it| !self.is_own_pod(key, it)).collect();
+            let mut refusals: Vec<&PortRefusal> = refusals.iter().filter(|it| !self.is_own_pod(key, it)).collect();
             refusals.sort_by_key(|refusal| (refusal.request.frontend.address.is_some(), refusal.address.is_some()));
-            for Refusal { request, address, cause } in refusals.into_iter().take(REPORTED_OF_SERVICE) {
+            for PortRefusal { request, address, cause } in refusals.into_iter().take(MAX_REFUSALS_PER_SERVICE) {
                 let Frontend { protocol, port, .. } = request.frontend;
                 all.push(RefusedPort {
                     service: key.clone(),
-                    request: request.way().to_owned(),
+                    request: request.request_type().to_owned(),
                     address: address.map(|ip| ip.to_string()).unwrap_or_default(),
                     is_own_address: address.is_some_and(|ip| self.is_own_address(ip)),
                     port: format!("{}/{port}", protocol.name().to_ascii_uppercase()),
@@ -323,18 +323,18 @@ impl Routing {
             }
         }
 
-        all.truncate(REPORTED);
+        all.truncate(MAX_REFUSALS);
         all
     }
 
     /// Whether the holder of a refused port is an endpoint of the Service, with a `hostPort` or in the node's network.
     /// Then the Service does answer there.
-    fn is_own_pod(&self, key: &str, refusal: &Refusal) -> bool {
-        let Request { frontend, index, .. } = refusal.request;
+    fn is_own_pod(&self, key: &str, refusal: &PortRefusal) -> bool {
+        let PortRequest { frontend, index, .. } = refusal.request;
         let mut endpoints = self.services.get(key).into_iter().flat_map(|service| &service.route.endpoints);
         endpoints.any(|endpoint| match (&refusal.cause, endpoint.ip.parse::<Ipv4Addr>()) {
-            (Cause::Held(Holder::Pod(pod)), Ok(ip)) => ip == *pod,
-            (Cause::Held(Holder::Program), Ok(ip)) => {
+            (RefusalCause::Held(PortHolder::Pod(pod)), Ok(ip)) => ip == *pod,
+            (RefusalCause::Held(PortHolder::Program), Ok(ip)) => {
                 self.is_own_address(ip) && endpoint.ports.get(index) == Some(&u32::from(frontend.port))
             }
             _ => false,
@@ -383,7 +383,7 @@ mod tests {
         let asleep = ServiceRoute { wake_timeout_seconds: 30, ..service("s 80 balancer", 1) };
 
         // A frontend with `!` keeps a stranger out.
-        for (route, moving_address, want) in [
+        for (route, virtual_ip_address, want) in [
             (route("s 80 balancer 30001 3.0.0.1"), "", "tcp/*:80! tcp/*:30001 tcp/3.0.0.1:80 tcp/10.43.0.1:80"),
             (route("s 30001 balancer 30001"), "", "tcp/*:30001! tcp/10.43.0.1:30001"),
             (route("s 80 balancer 192.0.2.9"), "", "tcp/*:80! tcp/10.43.0.1:80 tcp/192.0.2.9:80!"),
@@ -392,7 +392,7 @@ mod tests {
             (asleep, "", "tcp/*:80! tcp/10.43.0.1:80"),
         ] {
             let mut routing = Routing::new("a");
-            routing.change(changes([limited(route, moving_address, "198.51.100.0/24")]), Some(machine("")));
+            routing.change(changes([limited(route, virtual_ip_address, "198.51.100.0/24")]), Some(machine("")));
             let found = routing.frontends().targets.iter().map(|(frontend, target)| {
                 assert!(target.accepts([198, 51, 100, 7].into()));
                 shown(*frontend) + if target.accepts([198, 51, 101, 7].into()) { "" } else { "!" }
@@ -418,13 +418,13 @@ mod tests {
     fn services_that_share_an_address_have_their_own_source_ranges() {
         let route =
             |words, number| ServiceRoute { endpoints: vec![endpoint("2.0.0.2", "b")], ..service(words, number) };
-        let open = ServiceRoute { moving_address: "3.0.0.2".into(), ..route("open 81 3.0.0.2", 2) };
+        let open = ServiceRoute { virtual_ip_address: "3.0.0.2".into(), ..route("open 81 3.0.0.2", 2) };
         let mut routing = Routing::new("a");
         routing.change(changes([limited(route("closed 80", 1), "3.0.0.2", ""), open]), Some(machine("")));
         let at = |port| Frontend { address: Some([3, 0, 0, 2].into()), protocol: Protocol::Tcp, port };
         let all = routing.frontends();
         assert_eq!([80, 81].map(|port| all.targets[&at(port)].accepts([9; 4].into())), [false, true]);
-        assert_eq!(all.left_alone, [at(80), at(81)].into());
+        assert_eq!(all.excluded, [at(80), at(81)].into());
     }
 
     #[test]
@@ -468,7 +468,7 @@ mod tests {
     #[test]
     fn a_port_that_a_pod_of_the_service_has_is_not_reported() {
         let mut machine = machine("tcp/*:8");
-        machine.hold(Protocol::Tcp, 80, None, Holder::Pod(Ipv4Addr::new(10, 42, 0, 5)));
+        machine.hold(Protocol::Tcp, 80, None, PortHolder::Pod(Ipv4Addr::new(10, 42, 0, 5)));
         for (words, ip, want) in [
             ("s 80 balancer", "10.42.0.5", ""),
             ("s 80 balancer", "10.42.0.6", "LoadBalancer TCP/80: a pod has the port as its hostPort"),

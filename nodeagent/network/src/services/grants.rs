@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use minipod_proto::refused_ports;
 use minipod_proto::v1::ServiceRoute;
 
-use super::machine::{Holder, Machine};
+use super::machine::{Machine, PortHolder};
 use crate::Protocol;
 
 /// An address and a port at which the node answers for a Service.
@@ -36,34 +36,35 @@ impl Frontend {
 
 /// The wish of a Service for a frontend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Request {
+pub(super) struct PortRequest {
     pub frontend: Frontend,
     /// The position of the port in the Service.
     pub index: usize,
     is_node_port: bool,
     /// Whether this node may hold the address for a time.
-    is_moving: bool,
+    is_virtual_ip: bool,
     since_ms: i64,
 }
 
-impl Request {
+impl PortRequest {
     /// The requests of a Service that has a cluster IP.
-    pub fn all(service: &ServiceRoute) -> Vec<Request> {
+    pub fn all(service: &ServiceRoute) -> Vec<PortRequest> {
         let since = |times: &[i64], index: usize| times.get(index).copied().unwrap_or(0);
         let limited = service.limited_balancer.as_ref();
-        let moving_address = limited.map_or(&service.moving_address, |balancer| &balancer.moving_address).parse().ok();
+        let virtual_ip_address =
+            limited.map_or(&service.virtual_ip_address, |balancer| &balancer.virtual_ip_address).parse().ok();
         let mut all = Vec::new();
         for (index, port) in service.ports.iter().enumerate() {
             if let Some(frontend) = Frontend::new(None, &port.protocol, port.node_port) {
-                all.push(Request { frontend, index, is_node_port: true, is_moving: false, since_ms: 0 });
+                all.push(PortRequest { frontend, index, is_node_port: true, is_virtual_ip: false, since_ms: 0 });
             }
 
             let Some(frontend) = Frontend::new(None, &port.protocol, port.port) else { continue };
-            let request = |address: Option<Ipv4Addr>, since_ms: i64| Request {
+            let request = |address: Option<Ipv4Addr>, since_ms: i64| PortRequest {
                 frontend: frontend.at(address),
                 index,
                 is_node_port: false,
-                is_moving: address.is_some() && address == moving_address,
+                is_virtual_ip: address.is_some() && address == virtual_ip_address,
                 since_ms: since_ms.max(since(&service.ports_since_ms, index)),
             };
             if service.is_load_balancer || limited.is_some_and(|balancer| balancer.is_on_nodes) {
@@ -84,7 +85,7 @@ impl Request {
     }
 
     /// The value of `RefusedPort.request`.
-    pub fn way(&self) -> &'static str {
+    pub fn request_type(&self) -> &'static str {
         match self.frontend.address {
             Some(_) => refused_ports::EXTERNAL_IP,
             None if self.is_node_port => refused_ports::NODE_PORT,
@@ -95,48 +96,48 @@ impl Request {
 
 /// Why a Service does not get a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum RefusalCause {
     PodAddress,
     ServiceAddress,
     SpecialAddress,
-    Held(Holder),
+    Held(PortHolder),
     /// The Service with this key has the port.
     Service(String),
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for RefusalCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cause::PodAddress => f.write_str("the address is in the range of pods"),
-            Cause::ServiceAddress => f.write_str("the address is in the range of Services"),
-            Cause::SpecialAddress => f.write_str("the address is a loopback, link-local or multicast address"),
-            Cause::Held(Holder::Server) => f.write_str("an API server or the store has the port"),
-            Cause::Held(Holder::Tunnel) => f.write_str("the tunnel between the nodes has the port"),
-            Cause::Held(Holder::Pod(_)) => f.write_str("a pod has the port as its hostPort"),
-            Cause::Held(Holder::Program) => f.write_str("a program of the node listens on the port"),
-            Cause::Service(key) => write!(f, "service {key} has the port"),
+            RefusalCause::PodAddress => f.write_str("the address is in the range of pods"),
+            RefusalCause::ServiceAddress => f.write_str("the address is in the range of Services"),
+            RefusalCause::SpecialAddress => f.write_str("the address is a loopback, link-local or multicast address"),
+            RefusalCause::Held(PortHolder::Server) => f.write_str("an API server or the store has the port"),
+            RefusalCause::Held(PortHolder::Tunnel) => f.write_str("the tunnel between the nodes has the port"),
+            RefusalCause::Held(PortHolder::Pod(_)) => f.write_str("a pod has the port as its hostPort"),
+            RefusalCause::Held(PortHolder::Program) => f.write_str("a program of the node listens on the port"),
+            RefusalCause::Service(key) => write!(f, "service {key} has the port"),
         }
     }
 }
 
 /// A request that the node does not grant, or not at all of its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
-    pub request: Request,
+pub(super) struct PortRefusal {
+    pub request: PortRequest,
     /// `None`: all addresses of the node.
     pub address: Option<Ipv4Addr>,
-    pub cause: Cause,
+    pub cause: RefusalCause,
 }
 
 /// The decision about all requests. The maps have the Services' keys.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Grants {
-    pub granted: BTreeMap<String, Vec<Request>>,
+pub(super) struct PortGrants {
+    pub granted: BTreeMap<String, Vec<PortRequest>>,
     /// Lacks the case that two Services ask for the same frontend in the same way. The controller of Services sees that
     /// itself, and every node would report it.
-    pub refused: BTreeMap<String, Vec<Refusal>>,
+    pub refused: BTreeMap<String, Vec<PortRefusal>>,
     /// Ports at single addresses of the node, to which a frontend for all addresses does not apply.
-    pub left_alone: BTreeSet<Frontend>,
+    pub excluded: BTreeSet<Frontend>,
 }
 
 /// The Service that has got a frontend.
@@ -146,36 +147,36 @@ struct Owner<'a> {
     is_node_port: bool,
 }
 
-struct Judge<'a> {
+struct PortAllocator<'a> {
     machine: &'a Machine,
     owners: BTreeMap<Frontend, Owner<'a>>,
-    grants: Grants,
+    grants: PortGrants,
 }
 
-impl Grants {
+impl PortGrants {
     pub fn decide(
-        requests: &BTreeMap<String, Vec<Request>>,
+        requests: &BTreeMap<String, Vec<PortRequest>>,
         machine: &Machine,
         is_cluster_ip: impl Fn(Ipv4Addr) -> bool,
-    ) -> Grants {
-        let mut in_order: Vec<(&str, Request)> =
+    ) -> PortGrants {
+        let mut in_order: Vec<(&str, PortRequest)> =
             requests.iter().flat_map(|(key, all)| all.iter().map(move |request| (key.as_str(), *request))).collect();
         in_order.sort_by_key(|&(key, request)| (!request.is_node_port, request.since_ms, key));
-        let mut judge = Judge { machine, owners: BTreeMap::new(), grants: Grants::default() };
+        let mut allocator = PortAllocator { machine, owners: BTreeMap::new(), grants: PortGrants::default() };
         for (key, request) in in_order {
             match request.frontend.address {
-                Some(ip) if is_cluster_ip(ip) => judge.refuse(key, request, Some(ip), Cause::ServiceAddress),
-                Some(ip) => judge.one_address(key, request, ip),
-                None => judge.all_addresses(key, request),
+                Some(ip) if is_cluster_ip(ip) => allocator.refuse(key, request, Some(ip), RefusalCause::ServiceAddress),
+                Some(ip) => allocator.one_address(key, request, ip),
+                None => allocator.all_addresses(key, request),
             }
         }
 
-        judge.grants
+        allocator.grants
     }
 }
 
-impl<'a> Judge<'a> {
-    fn one_address(&mut self, key: &'a str, request: Request, ip: Ipv4Addr) {
+impl<'a> PortAllocator<'a> {
+    fn one_address(&mut self, key: &'a str, request: PortRequest, ip: Ipv4Addr) {
         let frontend = request.frontend;
         let is_own = self.machine.addresses.contains(&ip);
         let cause = self.forbidden(frontend, ip).or_else(|| self.taken(key, frontend).filter(|_| is_own));
@@ -188,64 +189,64 @@ impl<'a> Judge<'a> {
         if is_of_other_node || self.owners.contains_key(&frontend) {
             return;
         }
-        if is_own || request.is_moving {
+        if is_own || request.is_virtual_ip {
             // Otherwise a LoadBalancer would get the port while this Service has no endpoint.
-            self.grants.left_alone.insert(frontend);
+            self.grants.excluded.insert(frontend);
         }
 
         self.grant(key, request);
     }
 
     /// Why no node gives this address and port to a Service.
-    fn forbidden(&self, frontend: Frontend, ip: Ipv4Addr) -> Option<Cause> {
+    fn forbidden(&self, frontend: Frontend, ip: Ipv4Addr) -> Option<RefusalCause> {
         let Machine { pods, reserved, .. } = self.machine;
         if ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast() || ip.is_unspecified() {
-            Some(Cause::SpecialAddress)
+            Some(RefusalCause::SpecialAddress)
         } else if pods.iter().any(|range| range.contains(ip)) {
-            Some(Cause::PodAddress)
+            Some(RefusalCause::PodAddress)
         } else if reserved.services.is_some_and(|range| range.contains(ip)) {
-            Some(Cause::ServiceAddress)
+            Some(RefusalCause::ServiceAddress)
         } else if frontend.protocol == Protocol::Tcp && reserved.servers.contains(&SocketAddrV4::new(ip, frontend.port))
         {
-            Some(Cause::Held(Holder::Server))
+            Some(RefusalCause::Held(PortHolder::Server))
         } else {
             None
         }
     }
 
     /// Why a port at one address of this node is not free.
-    fn taken(&self, key: &str, frontend: Frontend) -> Option<Cause> {
+    fn taken(&self, key: &str, frontend: Frontend) -> Option<RefusalCause> {
         let holders = self.machine.holders(frontend.protocol, frontend.port);
         match holders.iter().find(|held| held.address.is_none() || held.address == frontend.address) {
-            Some(held) => Some(Cause::Held(held.holder)),
+            Some(held) => Some(RefusalCause::Held(held.holder)),
             None if self.owners.contains_key(&frontend) => None,
             None => self.other_owner(key, frontend.at(None)),
         }
     }
 
-    fn other_owner(&self, key: &str, frontend: Frontend) -> Option<Cause> {
+    fn other_owner(&self, key: &str, frontend: Frontend) -> Option<RefusalCause> {
         let owner = self.owners.get(&frontend).filter(|owner| owner.key != key)?;
-        Some(Cause::Service(owner.key.to_owned()))
+        Some(RefusalCause::Service(owner.key.to_owned()))
     }
 
-    fn all_addresses(&mut self, key: &'a str, request: Request) {
+    fn all_addresses(&mut self, key: &'a str, request: PortRequest) {
         let frontend = request.frontend;
         let machine = self.machine;
         let holders = machine.holders(frontend.protocol, frontend.port);
         if let Some(held) = holders.iter().find(|held| held.address.is_none()) {
-            return self.refuse(key, request, None, Cause::Held(held.holder));
+            return self.refuse(key, request, None, RefusalCause::Held(held.holder));
         }
 
         if let Some(owner) = self.owners.get(&frontend).copied() {
             if owner.is_node_port && !request.is_node_port && owner.key != key {
-                self.refuse(key, request, None, Cause::Service(owner.key.to_owned()));
+                self.refuse(key, request, None, RefusalCause::Service(owner.key.to_owned()));
             }
             return;
         }
 
         for held in holders {
-            self.grants.left_alone.insert(frontend.at(held.address));
-            self.refuse(key, request, held.address, Cause::Held(held.holder));
+            self.grants.excluded.insert(frontend.at(held.address));
+            self.refuse(key, request, held.address, RefusalCause::Held(held.holder));
         }
 
         for &ip in &machine.addresses {
@@ -256,13 +257,13 @@ impl<'a> Judge<'a> {
         self.grant(key, request);
     }
 
-    fn grant(&mut self, key: &'a str, request: Request) {
+    fn grant(&mut self, key: &'a str, request: PortRequest) {
         self.owners.insert(request.frontend, Owner { key, is_node_port: request.is_node_port });
         self.grants.granted.entry(key.to_owned()).or_default().push(request);
     }
 
-    fn refuse(&mut self, key: &str, request: Request, address: Option<Ipv4Addr>, cause: Cause) {
-        self.grants.refused.entry(key.to_owned()).or_default().push(Refusal { request, address, cause });
+    fn refuse(&mut self, key: &str, request: PortRequest, address: Option<Ipv4Addr>, cause: RefusalCause) {
+        self.grants.refused.entry(key.to_owned()).or_default().push(PortRefusal { request, address, cause });
     }
 }
 
@@ -316,20 +317,21 @@ mod tests {
             ("a 30001 balancer 30001", "", "a gets tcp/*:30001"),
         ] {
             let routes = services.split(", ").zip(1..).map(|(words, since_ms)| service(words, since_ms));
-            let requests = routes.map(|route| (route.key.clone(), Request::all(&route))).collect();
-            let grants = Grants::decide(&requests, &machine(programs), |ip| ip == Ipv4Addr::new(172, 30, 0, 1));
+            let requests = routes.map(|route| (route.key.clone(), PortRequest::all(&route))).collect();
+            let grants = PortGrants::decide(&requests, &machine(programs), |ip| ip == Ipv4Addr::new(172, 30, 0, 1));
             let mut found = Vec::new();
             for (key, granted) in &grants.granted {
                 found.extend(granted.iter().map(|it| format!("{key} gets {}", shown(it.frontend))));
             }
 
             for (key, refused) in &grants.refused {
-                let lacks =
-                    |it: &Refusal| format!("{key} lacks {}: {}", shown(it.request.frontend.at(it.address)), it.cause);
+                let lacks = |it: &PortRefusal| {
+                    format!("{key} lacks {}: {}", shown(it.request.frontend.at(it.address)), it.cause)
+                };
                 found.extend(refused.iter().map(lacks));
             }
 
-            found.extend(grants.left_alone.iter().map(|it| format!("not {}", shown(*it))));
+            found.extend(grants.excluded.iter().map(|it| format!("not {}", shown(*it))));
             assert_eq!(found.join("; "), want, "{services} | {programs}");
         }
     }
@@ -337,8 +339,8 @@ mod tests {
     #[test]
     fn an_old_service_that_asks_for_a_port_later_does_not_get_it() {
         let old = ServiceRoute { ports_since_ms: vec![3], ..service("a 80 balancer", 1) };
-        let requests = [old, service("b 80 balancer", 2)].map(|route| (route.key.clone(), Request::all(&route)));
-        let grants = Grants::decide(&requests.into(), &machine(""), |_| false);
+        let requests = [old, service("b 80 balancer", 2)].map(|route| (route.key.clone(), PortRequest::all(&route)));
+        let grants = PortGrants::decide(&requests.into(), &machine(""), |_| false);
         assert_eq!(grants.granted.keys().collect::<Vec<_>>(), ["b"]);
     }
 }

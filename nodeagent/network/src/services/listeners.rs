@@ -15,7 +15,7 @@ use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 
 use super::socket_tables::{Bound, TCP_LISTENS, UDP_LISTENS, parse_sctp, parse_socket};
 use crate::Protocol;
-use crate::netlink::{ANSWER_BYTES, connect_to_kernel};
+use crate::netlink::{RECEIVE_BUFFER_BYTES, connect_to_kernel};
 
 /// A port on which a program listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +80,7 @@ fn only_ipv6(protocol: Protocol) -> io::Result<BTreeSet<u32>> {
     socket.send(&bytes, 0)?;
     let mut inodes = BTreeSet::new();
     loop {
-        let mut answer = Vec::with_capacity(ANSWER_BYTES);
+        let mut answer = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
         socket.recv(&mut answer, 0)?;
         let mut rest = &answer[..];
         while !rest.is_empty() {

@@ -21,7 +21,7 @@ pub struct Reserved {
 
 /// Something that has a port of the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Holder {
+pub(super) enum PortHolder {
     /// An API server or a member of the store, also while it restarts.
     Server,
     /// The tunnel between the nodes, also while no node needs it, or WireGuard.
@@ -33,9 +33,9 @@ pub(super) enum Holder {
 
 /// A holder, and the address at which it has a port; `None`: at all addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct HeldPort {
     pub address: Option<Ipv4Addr>,
-    pub holder: Holder,
+    pub holder: PortHolder,
 }
 
 /// All that the decision about ports needs to know of the machine and the cluster.
@@ -46,7 +46,7 @@ pub(super) struct Machine {
     pub pods: Vec<Cidr>,
     /// The machine's addresses, without loopback addresses.
     pub addresses: BTreeSet<Ipv4Addr>,
-    pub ports: BTreeMap<(Protocol, u16), Vec<Held>>,
+    pub ports: BTreeMap<(Protocol, u16), Vec<HeldPort>>,
 }
 
 impl Machine {
@@ -70,33 +70,33 @@ impl Machine {
         for server in &reserved.servers {
             // Clients may use another address of the machine than the one that the server advertises.
             if machine.addresses.contains(server.ip()) {
-                machine.hold(Protocol::Tcp, server.port(), None, Holder::Server);
+                machine.hold(Protocol::Tcp, server.port(), None, PortHolder::Server);
             }
         }
 
         let (tunnel_ports, forwards) = network.own_ports();
         for port in tunnel_ports {
-            machine.hold(Protocol::Udp, port, None, Holder::Tunnel);
+            machine.hold(Protocol::Udp, port, None, PortHolder::Tunnel);
         }
         for forward in forwards {
             let mapping = forward.mapping;
-            machine.hold(mapping.protocol, mapping.host_port, mapping.host_ip, Holder::Pod(forward.pod_ip));
+            machine.hold(mapping.protocol, mapping.host_port, mapping.host_ip, PortHolder::Pod(forward.pod_ip));
         }
         for listener in listeners::all() {
-            machine.hold(listener.protocol, listener.port, listener.address, Holder::Program);
+            machine.hold(listener.protocol, listener.port, listener.address, PortHolder::Program);
         }
 
         Ok(machine)
     }
 
-    pub fn hold(&mut self, protocol: Protocol, port: u16, address: Option<Ipv4Addr>, holder: Holder) {
+    pub fn hold(&mut self, protocol: Protocol, port: u16, address: Option<Ipv4Addr>, holder: PortHolder) {
         if !address.is_some_and(|ip| ip.is_loopback()) {
             let address = address.filter(|ip| !ip.is_unspecified());
-            self.ports.entry((protocol, port)).or_default().push(Held { address, holder });
+            self.ports.entry((protocol, port)).or_default().push(HeldPort { address, holder });
         }
     }
 
-    pub fn holders(&self, protocol: Protocol, port: u16) -> &[Held] {
+    pub fn holders(&self, protocol: Protocol, port: u16) -> &[HeldPort] {
         self.ports.get(&(protocol, port)).map_or(&[], Vec::as_slice)
     }
 }

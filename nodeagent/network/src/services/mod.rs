@@ -46,7 +46,7 @@ use crate::{Cidr, NetError, Network, firewall};
 
 /// How long the agent trusts its knowledge of the machine's addresses and ports. A little less than the pause between
 /// its regular calls of [`ServiceRules::apply`].
-const LOOK_EVERY: Duration = Duration::from_secs(4);
+const MACHINE_SCAN_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The rules that this agent has given to the kernel. The kernel keeps them when the agent ends.
 #[derive(Debug)]
@@ -56,22 +56,22 @@ pub struct ServiceRules {
     /// The changes that `routing` does not have yet.
     pending: ServiceChanges,
     /// The last look at the machine, and the addresses that were reserved then.
-    looked: Option<(Instant, Reserved)>,
+    last_scan: Option<(Instant, Reserved)>,
     /// `None`: the kernel's table is not known, and has to be replaced.
     table: Option<Table>,
     /// The frontends whose senders may have to move, as soon as the kernel has the new rules.
-    unsettled: BTreeSet<Frontend>,
+    pending_cleanup: BTreeSet<Frontend>,
 }
 
 /// The names and ranges that the rules contain.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct NetworkLayout {
     bridge: String,
     pods: Cidr,
     cluster: Cidr,
 }
 
-impl Place {
+impl NetworkLayout {
     fn table(&self) -> String {
         firewall::table_name(&self.bridge) + firewall::SERVICES
     }
@@ -85,9 +85,9 @@ impl ServiceRules {
             bridge: bridge.to_owned(),
             routing: Routing::new(node),
             pending: ServiceChanges::new(),
-            looked: None,
+            last_scan: None,
             table: None,
-            unsettled: BTreeSet::new(),
+            pending_cleanup: BTreeSet::new(),
         }
     }
 
@@ -104,40 +104,42 @@ impl ServiceRules {
     pub fn apply(&mut self, network: &Network, changes: ServiceChanges, reserved: &Reserved) -> Result<(), NetError> {
         network.set_service_cidr(reserved.services);
         let (pods, cluster) = network.ranges();
-        let place = Place { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods) };
+        let layout = NetworkLayout { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods) };
         self.pending.extend(changes);
-        let is_fresh = self.looked.as_ref().is_some_and(|(at, then)| at.elapsed() < LOOK_EVERY && then == reserved);
+        let is_fresh =
+            self.last_scan.as_ref().is_some_and(|(at, then)| at.elapsed() < MACHINE_SCAN_INTERVAL && then == reserved);
         let mut machine = None;
         if self.routing.changes_requests(&self.pending) || (self.routing.has_requests() && !is_fresh) {
             machine = Some(Machine::read(network, reserved)?);
-            self.looked = Some((Instant::now(), reserved.clone()));
+            self.last_scan = Some((Instant::now(), reserved.clone()));
         }
 
         let delta = self.routing.change(std::mem::take(&mut self.pending), machine);
-        self.unsettled.extend(sessions::concerned(&delta));
-        let (mut table, commands) = Table::after(self.table.take(), &place, self.routing.frontends(), &delta);
+        self.pending_cleanup.extend(sessions::concerned(&delta));
+        let (mut table, commands) = Table::after(self.table.take(), &layout, self.routing.frontends(), &delta);
         table.load(&commands).map_err(NetError::Rules)?;
         if self.routing.needs_queue() && !std::mem::replace(&mut table.has_queue, true) {
-            self.lead_into_queue(&place.table());
+            self.add_queue_rule(&layout.table());
         }
 
         if table.is_new() {
             // Endpoints may have gone while the agent was down. Senders may have begun while the rules were missing.
-            self.unsettled.extend(self.routing.frontends().targets.keys().copied().filter(sessions::has_sessions));
-            if let Err(error) = firewall::nft(&table::failover(&place)) {
+            self.pending_cleanup
+                .extend(self.routing.frontends().targets.keys().copied().filter(sessions::has_sessions));
+            if let Err(error) = firewall::nft(&table::failover(&layout)) {
                 tracing::warn!(%error, "new connections to Services may fail in the seconds after a node has died");
             }
         }
 
         self.table = Some(table);
-        let unsettled = std::mem::take(&mut self.unsettled);
-        if !unsettled.is_empty() {
-            delete_connections(|connection| sessions::must_move(connection, &unsettled, &self.routing));
+        let pending_cleanup = std::mem::take(&mut self.pending_cleanup);
+        if !pending_cleanup.is_empty() {
+            delete_connections(|connection| sessions::must_move(connection, &pending_cleanup, &self.routing));
         }
         Ok(())
     }
 
-    fn lead_into_queue(&self, table: &str) {
+    fn add_queue_rule(&self, table: &str) {
         // A client repeats a dropped packet, so it outlasts a restart of the agent.
         if let Err(error) = queue_rule::insert(table, &self.bridge, WithoutAgent::Drop) {
             tracing::warn!(%error, "this node refuses connections to stopped workloads, and does not wake them");

@@ -37,9 +37,9 @@ pub(super) fn all_but_sets(table: &str, is_kept: impl Fn(&str) -> bool) -> io::R
 }
 
 /// Asks the kernel itself, because nft 1.0.6 reads all elements of all maps for a list.
-fn names(table: &str, question: u16, name_attribute: u16) -> io::Result<Vec<String>> {
+fn names(table: &str, request_kind: u16, name_attribute: u16) -> io::Result<Vec<String>> {
     let socket = nfnetlink::open()?;
-    socket.send(&nfnetlink::message(question, NLM_F_DUMP, &[]), 0)?;
+    socket.send(&nfnetlink::message(request_kind, NLM_F_DUMP, &[]), 0)?;
     let mut names = Vec::new();
     nfnetlink::receive(&socket, |attributes| {
         let text = |kind| str::from_utf8(nfnetlink::attribute(attributes, kind)?.0.strip_suffix(b"\0")?).ok();

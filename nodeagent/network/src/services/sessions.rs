@@ -22,7 +22,7 @@ pub(super) fn concerned(delta: &Delta) -> impl Iterator<Item = Frontend> {
         _ => true,
     };
     let moved = before.targets.keys().chain(after.targets.keys()).filter(has_moved);
-    moved.chain(before.left_alone.symmetric_difference(&after.left_alone)).copied().filter(has_sessions)
+    moved.chain(before.excluded.symmetric_difference(&after.excluded)).copied().filter(has_sessions)
 }
 
 /// Whether a session calls one of the frontends `concerned`, and goes to a place that the rules would not choose now.
@@ -35,7 +35,7 @@ pub(super) fn must_move(connection: &Connection, concerned: &BTreeSet<Frontend>,
     }
 
     let all = routing.frontends();
-    let of_node = of_node.filter(|_| !all.left_alone.contains(&exact));
+    let of_node = of_node.filter(|_| !all.excluded.contains(&exact));
     match all.targets.get(&exact).or_else(|| all.targets.get(&of_node?)) {
         Some(target) => {
             target.backends.binary_search(&connection.receiver).is_err() || !target.accepts(connection.from)

@@ -3,7 +3,7 @@
 //! The first packet of a connection costs two lookups, however many Services there are. The map `*_chains` leads from
 //! its frontend to the chain for the frontend's number of backends. That chain draws a number, and a map `*_backends_*`
 //! leads from the frontend and this number to the backend. So a change of a Service changes only elements of maps.
-//! A frontend that accepts only some clients has a [`Gate`] between the two lookups. If clients keep their backend, an
+//! A frontend that accepts only some clients has a [`SourceFilter`] between the two lookups. If clients keep their backend, an
 //! [`AffinityChain`] comes before the second lookup, and usually chooses in its place.
 //!
 //! The key of the second map contains the drawn number. nft 1.0.2 refuses such a key.
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use super::affinity::{AffinityChain, AffinityParts, digest_name};
 use super::frontends::{Delta, Frontend, Frontends};
 use super::targets::Target;
-use super::{Place, removal};
+use super::{NetworkLayout, removal};
 use crate::encryption::boundary::{OUTSIDER_MARK, OUTSIDER_PRIORITY};
 use crate::sleep::queue_rule::CHAIN;
 use crate::{Cidr, firewall};
@@ -35,13 +35,13 @@ struct Group {
     has_address: bool,
     is_sticky: bool,
     /// The largest number of backends, a multiple of [`GROUP_CHAINS`].
-    most: usize,
+    max_backends: usize,
 }
 
 impl Group {
     fn of(frontend: &Frontend, target: &Target) -> Group {
-        let most = target.backends.len().next_multiple_of(GROUP_CHAINS);
-        Group { has_address: frontend.address.is_some(), is_sticky: target.affinity.is_some(), most }
+        let max_backends = target.backends.len().next_multiple_of(GROUP_CHAINS);
+        Group { has_address: frontend.address.is_some(), is_sticky: target.affinity.is_some(), max_backends }
     }
 
     fn chain(self, backends: usize) -> String {
@@ -49,7 +49,7 @@ impl Group {
     }
 
     fn map(self) -> String {
-        format!("{}_backends", self.chain(self.most))
+        format!("{}_backends", self.chain(self.max_backends))
     }
 
     /// The commands that add the map and the chains to the table.
@@ -63,7 +63,7 @@ impl Group {
             "table ip {table} {{\n    map {map} {{ typeof {key} . numgen random mod 1 : ip daddr . th dport; }}\n"
         );
 
-        for count in self.most - GROUP_CHAINS + 1..=self.most {
+        for count in self.max_backends - GROUP_CHAINS + 1..=self.max_backends {
             let number = match self.is_sticky {
                 true => format!("jhash ip saddr mod {count} seed 1"),
                 false => format!("numgen random mod {count}"),
@@ -83,14 +83,14 @@ impl Group {
 /// A chain that drops the packets of strangers, and passes the others to the next chain. The lookup of the frontend
 /// leads to it. So no packet finds a backend without its gate during a change, and no stranger wakes a workload.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Gate {
+struct SourceFilter {
     clients: Arc<[Cidr]>,
     next: String,
 }
 
-impl Gate {
-    fn of(frontend: &Frontend, target: &Target) -> Option<Gate> {
-        Some(Gate { clients: target.clients.clone()?, next: choosing_chain(frontend, target) })
+impl SourceFilter {
+    fn of(frontend: &Frontend, target: &Target) -> Option<SourceFilter> {
+        Some(SourceFilter { clients: target.clients.clone()?, next: choosing_chain(frontend, target) })
     }
 
     fn rules(&self) -> String {
@@ -126,12 +126,12 @@ fn affinity_chains(frontends: &Frontends) -> impl Iterator<Item = AffinityChain>
 /// The kernel's table.
 #[derive(Debug)]
 pub(super) struct Table {
-    place: Place,
+    layout: NetworkLayout,
     /// A node without Services has no table.
     pub exists: bool,
     groups: BTreeSet<Group>,
     /// Each gate with the number of its frontends.
-    gates: BTreeMap<Gate, usize>,
+    source_filters: BTreeMap<SourceFilter, usize>,
     affinity: AffinityParts,
     /// The backends that are pods of this node, each with the number of its uses.
     own_backends: BTreeMap<Ipv4Addr, usize>,
@@ -193,7 +193,8 @@ fn elements_of(frontend: &Frontend, target: Option<&Target>) -> BTreeSet<Element
         value: format!("{} . {}", backend.ip(), backend.port()),
     });
 
-    let first = Gate::of(frontend, target).map_or_else(|| choosing_chain(frontend, target), |gate| gate.chain());
+    let first = SourceFilter::of(frontend, target)
+        .map_or_else(|| choosing_chain(frontend, target), |source_filter| source_filter.chain());
     let chain = Element {
         map: format!("{}_chains", family(group.has_address)),
         key: key.clone(),
@@ -214,25 +215,25 @@ fn family(has_address: bool) -> &'static str {
 impl Table {
     /// The table with the frontends `all`, and the commands for [`Table::load`]. `delta` is the way from the frontends
     /// of the old table to `all`.
-    pub fn after(old: Option<Table>, place: &Place, all: &Frontends, delta: &Delta) -> (Table, String) {
+    pub fn after(old: Option<Table>, layout: &NetworkLayout, all: &Frontends, delta: &Delta) -> (Table, String) {
         let exists = !all.cluster_ips.is_empty();
-        if let Some(mut table) = old.filter(|old| old.place == *place && old.exists == exists) {
+        if let Some(mut table) = old.filter(|old| old.layout == *layout && old.exists == exists) {
             table.is_replaced = false;
             let commands = table.change(&delta.before, &delta.after);
             return (table, commands);
         }
 
         let mut table = Table {
-            place: place.clone(),
+            layout: layout.clone(),
             exists,
             groups: BTreeSet::new(),
-            gates: BTreeMap::new(),
+            source_filters: BTreeMap::new(),
             affinity: AffinityParts::default(),
             own_backends: BTreeMap::new(),
             is_replaced: true,
             has_queue: false,
         };
-        let commands = if exists { rules(place) + &table.change(&Frontends::default(), all) } else { String::new() };
+        let commands = if exists { rules(layout) + &table.change(&Frontends::default(), all) } else { String::new() };
         (table, commands)
     }
 
@@ -248,7 +249,7 @@ impl Table {
             return if commands.is_empty() { Ok(()) } else { firewall::nft(commands) };
         }
 
-        let name = self.place.table();
+        let name = self.layout.table();
         let mut failure = None;
         if !self.affinity.sets.is_empty() {
             let removal = removal::all_but_sets(&name, |set| self.affinity.sets.contains_key(set));
@@ -267,7 +268,7 @@ impl Table {
 
     /// The commands that replace the frontends `old` by `new`.
     fn change(&mut self, old: &Frontends, new: &Frontends) -> String {
-        let name = self.place.table();
+        let name = self.layout.table();
         let mut commands = String::new();
         let mut edits = Edits::default();
         for (frontend, target) in old.targets.iter().filter(|(frontend, _)| !new.targets.contains_key(frontend)) {
@@ -285,43 +286,52 @@ impl Table {
         }
 
         edits.change_set("cluster_ips", &old.cluster_ips, &new.cluster_ips, Ipv4Addr::to_string);
-        edits.change_set("left_alone", &old.left_alone, &new.left_alone, key_of);
+        edits.change_set("left_alone", &old.excluded, &new.excluded, key_of);
         self.count_own_backends(old, new, &mut edits);
         commands.extend(affinity_chains(new).map(|chain| self.affinity.add(&name, chain)));
-        commands += &self.add_gates(new);
+        commands += &self.add_source_filters(new);
         for ((is_added, set), elements) in edits.0 {
             let verb = if is_added { "add" } else { "delete" };
             let _ = writeln!(commands, "{verb} element ip {name} {set} {{ {} }}", elements.join(", "));
         }
 
-        commands += &self.remove_gates(old);
+        commands += &self.remove_source_filters(old);
         commands.extend(affinity_chains(old).map(|chain| self.affinity.remove(&name, chain)));
         commands
     }
 
     /// Counts the gates of these frontends. Returns the commands that add the new ones.
-    fn add_gates(&mut self, frontends: &Frontends) -> String {
-        let name = self.place.table();
+    fn add_source_filters(&mut self, frontends: &Frontends) -> String {
+        let name = self.layout.table();
         let mut commands = String::new();
-        for gate in frontends.targets.iter().filter_map(|(frontend, target)| Gate::of(frontend, target)) {
-            if !self.gates.contains_key(&gate) {
-                let _ = writeln!(commands, "table ip {name} {{ chain {} {{ {}; }}; }}", gate.chain(), gate.rules());
+        for source_filter in
+            frontends.targets.iter().filter_map(|(frontend, target)| SourceFilter::of(frontend, target))
+        {
+            if !self.source_filters.contains_key(&source_filter) {
+                let _ = writeln!(
+                    commands,
+                    "table ip {name} {{ chain {} {{ {}; }}; }}",
+                    source_filter.chain(),
+                    source_filter.rules()
+                );
             }
-            *self.gates.entry(gate).or_default() += 1;
+            *self.source_filters.entry(source_filter).or_default() += 1;
         }
         commands
     }
 
     /// Stops counting the gates of these frontends. Returns the commands that delete the unused ones.
-    fn remove_gates(&mut self, frontends: &Frontends) -> String {
-        let name = self.place.table();
+    fn remove_source_filters(&mut self, frontends: &Frontends) -> String {
+        let name = self.layout.table();
         let mut commands = String::new();
-        for gate in frontends.targets.iter().filter_map(|(frontend, target)| Gate::of(frontend, target)) {
-            let Some(uses) = self.gates.get_mut(&gate) else { continue };
+        for source_filter in
+            frontends.targets.iter().filter_map(|(frontend, target)| SourceFilter::of(frontend, target))
+        {
+            let Some(uses) = self.source_filters.get_mut(&source_filter) else { continue };
             *uses -= 1;
             if *uses == 0 {
-                self.gates.remove(&gate);
-                let _ = writeln!(commands, "delete chain ip {name} {}", gate.chain());
+                self.source_filters.remove(&source_filter);
+                let _ = writeln!(commands, "delete chain ip {name} {}", source_filter.chain());
             }
         }
 
@@ -330,7 +340,7 @@ impl Table {
 
     /// Keeps the set `to_itself`. The new backends are counted first, so that a backend that stays causes no edit.
     fn count_own_backends(&mut self, old: &Frontends, new: &Frontends, edits: &mut Edits) {
-        let pods = self.place.pods;
+        let pods = self.layout.pods;
         let own = |frontends: &Frontends| -> Vec<Ipv4Addr> {
             let backends = frontends.targets.values().flat_map(|target| &target.backends);
             backends.map(|backend| *backend.ip()).filter(|ip| pods.contains(*ip)).collect()
@@ -367,9 +377,9 @@ impl Table {
 /// Chain `asleep`: the first packet of a connection waits in the agent's queue, and then passes `frontends` again. The
 /// same lookup finds either a backend or the queue, so no connection falls between the two. Until the agent has put the
 /// queue's rule before the `drop`, clients repeat their packet.
-fn rules(place: &Place) -> String {
-    let name = place.table();
-    let Place { bridge, pods, cluster } = place;
+fn rules(layout: &NetworkLayout) -> String {
+    let name = layout.table();
+    let NetworkLayout { bridge, pods, cluster } = layout;
     let gateway = pods.gateway();
     format!(
         r#"table ip {name} {{
@@ -434,9 +444,9 @@ fn rules(place: &Place) -> String {
 ///
 /// The kernel forgets its choice of a backend after a second without an answer. So it chooses again when the client
 /// repeats its SYN. The client would give up at the error "host unreachable", so the node does not send that error.
-pub(super) fn failover(place: &Place) -> String {
-    let name = place.table();
-    let Place { pods, cluster, .. } = place;
+pub(super) fn failover(layout: &NetworkLayout) -> String {
+    let name = layout.table();
+    let NetworkLayout { pods, cluster, .. } = layout;
     format!(
         r#"table ip {name} {{
     ct timeout unanswered {{ protocol tcp; l3proto ip; policy = {{ syn_sent: 1 }}; }}
@@ -484,18 +494,18 @@ mod tests {
     }
 
     /// Needs root. The network namespace ends with the test's thread.
-    fn in_own_network(test: fn(Place)) {
+    fn in_own_network(test: fn(NetworkLayout)) {
         let thread = std::thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("this test needs root");
             let range = |text: &str| text.parse().expect("a range");
-            test(Place { bridge: "mp0".into(), pods: range("10.42.0.0/24"), cluster: range("10.42.0.0/16") });
+            test(NetworkLayout { bridge: "mp0".into(), pods: range("10.42.0.0/24"), cluster: range("10.42.0.0/16") });
         });
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     }
 
     #[test]
     fn a_packet_between_two_versions_of_the_table_is_not_refused() {
-        in_own_network(|place| {
+        in_own_network(|layout| {
             for arguments in ["link set lo up", "address add 10.43.0.9/32 dev lo"] {
                 assert!(Command::new("ip").args(arguments.split(' ')).status().expect("install iproute2").success());
             }
@@ -506,8 +516,8 @@ mod tests {
             let map = Group::of(&frontend, &target).map();
             let all =
                 Frontends { targets: [(frontend, target)].into(), cluster_ips: [address].into(), ..Default::default() };
-            let (_, commands) = Table::after(None, &place, &all, &Delta::default());
-            firewall::nft(&format!("{commands}flush map ip {} {map}\n", place.table())).expect(&commands);
+            let (_, commands) = Table::after(None, &layout, &all, &Delta::default());
+            firewall::nft(&format!("{commands}flush map ip {} {map}\n", layout.table())).expect(&commands);
 
             let connect =
                 |port, limit| TcpStream::connect_timeout(&(address, port).into(), limit).map_err(|e| e.kind());
@@ -518,13 +528,13 @@ mod tests {
 
     #[test]
     fn a_packet_to_no_service_keeps_its_sender_whatever_its_mark() {
-        in_own_network(|place| {
+        in_own_network(|layout| {
             for arguments in ["link set lo up", "address add 192.0.2.1/32 dev lo", "address add 192.0.2.2/32 dev lo"] {
                 assert!(Command::new("ip").args(arguments.split(' ')).status().expect("install iproute2").success());
             }
             let vpn =
                 "table ip vpn { chain out { type filter hook output priority mangle; meta mark set 0xca6c; }; }\n";
-            firewall::nft(&(rules(&place) + vpn)).expect("the rules");
+            firewall::nft(&(rules(&layout) + vpn)).expect("the rules");
             let listener = TcpListener::bind("192.0.2.2:80").expect("a port");
             let stream = TcpStream::connect("192.0.2.2:80").expect("a connection");
             assert_eq!(listener.accept().expect("a client").1, stream.local_addr().expect("an address"));
@@ -533,19 +543,19 @@ mod tests {
 
     /// A node with one Service whose clients keep their backend. The machine itself is the client and all backends.
     struct StickyNode {
-        place: Place,
+        layout: NetworkLayout,
         routing: Routing,
         table: Option<Table>,
         backends: TcpListener,
     }
 
     impl StickyNode {
-        fn new(place: Place) -> StickyNode {
+        fn new(layout: NetworkLayout) -> StickyNode {
             for arguments in ["link set lo up", "address add 10.43.0.9/32 dev lo", "address add 10.42.0.1/24 dev lo"] {
                 assert!(Command::new("ip").args(arguments.split(' ')).status().expect("install iproute2").success());
             }
             let backends = TcpListener::bind("0.0.0.0:8").expect("a port");
-            StickyNode { place, routing: Routing::new("a"), table: None, backends }
+            StickyNode { layout, routing: Routing::new("a"), table: None, backends }
         }
 
         /// `ends` has the last number of each backend's address.
@@ -553,10 +563,10 @@ mod tests {
             let endpoints = ends.into_iter().map(|end| endpoint(&format!("10.42.0.{end}"), "a")).collect();
             let route = ServiceRoute { is_sticky: true, sticky_seconds, endpoints, ..service("s 80 30001", 9) };
             let delta = self.routing.change(changes([route]), Some(machine("")));
-            let (table, commands) = Table::after(self.table.take(), &self.place, self.routing.frontends(), &delta);
+            let (table, commands) = Table::after(self.table.take(), &self.layout, self.routing.frontends(), &delta);
             table.load(&commands).expect(&commands);
             if table.is_new() {
-                firewall::nft(&failover(&self.place)).expect("the rules for a dead backend");
+                firewall::nft(&failover(&self.layout)).expect("the rules for a dead backend");
             }
             self.table = Some(table);
         }
@@ -576,15 +586,15 @@ mod tests {
         /// Has the effect of the timeout.
         fn forget_clients(&self) {
             let sets = self.table.iter().flat_map(|table| table.affinity.sets.keys());
-            let commands: Vec<_> = sets.map(|set| format!("flush set ip {} {set}\n", self.place.table())).collect();
+            let commands: Vec<_> = sets.map(|set| format!("flush set ip {} {set}\n", self.layout.table())).collect();
             firewall::nft(&commands.concat()).expect("empty sets");
         }
     }
 
     #[test]
     fn a_client_keeps_its_backend_until_the_backend_goes_or_the_timeout_ends() {
-        in_own_network(|place| {
-            let mut node = StickyNode::new(place);
+        in_own_network(|layout| {
+            let mut node = StickyNode::new(layout);
             node.serve(60, 2..6);
             let first = node.backend();
             node.serve(120, (6..40).chain([first]));
@@ -611,8 +621,8 @@ mod tests {
 
     #[test]
     fn with_the_default_timeout_a_new_client_gets_the_backend_of_earlier_releases() {
-        in_own_network(|place| {
-            let mut node = StickyNode::new(place);
+        in_own_network(|layout| {
+            let mut node = StickyNode::new(layout);
             node.serve(0, 2..30);
             let first = node.backend();
             node.serve(0, 2..31);
@@ -623,7 +633,7 @@ mod tests {
             for (frontend, target) in &node.routing.frontends().targets {
                 let own = choosing_chain(frontend, target);
                 let hash = Group::of(frontend, target).chain(29);
-                firewall::nft(&format!("insert rule ip {} {own} goto {hash}\n", node.place.table())).expect("a rule");
+                firewall::nft(&format!("insert rule ip {} {own} goto {hash}\n", node.layout.table())).expect("a rule");
             }
             assert_eq!(node.backend(), by_address);
         });
@@ -631,24 +641,24 @@ mod tests {
 
     #[test]
     fn changes_leave_the_same_elements_as_a_new_table() {
-        in_own_network(|place| {
+        in_own_network(|layout| {
             let mut routing = Routing::new("a");
             let mut old = None;
             let mut changes = 0;
             for seed in 0..30 {
                 let mut rng = fastrand::Rng::with_seed(seed);
                 let delta = routing.change(random_changes(&mut rng), Some(random_machine(&mut rng)));
-                let (table, commands) = Table::after(old, &place, routing.frontends(), &delta);
+                let (table, commands) = Table::after(old, &layout, routing.frontends(), &delta);
                 table.load(&commands).expect(&commands);
                 let changed = elements();
                 changes += usize::from(!table.is_replaced);
 
                 let nothing = Delta::default();
-                assert_eq!(Table::after(Some(table), &place, routing.frontends(), &nothing).1, "");
-                let (fresh, commands) = Table::after(None, &place, routing.frontends(), &nothing);
+                assert_eq!(Table::after(Some(table), &layout, routing.frontends(), &nothing).1, "");
+                let (fresh, commands) = Table::after(None, &layout, routing.frontends(), &nothing);
                 fresh.load(&commands).expect(&commands);
                 if fresh.is_new() {
-                    firewall::nft(&failover(&place)).expect("the rules for a dead backend");
+                    firewall::nft(&failover(&layout)).expect("the rules for a dead backend");
                 }
 
                 assert_eq!(changed, elements(), "seed {seed}");

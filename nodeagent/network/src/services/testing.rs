@@ -7,7 +7,7 @@ use minipod_proto::v1::ServiceRoute;
 use minipod_proto::v1::service_route::{Endpoint, LimitedBalancer, Port};
 
 use super::frontends::{Frontend, ServiceChanges};
-use super::machine::{Holder, Machine, Reserved};
+use super::machine::{Machine, PortHolder, Reserved};
 use crate::Protocol;
 
 /// A Service from words: its key, its TCP port, and then `balancer`, a node port or external IPs. `number` is the time
@@ -28,13 +28,13 @@ pub fn service(words: &str, number: u8) -> ServiceRoute {
     ServiceRoute { ports: vec![port], ports_since_ms: vec![number.into()], ..route }
 }
 
-/// The Service as a LoadBalancer that accepts only the clients of these ranges. `moving_address` may be empty.
-pub fn limited(route: ServiceRoute, moving_address: &str, ranges: &str) -> ServiceRoute {
+/// The Service as a LoadBalancer that accepts only the clients of these ranges. `virtual_ip_address` may be empty.
+pub fn limited(route: ServiceRoute, virtual_ip_address: &str, ranges: &str) -> ServiceRoute {
     let balancer = LimitedBalancer {
         source_ranges: ranges.split_whitespace().map(str::to_owned).collect(),
         is_on_nodes: route.is_load_balancer,
-        addresses: moving_address.split_whitespace().map(str::to_owned).collect(),
-        moving_address: moving_address.to_owned(),
+        addresses: virtual_ip_address.split_whitespace().map(str::to_owned).collect(),
+        virtual_ip_address: virtual_ip_address.to_owned(),
     };
     ServiceRoute { limited_balancer: Some(balancer), is_load_balancer: false, ..route }
 }
@@ -66,7 +66,7 @@ pub fn machine(programs: &str) -> Machine {
         let (protocol, rest) = program.split_once('/').expect("a protocol");
         let (address, port) = rest.split_once(':').expect("a port");
         let protocol = Protocol::parse(protocol).expect("a protocol");
-        machine.hold(protocol, port.parse().expect("a port"), address.parse().ok(), Holder::Program);
+        machine.hold(protocol, port.parse().expect("a port"), address.parse().ok(), PortHolder::Program);
     }
 
     machine
@@ -87,10 +87,10 @@ pub fn random_changes(rng: &mut fastrand::Rng) -> ServiceChanges {
     let mut all = ServiceChanges::new();
     for _ in 0..rng.usize(1..4) {
         let key = format!("s{}", rng.u8(..6));
-        let wishes =
+        let requested =
             ["balancer", "30001", "192.0.2.1", "203.0.113.1", "10.43.0.2"].map(|it| if rng.bool() { it } else { "" });
         let port = [80, 30_001][rng.usize(..2)];
-        let mut route = service(&format!("{key} {port} {}", wishes.join(" ")), rng.u8(1..9));
+        let mut route = service(&format!("{key} {port} {}", requested.join(" ")), rng.u8(1..9));
         route.ports[0].protocol = ["TCP", "UDP"][rng.usize(..2)].to_owned();
         route.is_sticky = rng.u8(..3) == 0;
         route.sticky_seconds = 60 * rng.u32(..3);

@@ -13,9 +13,9 @@ use super::probes::for_connections_of_clients;
 use crate::firewall;
 
 /// The life of an element in the set `used`.
-pub(super) const USE_REMEMBERED: Duration = Duration::from_secs(MAX_AFTER_S as u64 + 86_400);
+pub(super) const ACTIVITY_TTL: Duration = Duration::from_secs(MAX_AFTER_S as u64 + 86_400);
 /// The life of an element in the set `clients`. It is shorter, because a full set takes no new client.
-pub(super) const CLIENT_REMEMBERED: Duration = Duration::from_secs(2 * 3_600);
+pub(super) const CLIENT_TTL: Duration = Duration::from_secs(2 * 3_600);
 /// The clients in a [`PodUse`].
 const MAX_CLIENTS: usize = 10;
 
@@ -49,13 +49,13 @@ fn list(table: &str, set: &str) -> io::Result<String> {
 }
 
 fn parse_used(listing: &str) -> BTreeMap<Ipv4Addr, Duration> {
-    elements(listing, USE_REMEMBERED).filter_map(|(words, age)| Some((words.first()?.parse().ok()?, age))).collect()
+    elements(listing, ACTIVITY_TTL).filter_map(|(words, age)| Some((words.first()?.parse().ok()?, age))).collect()
 }
 
 /// `open` has the client and the port of each open connection.
 fn clients_of(pod: Ipv4Addr, watched: Duration, listing: &str, open: &[(Ipv4Addr, u16)]) -> Vec<PodClient> {
     let mut found: BTreeMap<(Ipv4Addr, u16), PodClient> = BTreeMap::new();
-    for (words, age) in elements(listing, CLIENT_REMEMBERED).filter(|(_, age)| *age <= watched) {
+    for (words, age) in elements(listing, CLIENT_TTL).filter(|(_, age)| *age <= watched) {
         if let [to, ".", from, ".", port, ..] = words[..]
             && to.parse() == Ok(pod)
             && let (Ok(from), Ok(port)) = (from.parse(), port.parse())
@@ -78,11 +78,11 @@ fn clients_of(pod: Ipv4Addr, watched: Duration, listing: &str, open: &[(Ipv4Addr
 
 /// The words and the age of elements such as `10.42.0.5 expires 7d23h59m58s12ms`. An unknown form of the time counts
 /// as now.
-fn elements(listing: &str, life: Duration) -> impl Iterator<Item = (Vec<&str>, Duration)> {
+fn elements(listing: &str, ttl: Duration) -> impl Iterator<Item = (Vec<&str>, Duration)> {
     listing.split_once("elements = {").unwrap_or_default().1.split([',', '}']).map(move |element| {
         let left = element.split_whitespace().skip_while(|word| *word != "expires").nth(1);
         let left = left.and_then(|time| duration::parse(time).ok());
-        (element.split_whitespace().collect(), life.saturating_sub(left.unwrap_or(life)))
+        (element.split_whitespace().collect(), ttl.saturating_sub(left.unwrap_or(ttl)))
     })
 }
 

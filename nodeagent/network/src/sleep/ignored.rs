@@ -13,7 +13,7 @@ use crate::firewall::set_of;
 
 /// The packets that are no use of one pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NoUse {
+pub struct IgnoreRules {
     /// Ports of the pod.
     pub ports: BTreeSet<u16>,
     /// Clients. A gateway is never among them, because it calls for all visitors.
@@ -26,7 +26,7 @@ pub struct NoUse {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IgnoredTraffic {
     /// By the pod's address.
-    pub pods: BTreeMap<Ipv4Addr, NoUse>,
+    pub pods: BTreeMap<Ipv4Addr, IgnoreRules>,
     /// The addresses of the cluster's gateways.
     pub gateways: BTreeSet<Ipv4Addr>,
 }
@@ -102,7 +102,7 @@ impl IgnoredTraffic {
     }
 }
 
-impl NoUse {
+impl IgnoreRules {
     fn conditions(&self) -> Vec<String> {
         let first = self.gateway_ports.start();
         let last = self.gateway_ports.end();

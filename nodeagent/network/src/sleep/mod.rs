@@ -19,7 +19,7 @@ pub(crate) mod queue_rule;
 mod table;
 
 pub use clients::use_of;
-pub use ignored::{IgnoredTraffic, NoUse};
+pub use ignored::{IgnoreRules, IgnoredTraffic};
 pub use probes::PROBE_MARK;
-pub use queue::{Packet, PacketQueue, Stage, Verdict};
-pub use table::{Look, SleepRules, Watched};
+pub use queue::{Packet, PacketQueue, PacketStage, PacketVerdict};
+pub use table::{PodActivity, SleepRules, WatchedPods};

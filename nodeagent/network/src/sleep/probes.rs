@@ -6,7 +6,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use crate::conntrack;
-use crate::machine_rules::SERVICE_MARK;
+use crate::host_firewall::SERVICE_MARK;
 
 /// The bit in the marks of the packets and connections of probes.
 pub const PROBE_MARK: u32 = 0x1000;
@@ -30,7 +30,7 @@ mod tests {
     use std::time::Duration;
 
     use crate::firewall;
-    use crate::sleep::{IgnoredTraffic, SleepRules, Watched, use_of};
+    use crate::sleep::{IgnoredTraffic, SleepRules, WatchedPods, use_of};
     use crate::tests::{BRIDGE, netns, on_a_node, open};
 
     #[test]
@@ -52,7 +52,9 @@ mod tests {
             ] {
                 let chain = format!("type filter hook postrouting priority mangle; tcp dport {port} {statement};");
                 firewall::nft(&format!("table ip vpn {{ chain of_{port} {{ {chain} }}; }}\n")).expect("a rule");
-                SleepRules::new(BRIDGE).apply(&Watched { all: [ip].into(), ..Watched::default() }).expect("a table");
+                SleepRules::new(BRIDGE)
+                    .apply(&WatchedPods { all: [ip].into(), ..WatchedPods::default() })
+                    .expect("a table");
                 let _listener = pod.run(|| TcpListener::bind((ip, port))).expect("entered").expect("a port");
                 let connect = || TcpStream::connect((ip, port)).expect("a connection");
                 let _stream = if is_from_node { connect() } else { neighbour.run(connect).expect("entered") };

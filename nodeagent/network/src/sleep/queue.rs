@@ -37,7 +37,7 @@ const VERDICTS_AT_ONCE: usize = 128;
 
 /// The place of a packet on its way through the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum PacketStage {
     /// It comes from a pod or another machine, and waits for a backend of a Service.
     Arriving,
     /// It comes from a program of the node, and waits for a backend of a Service.
@@ -49,10 +49,10 @@ pub enum Stage {
 /// A packet that the kernel holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Packet {
-    /// Names the packet in its [`Verdict`].
+    /// Names the packet in its [`PacketVerdict`].
     pub id: u32,
     /// The point at which the kernel holds the packet.
-    pub stage: Stage,
+    pub stage: PacketStage,
     /// The sender. The ports have no meaning for a protocol without ports.
     pub from: SocketAddrV4,
     /// The receiver.
@@ -61,7 +61,7 @@ pub struct Packet {
 
 /// The end of a packet's wait. The numbers are those of linux/netfilter.h.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PacketVerdict {
     /// The packet is lost. A TCP client sends it again.
     Drop = 0,
     /// The packet goes on. One that has waited for a backend gets none, so the node refuses its connection.
@@ -106,7 +106,7 @@ impl PacketQueue {
         // A packet may come before the acknowledgement. Its sender repeats it.
         let mut early = Vec::new();
         nfnetlink::receive(&queue.socket, |attributes| early.extend(parse(attributes)))?;
-        queue.decide(early.iter().map(|packet| (packet.id, Verdict::Drop)))?;
+        queue.decide(early.iter().map(|packet| (packet.id, PacketVerdict::Drop)))?;
         Ok(queue)
     }
 
@@ -125,8 +125,8 @@ impl PacketQueue {
     ///
     /// # Errors
     /// An error of netlink.
-    pub fn decide(&self, verdicts: impl IntoIterator<Item = (u32, Verdict)>) -> io::Result<()> {
-        let encoded = |(id, verdict): (u32, Verdict)| {
+    pub fn decide(&self, verdicts: impl IntoIterator<Item = (u32, PacketVerdict)>) -> io::Result<()> {
+        let encoded = |(id, verdict): (u32, PacketVerdict)| {
             let header = [(verdict as u32).to_be_bytes(), id.to_be_bytes()].concat();
             message_about(self.number, VERDICT, 0, &encode(NFQA_VERDICT_HDR, &header))
         };
@@ -139,9 +139,9 @@ impl PacketQueue {
 fn parse(attributes: &[u8]) -> Option<Packet> {
     let &[a, b, c, d, _, _, hook] = attribute(attributes, NFQA_PACKET_HDR)?.0.first_chunk()?;
     let stage = match hook {
-        NF_INET_PRE_ROUTING => Stage::Arriving,
-        NF_INET_LOCAL_OUT => Stage::FromNode,
-        _ => Stage::ToPod,
+        NF_INET_PRE_ROUTING => PacketStage::Arriving,
+        NF_INET_LOCAL_OUT => PacketStage::FromNode,
+        _ => PacketStage::ToPod,
     };
     let ip = attribute(attributes, NFQA_PAYLOAD).map_or(&[][..], |(payload, _)| payload);
     let [from, to] = ends_of(ip);
@@ -166,7 +166,7 @@ mod tests {
             let id = rng.u32(..);
             let header = encode(NFQA_PACKET_HDR, &[&id.to_be_bytes()[..], &[8, 0, NF_INET_LOCAL_OUT]].concat());
             let with = |payload: &[u8]| parse(&[header.clone(), encode(NFQA_PAYLOAD, payload)].concat());
-            assert_eq!(with(&ip), Some(Packet { id, stage: Stage::FromNode, from, to }), "seed {seed}");
+            assert_eq!(with(&ip), Some(Packet { id, stage: PacketStage::FromNode, from, to }), "seed {seed}");
             assert_eq!(with(&ip[..rng.usize(..ip.len())]).map(|packet| packet.id), Some(id), "seed {seed}");
         }
     }

@@ -9,7 +9,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use super::clients::{CLIENT_REMEMBERED, USE_REMEMBERED, last_uses};
+use super::clients::{ACTIVITY_TTL, CLIENT_TTL, last_uses};
 use super::ignored::IgnoredTraffic;
 use super::probes::{PROBE_MARK, PROBE_MASK, for_connections_of_clients};
 use super::queue_rule::{self, CHAIN, WithoutAgent};
@@ -17,7 +17,7 @@ use crate::firewall;
 
 /// The result of a look at the use of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Look {
+pub struct PodActivity {
     /// The time since its last use: zero while it has an open connection, and very long if it has never been used.
     pub unused: Duration,
     /// Whether it has an open connection that is no use.
@@ -26,7 +26,7 @@ pub struct Look {
 
 /// The addresses of the pods that can sleep.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Watched {
+pub struct WatchedPods {
     /// All of them.
     pub all: BTreeSet<Ipv4Addr>,
     /// Those whose new connections go through the queue.
@@ -43,7 +43,7 @@ pub struct SleepRules {
     bridge: String,
     name: String,
     /// `None` while the kernel has no table, or an unknown one.
-    applied: Option<Watched>,
+    applied: Option<WatchedPods>,
 }
 
 impl SleepRules {
@@ -76,13 +76,13 @@ impl SleepRules {
     ///
     /// # Errors
     /// An error of nft, or a kernel without the queue. The next call makes a new table.
-    pub fn apply(&mut self, wanted: &Watched) -> io::Result<()> {
+    pub fn apply(&mut self, wanted: &WatchedPods) -> io::Result<()> {
         let old = match self.applied.take() {
             Some(old) => old,
             None => {
                 firewall::nft(&(firewall::delete_table(&self.name) + &rules(&self.name)))?;
                 queue_rule::insert(&self.name, &self.bridge, WithoutAgent::Pass)?;
-                Watched::default()
+                WatchedPods::default()
             }
         };
 
@@ -117,12 +117,12 @@ impl SleepRules {
     ///
     /// # Errors
     /// An error of nft or netlink.
-    pub fn look(&self, after: &BTreeMap<Ipv4Addr, Duration>) -> io::Result<BTreeMap<Ipv4Addr, Look>> {
+    pub fn look(&self, after: &BTreeMap<Ipv4Addr, Duration>) -> io::Result<BTreeMap<Ipv4Addr, PodActivity>> {
         let used = last_uses(&self.name)?;
         let mut looks = BTreeMap::new();
         for pod in after.keys() {
-            let unused = used.get(pod).copied().unwrap_or(USE_REMEMBERED);
-            looks.insert(*pod, Look { unused, has_ignored_connection: false });
+            let unused = used.get(pod).copied().unwrap_or(ACTIVITY_TTL);
+            looks.insert(*pod, PodActivity { unused, has_ignored_connection: false });
         }
 
         let quiet: BTreeSet<Ipv4Addr> =
@@ -145,9 +145,9 @@ impl SleepRules {
     ///
     /// # Errors
     /// An error of nft.
-    pub fn end_refusals(&mut self) -> io::Result<()> {
+    pub fn stop_rejecting(&mut self) -> io::Result<()> {
         let refuses = self.applied.as_ref().is_some_and(|applied| !applied.ignored.pods.is_empty());
-        if refuses { self.apply(&Watched::default()) } else { Ok(()) }
+        if refuses { self.apply(&WatchedPods::default()) } else { Ok(()) }
     }
 }
 
@@ -156,8 +156,8 @@ impl SleepRules {
 ///
 /// Chain `client`: only the start and the end of a TCP connection go there, so its data costs no further update.
 fn rules(name: &str) -> String {
-    let remembered_s = USE_REMEMBERED.as_secs();
-    let client_s = CLIENT_REMEMBERED.as_secs();
+    let remembered_s = ACTIVITY_TTL.as_secs();
+    let client_s = CLIENT_TTL.as_secs();
     format!(
         r"table ip {name} {{
     set watched {{ type ipv4_addr; }}

@@ -7,12 +7,12 @@ use std::net::Ipv4Addr;
 
 use sha2::{Digest as _, Sha256};
 
-use super::heartbeat::{Drawbacks, Heartbeat};
+use super::heartbeat::{Heartbeat, Penalty};
 
 /// The time between two heartbeats.
-pub const BEAT_MS: u64 = 500;
+pub const HEARTBEAT_INTERVAL_MS: u64 = 500;
 /// The time without a heartbeat after which an address has no holder.
-const SILENCE_MS: u64 = 2_000;
+const OWNER_TIMEOUT_MS: u64 = 2_000;
 /// Each node waits up to this much longer, by its rank. So mostly only one of them takes an address.
 const SKEW_MS: u64 = 750;
 /// The number of times that a holder tells the neighbours about a new address.
@@ -22,7 +22,7 @@ const ANNOUNCE_EVERY_MS: u64 = 10_000;
 
 /// How well a node knows the cluster's Services and routes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum Freshness {
     /// Its agent has had no API server for some time.
     Outdated,
     /// Its agent has lost or found an API server a short time ago. If all API servers go or come, all nodes pass this
@@ -33,7 +33,7 @@ pub enum Standing {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Seat {
+enum AddressState {
     /// The node takes the address at this time, unless it hears a holder before.
     Waiting {
         until_ms: u64,
@@ -46,7 +46,7 @@ enum Seat {
 
 /// The addresses that this node must hold now, and those of them that it must announce.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Duties {
+pub(super) struct ElectionResult {
     pub held: BTreeSet<Ipv4Addr>,
     pub announced: Vec<Ipv4Addr>,
     /// The addresses that this node has just lost. Its next heartbeat still has them, so that the winner learns of the
@@ -58,7 +58,7 @@ pub(super) struct Duties {
 #[derive(Debug)]
 pub(super) struct Election {
     node: u64,
-    seats: BTreeMap<Ipv4Addr, (Seat, Drawbacks)>,
+    states: BTreeMap<Ipv4Addr, (AddressState, Penalty)>,
     lost: Vec<Ipv4Addr>,
     is_first_round: bool,
 }
@@ -72,14 +72,14 @@ fn rank(node: u64, address: Ipv4Addr) -> u64 {
     digest(&[&node.to_be_bytes()[..], &address.octets()].concat())
 }
 
-fn waiting(node: u64, address: Ipv4Addr, now_ms: u64) -> Seat {
+fn waiting(node: u64, address: Ipv4Addr, now_ms: u64) -> AddressState {
     let skew_ms = (u64::MAX - rank(node, address)) / (u64::MAX / SKEW_MS);
-    Seat::Waiting { until_ms: now_ms + SILENCE_MS + skew_ms }
+    AddressState::Waiting { until_ms: now_ms + OWNER_TIMEOUT_MS + skew_ms }
 }
 
 impl Election {
     pub fn new(node: &str) -> Election {
-        Election { node: digest(node.as_bytes()), seats: BTreeMap::new(), lost: Vec::new(), is_first_round: true }
+        Election { node: digest(node.as_bytes()), states: BTreeMap::new(), lost: Vec::new(), is_first_round: true }
     }
 
     /// The number of this node in heartbeats.
@@ -88,21 +88,21 @@ impl Election {
     }
 
     /// Takes a heartbeat. Returns whether this node has lost an address.
-    pub fn hear(&mut self, beat: &Heartbeat, standing: Standing, now_ms: u64) -> bool {
+    pub fn on_heartbeat(&mut self, beat: &Heartbeat, freshness: Freshness, now_ms: u64) -> bool {
         for &address in beat.held.iter().filter(|_| beat.node != self.node) {
-            let Some((seat, drawbacks)) = self.seats.get_mut(&address) else { continue };
-            let own = (standing != Standing::Outdated, Reverse(*drawbacks), rank(self.node, address));
-            let wins = own > (!beat.is_outdated, Reverse(beat.drawbacks), rank(beat.node, address));
-            match seat {
-                Seat::Waiting { .. } if beat.is_outdated && standing == Standing::Current => {}
-                Seat::Waiting { .. } if wins && *drawbacks < beat.drawbacks => {}
-                Seat::Held { announcements, .. } if wins => {
+            let Some((state, penalty)) = self.states.get_mut(&address) else { continue };
+            let own = (freshness != Freshness::Outdated, Reverse(*penalty), rank(self.node, address));
+            let wins = own > (!beat.is_outdated, Reverse(beat.penalty), rank(beat.node, address));
+            match state {
+                AddressState::Waiting { .. } if beat.is_outdated && freshness == Freshness::Current => {}
+                AddressState::Waiting { .. } if wins && *penalty < beat.penalty => {}
+                AddressState::Held { announcements, .. } if wins => {
                     // The neighbours may have heard the other node last.
                     *announcements = ANNOUNCEMENTS;
                 }
                 _ => {
-                    self.lost.extend(matches!(seat, Seat::Held { .. }).then_some(address));
-                    *seat = waiting(self.node, address, now_ms);
+                    self.lost.extend(matches!(state, AddressState::Held { .. }).then_some(address));
+                    *state = waiting(self.node, address, now_ms);
                 }
             }
         }
@@ -114,32 +114,32 @@ impl Election {
     /// round, these are the addresses of the former process, which go on without a pause.
     pub fn decide(
         &mut self,
-        candidates: &BTreeMap<Ipv4Addr, Drawbacks>,
+        candidates: &BTreeMap<Ipv4Addr, Penalty>,
         present: &BTreeSet<Ipv4Addr>,
         now_ms: u64,
-    ) -> Duties {
+    ) -> ElectionResult {
         let is_first_round = std::mem::take(&mut self.is_first_round);
-        let taken = Seat::Held { announcements: ANNOUNCEMENTS, announced_ms: now_ms };
-        self.seats.retain(|address, _| candidates.contains_key(address));
-        let mut duties = Duties { lost: std::mem::take(&mut self.lost), ..Duties::default() };
-        for (&address, &drawbacks) in candidates {
+        let taken = AddressState::Held { announcements: ANNOUNCEMENTS, announced_ms: now_ms };
+        self.states.retain(|address, _| candidates.contains_key(address));
+        let mut decision = ElectionResult { lost: std::mem::take(&mut self.lost), ..ElectionResult::default() };
+        for (&address, &penalty) in candidates {
             let is_inherited = is_first_round && present.contains(&address);
             let first = || if is_inherited { taken } else { waiting(self.node, address, now_ms) };
-            let (seat, known) = self.seats.entry(address).or_insert_with(|| (first(), drawbacks));
-            *known = drawbacks;
-            if matches!(*seat, Seat::Waiting { until_ms } if until_ms <= now_ms) {
-                *seat = taken;
+            let (state, known) = self.states.entry(address).or_insert_with(|| (first(), penalty));
+            *known = penalty;
+            if matches!(*state, AddressState::Waiting { until_ms } if until_ms <= now_ms) {
+                *state = taken;
             }
 
-            let Seat::Held { announcements, announced_ms } = seat else { continue };
-            duties.held.insert(address);
+            let AddressState::Held { announcements, announced_ms } = state else { continue };
+            decision.held.insert(address);
             if *announcements > 0 || now_ms >= *announced_ms + ANNOUNCE_EVERY_MS {
                 (*announcements, *announced_ms) = (announcements.saturating_sub(1), now_ms);
-                duties.announced.push(address);
+                decision.announced.push(address);
             }
         }
 
-        duties
+        decision
     }
 }
 
@@ -152,11 +152,11 @@ mod tests {
 
     struct Node {
         election: Election,
-        standing: Standing,
+        freshness: Freshness,
         /// Nodes hear each other only on the same side.
         side: u8,
         can_serve: bool,
-        drawbacks: Drawbacks,
+        penalty: Penalty,
         holds: bool,
         phase_ms: u64,
     }
@@ -173,12 +173,12 @@ mod tests {
             let count = random.usize(2..7);
             let node = |_| Node {
                 election: Election::new(&random.u64(..).to_string()),
-                standing: Standing::Current,
+                freshness: Freshness::Current,
                 side: 0,
                 can_serve: true,
-                drawbacks: Drawbacks::default(),
+                penalty: Penalty::default(),
                 holds: false,
-                phase_ms: random.u64(..BEAT_MS / STEP_MS) * STEP_MS,
+                phase_ms: random.u64(..HEARTBEAT_INTERVAL_MS / STEP_MS) * STEP_MS,
             };
             Link { nodes: (0..count).map(node).collect(), now_ms: 0, announced: None }
         }
@@ -189,28 +189,28 @@ mod tests {
                 self.now_ms += STEP_MS;
                 let mut beats = Vec::new();
                 for (index, node) in self.nodes.iter_mut().enumerate() {
-                    if self.now_ms % BEAT_MS != node.phase_ms {
+                    if self.now_ms % HEARTBEAT_INTERVAL_MS != node.phase_ms {
                         continue;
                     }
 
-                    let candidates = node.can_serve.then_some((ADDRESS, node.drawbacks)).into_iter().collect();
-                    let duties = node.election.decide(&candidates, &BTreeSet::new(), self.now_ms);
-                    node.holds = !duties.held.is_empty();
-                    if !duties.announced.is_empty() && node.side == 0 {
+                    let candidates = node.can_serve.then_some((ADDRESS, node.penalty)).into_iter().collect();
+                    let decision = node.election.decide(&candidates, &BTreeSet::new(), self.now_ms);
+                    node.holds = !decision.held.is_empty();
+                    if !decision.announced.is_empty() && node.side == 0 {
                         self.announced = Some(index);
                     }
 
-                    let held = duties.held.into_iter().chain(duties.lost).collect();
-                    let is_outdated = node.standing == Standing::Outdated;
+                    let held = decision.held.into_iter().chain(decision.lost).collect();
+                    let is_outdated = node.freshness == Freshness::Outdated;
                     beats.push((
                         node.side,
-                        Heartbeat { node: node.election.node(), is_outdated, drawbacks: node.drawbacks, held },
+                        Heartbeat { node: node.election.node(), is_outdated, penalty: node.penalty, held },
                     ));
                 }
 
                 for (side, beat) in beats {
                     for node in self.nodes.iter_mut().filter(|node| node.side == side) {
-                        node.holds &= !node.election.hear(&beat, node.standing, self.now_ms);
+                        node.holds &= !node.election.on_heartbeat(&beat, node.freshness, self.now_ms);
                     }
                 }
             }
@@ -253,26 +253,26 @@ mod tests {
             let mut link = Link::new(&mut fastrand::Rng::with_seed(seed));
             let first = link.holder_after(4_000);
             let other = (first + 1) % link.nodes.len();
-            link.nodes.iter_mut().for_each(|node| node.standing = Standing::Outdated);
-            link.nodes[other].standing = Standing::Unsettled;
+            link.nodes.iter_mut().for_each(|node| node.freshness = Freshness::Outdated);
+            link.nodes[other].freshness = Freshness::Unsettled;
             assert_eq!(link.holder_after(10_000), first, "seed {seed}");
-            link.nodes[other].standing = Standing::Current;
+            link.nodes[other].freshness = Freshness::Current;
             assert_eq!(link.holder_after(4_000), other, "seed {seed}");
         }
     }
 
     #[test]
-    fn an_address_goes_to_the_node_with_the_least_drawbacks_without_a_pause() {
-        let ladder = [(0, 0, false), (0, 0, true), (0, 1, false), (0, 99, true), (1, 0, false), (2, 0, false)];
-        let ladder = ladder.map(|(ports, unserved, is_spared)| Drawbacks::new(ports, unserved, is_spared));
+    fn an_address_moves_to_the_node_with_the_lowest_penalty_without_a_gap() {
+        let ascending = [(0, 0, false), (0, 0, true), (0, 1, false), (0, 99, true), (1, 0, false), (2, 0, false)];
+        let ascending = ascending.map(|(ports, unserved, is_avoided)| Penalty::new(ports, unserved, is_avoided));
         for seed in 0..30 {
             let mut link = Link::new(&mut fastrand::Rng::with_seed(seed));
             let mut holder = link.holder_after(4_000);
-            for pair in ladder.windows(2) {
-                link.nodes.iter_mut().for_each(|node| node.drawbacks = pair[1]);
+            for pair in ascending.windows(2) {
+                link.nodes.iter_mut().for_each(|node| node.penalty = pair[1]);
                 assert_eq!(link.holder_after(5_000), holder, "seed {seed}: all are alike");
                 holder = (holder + 1) % link.nodes.len();
-                link.nodes[holder].drawbacks = pair[0];
+                link.nodes[holder].penalty = pair[0];
                 assert!((0..4_000 / STEP_MS).all(|_| !link.run(STEP_MS).is_empty()), "seed {seed}");
                 assert_eq!(link.holder_after(0), holder, "seed {seed}");
             }
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_new_process_goes_on_with_the_addresses_of_the_former_one() {
-        let both = [ADDRESS, Ipv4Addr::new(192, 0, 2, 201)].map(|address| (address, Drawbacks::default())).into();
+        let both = [ADDRESS, Ipv4Addr::new(192, 0, 2, 201)].map(|address| (address, Penalty::default())).into();
         assert_eq!(Election::new("a").decide(&both, &[ADDRESS].into(), 0).held, [ADDRESS].into());
     }
 }

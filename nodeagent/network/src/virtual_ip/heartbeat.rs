@@ -20,17 +20,17 @@ const OUTDATED: u8 = 1;
 /// The reasons against a node as the holder of an address. The node with the least holds it. In a packet, they are the
 /// flags above [`OUTDATED`], which earlier releases leave empty.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Drawbacks(u8);
+pub struct Penalty(u8);
 
-impl Drawbacks {
-    pub(super) const WORST: Drawbacks = Drawbacks(u8::MAX >> 1);
+impl Penalty {
+    pub(super) const WORST: Penalty = Penalty(u8::MAX >> 1);
 
     /// By their weight: the ports that the node's gateway lacks, the Services at the address that the node cannot
     /// serve, and an administrator's wish to spare the node.
     #[must_use]
-    pub fn new(lacking_ports: usize, unserved: usize, is_spared: bool) -> Drawbacks {
-        let sum = lacking_ports.min(3) * 32 + unserved.min(15) * 2 + usize::from(is_spared);
-        u8::try_from(sum).map_or(Drawbacks::WORST, Drawbacks)
+    pub fn new(lacking_ports: usize, unserved: usize, is_avoided: bool) -> Penalty {
+        let sum = lacking_ports.min(3) * 32 + unserved.min(15) * 2 + usize::from(is_avoided);
+        u8::try_from(sum).map_or(Penalty::WORST, Penalty)
     }
 }
 
@@ -39,7 +39,7 @@ impl Drawbacks {
 pub(super) struct Heartbeat {
     pub node: u64,
     pub is_outdated: bool,
-    pub drawbacks: Drawbacks,
+    pub penalty: Penalty,
     pub held: Vec<Ipv4Addr>,
 }
 
@@ -62,7 +62,7 @@ impl Signer {
     pub fn sign(&mut self, beat: &Heartbeat) -> Vec<u8> {
         self.sent += 1;
         let mut body = [self.process, self.sent, beat.node].map(u64::to_be_bytes).concat();
-        body.push((beat.drawbacks.0 << 1) | if beat.is_outdated { OUTDATED } else { 0 });
+        body.push((beat.penalty.0 << 1) | if beat.is_outdated { OUTDATED } else { 0 });
         body.extend(beat.held.iter().flat_map(Ipv4Addr::octets));
         [hmac::sign(&self.key, &body).as_ref(), &body].concat()
     }
@@ -84,7 +84,7 @@ impl Signer {
 
         self.heard.insert(process, counter);
         let held = addresses.as_chunks::<4>().0.iter().copied().map(Ipv4Addr::from).collect();
-        Some(Heartbeat { node, is_outdated: flags & OUTDATED != 0, drawbacks: Drawbacks(flags >> 1), held })
+        Some(Heartbeat { node, is_outdated: flags & OUTDATED != 0, penalty: Penalty(flags >> 1), held })
     }
 }
 
@@ -102,7 +102,7 @@ mod tests {
             let beat = Heartbeat {
                 node: random.u64(..),
                 is_outdated: random.bool(),
-                drawbacks: Drawbacks(random.u8(..128)),
+                penalty: Penalty(random.u8(..128)),
                 held,
             };
             let packet = sender.sign(&beat);

@@ -15,11 +15,11 @@ use nix::libc::{in_addr, in_pktinfo};
 use nix::sys::socket::{self, AddressFamily, ControlMessage, MsgFlags, SockFlag, SockType, SockaddrIn};
 
 use crate::Cidr;
-use crate::links::{self, MOVING_LIFETIME_S};
+use crate::links::{self, VIRTUAL_IP_LIFETIME_S};
 use crate::netlink::Netlink;
 
 /// An address is renewed when it has no more than this many seconds left.
-const RENEW_AT_S: u32 = MOVING_LIFETIME_S - 2;
+const RENEW_AT_S: u32 = VIRTUAL_IP_LIFETIME_S - 2;
 
 /// A network in which this machine has an address of its own.
 #[derive(Debug, Clone, Copy)]
@@ -28,16 +28,16 @@ pub(super) struct Link {
     subnet: Cidr,
     pub broadcast: Ipv4Addr,
     /// Among several links in one network: whether the kernel's route takes this one, and whether it has a carrier.
-    merit: (bool, bool),
+    preference: (bool, bool),
 }
 
 impl Link {
     /// Sends a broadcast. The kernel's own choice may be another link of the network, and one without a carrier.
     pub fn send_to_all(self, socket: &UdpSocket, port: u16, packet: &[u8]) -> nix::Result<usize> {
         let any = in_addr { s_addr: 0 };
-        let way = in_pktinfo { ipi_ifindex: self.index.cast_signed(), ipi_spec_dst: any, ipi_addr: any };
+        let packet_info = in_pktinfo { ipi_ifindex: self.index.cast_signed(), ipi_spec_dst: any, ipi_addr: any };
         let to = SockaddrIn::from(SocketAddrV4::new(self.broadcast, port));
-        let control = [ControlMessage::Ipv4PacketInfo(&way)];
+        let control = [ControlMessage::Ipv4PacketInfo(&packet_info)];
         socket::sendmsg(socket.as_raw_fd(), &[IoSlice::new(packet)], &control, MsgFlags::empty(), Some(&to))
     }
 
@@ -78,21 +78,21 @@ impl Links {
         for answer in netlink.dump(links::all_addresses())? {
             let RouteNetlinkMessage::NewAddress(message) = &answer else { continue };
             let index = message.header.index;
-            if let Some((address, seconds_left)) = links::moving_address(message) {
+            if let Some((address, seconds_left)) = links::virtual_ip_address(message) {
                 all.held.insert(address, Held { index, seconds_left });
             } else if let Some((address, subnet)) = links::own_address(&answer) {
                 all.own.insert(address);
-                all.links.push(Link { index, subnet, broadcast: subnet.last(), merit: (false, false) });
+                all.links.push(Link { index, subnet, broadcast: subnet.last(), preference: (false, false) });
             }
         }
 
         all.links.retain(|link| link.subnet.prefix < 31);
-        all.links = all.links.iter().map(|link| all.with_merit(netlink, *link)).collect();
+        all.links = all.links.iter().map(|link| all.with_preference(netlink, *link)).collect();
         Ok(all)
     }
 
     /// Asks for the route to a neighbour, because that to a held address stays within the machine.
-    fn with_merit(&self, netlink: &mut Netlink, link: Link) -> Link {
+    fn with_preference(&self, netlink: &mut Netlink, link: Link) -> Link {
         if !self.links.iter().any(|other| other.index != link.index && other.subnet.overlaps(link.subnet)) {
             return link;
         }
@@ -105,7 +105,7 @@ impl Links {
             }
             _ => false,
         };
-        Link { merit: (is_routed, link.has_carrier(netlink)), ..link }
+        Link { preference: (is_routed, link.has_carrier(netlink)), ..link }
     }
 
     /// Whether another link has the address than the one that should.
@@ -127,8 +127,11 @@ impl Links {
     /// `None` also for one of the machine's own addresses, which must never get a lifetime.
     pub(super) fn for_address(&self, address: Ipv4Addr) -> Option<Link> {
         let fits = |link: &&Link| link.subnet.base < address && address < link.broadcast;
-        let link =
-            self.links.iter().filter(fits).max_by_key(|link| (link.merit, link.subnet.prefix, Reverse(link.index)));
+        let link = self
+            .links
+            .iter()
+            .filter(fits)
+            .max_by_key(|link| (link.preference, link.subnet.prefix, Reverse(link.index)));
         link.copied().filter(|_| !self.own.contains(&address))
     }
 
@@ -138,7 +141,7 @@ impl Links {
             return Ok(());
         }
         let mut lifetime = CacheInfo::default();
-        (lifetime.ifa_preferred, lifetime.ifa_valid) = (MOVING_LIFETIME_S, MOVING_LIFETIME_S);
+        (lifetime.ifa_preferred, lifetime.ifa_valid) = (VIRTUAL_IP_LIFETIME_S, VIRTUAL_IP_LIFETIME_S);
         let mut message = links::address(link.index, address, 32);
         message.attributes.push(AddressAttribute::CacheInfo(lifetime));
         netlink.call(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)

@@ -19,8 +19,8 @@ use std::os::fd::AsRawFd as _;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sockopt};
 
 use self::election::Election;
-pub use self::election::{BEAT_MS, Standing};
-pub use self::heartbeat::Drawbacks;
+pub use self::election::{Freshness, HEARTBEAT_INTERVAL_MS};
+pub use self::heartbeat::Penalty;
 use self::heartbeat::{Heartbeat, Signer};
 pub use self::link::Links;
 use crate::netlink::Netlink;
@@ -31,19 +31,19 @@ pub const PORT: u16 = 7658;
 const MAX_PACKETS_AT_ONCE: usize = 1_024;
 
 /// This node's part in the election.
-pub struct Voter {
+pub struct VipElector {
     socket: UdpSocket,
     netlink: Netlink,
     signer: Signer,
     election: Election,
 }
 
-impl Voter {
+impl VipElector {
     /// Opens the port. The former process of this node may still have it too.
     ///
     /// # Errors
     /// When the system refuses a socket.
-    pub fn open(node: &str, key: &[u8]) -> io::Result<Voter> {
+    pub fn open(node: &str, key: &[u8]) -> io::Result<VipElector> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket = socket::socket(AddressFamily::Inet, SockType::Datagram, flags, None)?;
         socket::setsockopt(&socket, sockopt::ReuseAddr, &true)?;
@@ -51,7 +51,7 @@ impl Voter {
         socket::bind(socket.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, PORT)))?;
         let signer = Signer::new(key)?;
         let election = Election::new(node);
-        Ok(Voter { socket: socket.into(), netlink: Netlink::open()?, signer, election })
+        Ok(VipElector { socket: socket.into(), netlink: Netlink::open()?, signer, election })
     }
 
     /// The socket, for a caller that waits until it has a packet.
@@ -60,25 +60,25 @@ impl Voter {
         &self.socket
     }
 
-    /// Reads the waiting heartbeats. Returns whether [`Voter::act`] must follow at once.
-    pub fn listen(&mut self, standing: Standing, now_ms: u64) -> bool {
+    /// Reads the waiting heartbeats. Returns whether [`VipElector::act`] must follow at once.
+    pub fn listen(&mut self, freshness: Freshness, now_ms: u64) -> bool {
         let mut packet = [0; heartbeat::MAX_BYTES];
         let mut has_lost = false;
         for _ in 0..MAX_PACKETS_AT_ONCE {
             let Ok(length) = self.socket.recv(&mut packet) else { break };
             if let Some(beat) = self.signer.check(&packet[..length]) {
-                has_lost |= self.election.hear(&beat, standing, now_ms);
+                has_lost |= self.election.on_heartbeat(&beat, freshness, now_ms);
             }
         }
         has_lost
     }
 
-    /// Takes, renews and gives up addresses, and sends a heartbeat. Call it every [`BEAT_MS`], after [`Voter::listen`].
+    /// Takes, renews and gives up addresses, and sends a heartbeat. Call it every [`HEARTBEAT_INTERVAL_MS`], after [`VipElector::listen`].
     /// `served` has the addresses whose connections this node could serve now.
     ///
     /// # Errors
     /// When the machine's addresses cannot be read. The addresses that this node holds then run out.
-    pub fn act(&mut self, served: &BTreeMap<Ipv4Addr, Drawbacks>, standing: Standing, now_ms: u64) -> io::Result<()> {
+    pub fn act(&mut self, served: &BTreeMap<Ipv4Addr, Penalty>, freshness: Freshness, now_ms: u64) -> io::Result<()> {
         let links = Links::read_with(&mut self.netlink)?;
         let mut is_up = BTreeMap::new();
         let mut candidates = served.clone();
@@ -87,32 +87,32 @@ impl Voter {
             *is_up.entry(link.index).or_insert_with(|| link.has_carrier(&mut self.netlink))
         });
 
-        let mut duties = self.election.decide(&candidates, &links.held().collect(), now_ms);
-        duties.announced.extend(duties.held.iter().filter(|address| links.is_misplaced(**address)));
-        for address in links.held().filter(|address| !duties.held.contains(address) || links.is_misplaced(*address)) {
+        let mut decision = self.election.decide(&candidates, &links.held().collect(), now_ms);
+        decision.announced.extend(decision.held.iter().filter(|address| links.is_misplaced(**address)));
+        for address in links.held().filter(|address| !decision.held.contains(address) || links.is_misplaced(*address)) {
             // An address that stays runs out by itself.
             let _ = links.release(&mut self.netlink, address);
         }
 
         let mut beats = BTreeMap::new();
-        for &address in duties.held.iter().chain(&duties.lost) {
+        for &address in decision.held.iter().chain(&decision.lost) {
             let Some(link) = links.for_address(address) else { continue };
             // Without a heartbeat, another node takes the address.
-            if duties.lost.contains(&address) || links.hold(&mut self.netlink, link, address).is_ok() {
-                let drawbacks = served.get(&address).copied().unwrap_or(Drawbacks::WORST);
-                beats.entry((link.broadcast, drawbacks)).or_insert_with(|| (link, Vec::new())).1.push(address);
+            if decision.lost.contains(&address) || links.hold(&mut self.netlink, link, address).is_ok() {
+                let penalty = served.get(&address).copied().unwrap_or(Penalty::WORST);
+                beats.entry((link.broadcast, penalty)).or_insert_with(|| (link, Vec::new())).1.push(address);
             }
         }
 
         // A lost packet of either sort is followed by another one.
-        for ((_, drawbacks), (link, held)) in beats {
+        for ((_, penalty), (link, held)) in beats {
             let beat =
-                Heartbeat { node: self.election.node(), is_outdated: standing == Standing::Outdated, drawbacks, held };
+                Heartbeat { node: self.election.node(), is_outdated: freshness == Freshness::Outdated, penalty, held };
             let _ = link.send_to_all(&self.socket, PORT, &self.signer.sign(&beat));
         }
 
-        if !duties.announced.is_empty() {
-            let _ = links.announce(&duties.announced);
+        if !decision.announced.is_empty() {
+            let _ = links.announce(&decision.announced);
         }
         Ok(())
     }
@@ -136,10 +136,10 @@ mod tests {
         }
 
         ip("link set wifi-end up");
-        let mut voter = node.run(|| Voter::open("a", b"key")).expect("entered").expect("a voter");
-        voter.socket.set_nonblocking(false).expect("a socket");
-        voter.socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
-        let served = [(Ipv4Addr::new(192, 0, 2, 4), Drawbacks::default())].into();
+        let mut elector = node.run(|| VipElector::open("a", b"key")).expect("entered").expect("a voter");
+        elector.socket.set_nonblocking(false).expect("a socket");
+        elector.socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
+        let served = [(Ipv4Addr::new(192, 0, 2, 4), Penalty::default())].into();
         let mut times_ms = (0..).step_by(5_000);
 
         // Each change with the link that must have the address, and the last number of that link's own address.
@@ -151,7 +151,7 @@ mod tests {
         ] {
             ip(change);
             for now_ms in times_ms.by_ref().take(2) {
-                node.run(|| voter.act(&served, Standing::Current, now_ms)).expect("entered").expect("a round");
+                node.run(|| elector.act(&served, Freshness::Current, now_ms)).expect("entered").expect("a round");
             }
 
             let listed = ip("-o address show to 192.0.2.4");
@@ -159,7 +159,7 @@ mod tests {
             assert_eq!(links, Vec::from_iter(want.map(|(name, _)| name)), "{change}");
 
             if let Some((_, last)) = want {
-                let (_, sender) = voter.socket.recv_from(&mut [0; 100]).expect("a heartbeat");
+                let (_, sender) = elector.socket.recv_from(&mut [0; 100]).expect("a heartbeat");
                 assert_eq!(sender.ip(), Ipv4Addr::new(192, 0, 2, last), "{change}");
             }
         }

@@ -13,7 +13,7 @@ use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_proto::v1::MovingAddresses;
 use prost::Message as _;
 
-use crate::net::virtual_ip::{Drawbacks, Standing};
+use crate::net::virtual_ip::{Freshness, Penalty};
 
 const FILE: &str = "plan";
 /// A longer time without a sign of the agent interrupts its contact with the API servers.
@@ -37,14 +37,14 @@ pub(super) fn served(
     node: &str,
     gateway_ports: usize,
     is_api_ready: bool,
-) -> BTreeMap<Ipv4Addr, Drawbacks> {
+) -> BTreeMap<Ipv4Addr, Penalty> {
     let is_spared = plan.spared_nodes.iter().any(|name| name == node);
     let mut unserved: BTreeMap<&String, usize> = BTreeMap::new();
     plan.unserved.iter().for_each(|address| *unserved.entry(address).or_default() += 1);
     let judge = |address: &String| {
         let needed_ports: usize = if of_gateway(plan).any(|own| own == address) { 2 } else { 0 };
         let unserved = unserved.get(address).copied().unwrap_or(0);
-        Some((address.parse().ok()?, Drawbacks::new(needed_ports.saturating_sub(gateway_ports), unserved, is_spared)))
+        Some((address.parse().ok()?, Penalty::new(needed_ports.saturating_sub(gateway_ports), unserved, is_spared)))
     };
     let of_programs = of_gateway(plan).filter(|_| gateway_ports > 0).chain(is_api_ready.then_some(&plan.of_api));
     plan.of_services.values().chain(of_programs).filter_map(judge).collect()
@@ -82,7 +82,7 @@ impl Contact {
         Contact { stamp: None, began_ms: now_ms, seen_ms: now_ms }
     }
 
-    pub fn standing(&mut self, stamp: Option<SystemTime>, now_ms: u64) -> Standing {
+    pub fn standing(&mut self, stamp: Option<SystemTime>, now_ms: u64) -> Freshness {
         if std::mem::replace(&mut self.stamp, stamp) != stamp {
             if now_ms > self.seen_ms + GAP_MS {
                 self.began_ms = now_ms;
@@ -91,11 +91,11 @@ impl Contact {
         }
 
         if now_ms >= self.seen_ms + SETTLE_MS {
-            Standing::Outdated
+            Freshness::Outdated
         } else if now_ms <= self.seen_ms + GAP_MS && self.seen_ms >= self.began_ms + SETTLE_MS {
-            Standing::Current
+            Freshness::Current
         } else {
-            Standing::Unsettled
+            Freshness::Unsettled
         }
     }
 }
@@ -110,7 +110,7 @@ mod tests {
     fn a_node_is_unsettled_between_current_and_outdated() {
         let mut contact = Contact::new(0);
         let mut stamp = None;
-        let mut changes = vec![(0, Standing::Unsettled)];
+        let mut changes = vec![(0, Freshness::Unsettled)];
         for second in 0..200 {
             if !(50..100).contains(&second) {
                 // The clock runs backwards.
@@ -122,7 +122,7 @@ mod tests {
             }
         }
 
-        use Standing::{Current, Outdated, Unsettled};
+        use Freshness::{Current, Outdated, Unsettled};
         let want = [(0, Unsettled), (30, Current), (55, Unsettled), (79, Outdated), (100, Unsettled), (130, Current)];
         assert_eq!(changes, want);
     }
@@ -144,9 +144,8 @@ mod tests {
             ("b", 1, &[(1, 1, 0), (2, 1, 0), (3, 0, 1)]),
             ("a", 0, &[(1, 2, 0), (3, 0, 1)]),
         ] {
-            let entry = |&(last, ports, unserved)| {
-                (Ipv4Addr::new(192, 0, 2, last), Drawbacks::new(ports, unserved, node == "b"))
-            };
+            let entry =
+                |&(last, ports, unserved)| (Ipv4Addr::new(192, 0, 2, last), Penalty::new(ports, unserved, node == "b"));
             assert_eq!(served(&plan, node, ports, false), want.iter().map(entry).collect(), "{node} {ports}");
         }
     }

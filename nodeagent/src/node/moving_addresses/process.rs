@@ -15,7 +15,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::plan::{self, Contact};
 use super::{LOCK, api_check};
 use crate::clock::boot_ms;
-use crate::net::virtual_ip::{BEAT_MS, Drawbacks, PORT, Standing, Voter};
+use crate::net::virtual_ip::{Freshness, HEARTBEAT_INTERVAL_MS, PORT, Penalty, VipElector};
 use crate::node::{daemon, gateway};
 
 /// With this first argument, the agent's program runs as this process.
@@ -39,7 +39,7 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
 
 async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     let first = plan::read(dir).ok_or_else(|| io::Error::other("it has no plan"))?;
-    let voter = Voter::open(node, &first.key);
+    let voter = VipElector::open(node, &first.key);
     let mut voter = voter.map_err(|error| io::Error::new(error.kind(), format!("open UDP port {PORT}: {error}")))?;
 
     // The first round must know this. Otherwise it would give up the API's address of the former process.
@@ -60,18 +60,18 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     }
 
     // A successor goes on with the addresses.
-    if plan::read(dir).is_some() { Ok(()) } else { voter.act(&BTreeMap::new(), Standing::Outdated, boot_ms()) }
+    if plan::read(dir).is_some() { Ok(()) } else { voter.act(&BTreeMap::new(), Freshness::Outdated, boot_ms()) }
 }
 
 /// Returns when the plan is gone, or has the key of another cluster.
 async fn vote(
-    voter: &mut Voter,
+    voter: &mut VipElector,
     dir: &Path,
     plan: &watch::Sender<MovingAddresses>,
-    served: impl Fn(&MovingAddresses) -> BTreeMap<std::net::Ipv4Addr, Drawbacks>,
+    served: impl Fn(&MovingAddresses) -> BTreeMap<std::net::Ipv4Addr, Penalty>,
 ) -> io::Result<()> {
     let socket = UdpSocket::from_std(voter.socket().try_clone()?)?;
-    let mut beats = interval(Duration::from_millis(BEAT_MS));
+    let mut beats = interval(Duration::from_millis(HEARTBEAT_INTERVAL_MS));
     beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut contact = Contact::new(boot_ms());
     loop {

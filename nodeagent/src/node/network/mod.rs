@@ -359,7 +359,7 @@ impl NodeNetwork {
         let set = move |network: &Network| {
             network.set_node_ip(node_ip);
             if others.stage.is_some_and(|stage| stage != Stage::Off) {
-                network.set_moving_addresses(others.moving.clone());
+                network.set_virtual_ips(others.moving.clone());
             }
             network.set_nodes(stage, &others.nodes, &others.peers)
         };

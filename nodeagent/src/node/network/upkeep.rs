@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::NodeNetwork;
 use crate::net::encryption::{EncryptionReport, Stage};
-use crate::net::{Changes, NetError, Network, Reachability};
+use crate::net::{NetError, Network, NetworkChanges, Reachability};
 use crate::node::encryption::ReportUrgency;
 use crate::node::lock;
 use crate::node::problems::Part;
@@ -156,7 +156,7 @@ impl NodeNetwork {
 
     pub(super) async fn keep_repaired_every(&self, interval: Duration) {
         let mut repaired = Instant::now();
-        let mut changes = Changes::listen().map_err(|error| {
+        let mut changes = NetworkChanges::listen().map_err(|error| {
             tracing::warn!(%error, "changes of links and routes are seen late");
         });
         loop {

@@ -154,7 +154,7 @@ mod tests {
     fn with_a_pod() -> KnownPolicies {
         let meta = ObjectMeta { uid: "u".into(), namespace: "n".into(), ..ObjectMeta::default() };
         let mut known = KnownPolicies::default();
-        known.place(&Pod { metadata: Some(meta), ..Pod::default() }, [10, 0, 0, 2].into());
+        known.assign_address(&Pod { metadata: Some(meta), ..Pod::default() }, [10, 0, 0, 2].into());
         known
     }
 

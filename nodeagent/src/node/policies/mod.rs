@@ -176,7 +176,7 @@ impl NodePolicies {
         if is_new && state.knowledge == Knowledge::Lost {
             return Err("the node has lost its copy of the NetworkPolicies, and waits for an API server".to_owned());
         }
-        if !state.known.place(pod, address) {
+        if !state.known.assign_address(pod, address) {
             return Ok(());
         }
 
@@ -268,7 +268,7 @@ impl NodePolicies {
         {
             for pod in mem::take(&mut state.adopted) {
                 if let Some(address) = network.address(pod.uid()) {
-                    state.known.place(&pod, address);
+                    state.known.assign_address(&pod, address);
                 }
             }
         }

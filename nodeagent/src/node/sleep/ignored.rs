@@ -8,7 +8,7 @@ use minipod_proto::sleep_ignore::{Client, GATEWAYS, Ignored, MAX_BYTES};
 use minipod_proto::v1::Pod;
 use minipod_routing::table::IGNORED_SOURCE_PORTS;
 
-use crate::net::sleep::{IgnoredTraffic, NoUse};
+use crate::net::sleep::{IgnoreRules, IgnoredTraffic};
 
 /// No valid annotation of a workload has more entries. A user can write any into a pod's own annotation.
 const MAX_ENTRIES: usize = MAX_BYTES / 2;
@@ -43,7 +43,9 @@ pub fn resolve<'a>(pods: impl Iterator<Item = (Ipv4Addr, &'a Ignoring)>, groups:
     for (address, Ignoring { ports, clients }) in pods {
         let ranges = clients.iter().filter_map(|client| Client::parse(client)?.addresses());
         let clients = clients.iter().flat_map(|client| members(client)).map(|it| it..=it).chain(ranges).collect();
-        traffic.pods.insert(address, NoUse { ports: ports.clone(), clients, gateway_ports: IGNORED_SOURCE_PORTS });
+        traffic
+            .pods
+            .insert(address, IgnoreRules { ports: ports.clone(), clients, gateway_ports: IGNORED_SOURCE_PORTS });
     }
 
     if !traffic.pods.is_empty() {

@@ -29,7 +29,7 @@ use self::waiting::{ASK_EVERY, Ask, Caller, Effects, Waiting};
 use super::lock;
 use crate::freezer::{Freezer, Frozen};
 use crate::net::WaitingPorts;
-use crate::net::sleep::{Packet, PacketQueue, SleepRules, Stage, Verdict, use_of};
+use crate::net::sleep::{Packet, PacketQueue, PacketStage, PacketVerdict, SleepRules, use_of};
 use crate::report::chain;
 
 /// The shortest pause before the kernel's sets change. Then nft does not slow down the answer that has woken a pod.
@@ -136,7 +136,7 @@ impl NodeSleep {
         let mut rules = lock(&self.rules);
         let all = std::mem::take(&mut *lock(&self.sleepers));
         drop(all);
-        if let Err(error) = rules.end_refusals() {
+        if let Err(error) = rules.stop_rejecting() {
             tracing::warn!(%error, "the thawed pods refuse ignored connections until the next agent runs");
         }
     }
@@ -160,7 +160,7 @@ impl NodeSleep {
     pub fn deny(&self, request: &WakeRequest) {
         let Ok(address) = request.client.parse() else { return };
         let caller = Caller { address, port: request.port };
-        let verdict = if request.is_ignored { Verdict::Pass } else { Verdict::Drop };
+        let verdict = if request.is_ignored { PacketVerdict::Pass } else { PacketVerdict::Drop };
         let effects = lock(&self.waiting).deny(&request.service, caller, verdict, Instant::now());
         self.perform(effects);
     }
@@ -295,7 +295,7 @@ impl NodeSleep {
     }
 
     fn take(&self, packet: Packet) {
-        if packet.stage != Stage::ToPod {
+        if packet.stage != PacketStage::ToPod {
             let effects = lock(&self.waiting).arrive(packet, Instant::now());
             self.perform(effects);
             return self.waiting_changed.notify_one();
@@ -307,7 +307,7 @@ impl NodeSleep {
         }
 
         // The kernel completes a connection and keeps its data also for a process that is still frozen.
-        self.perform(Effects { verdicts: vec![(packet.id, Verdict::Pass)], asks: Vec::new() });
+        self.perform(Effects { verdicts: vec![(packet.id, PacketVerdict::Pass)], asks: Vec::new() });
     }
 
     fn perform(&self, effects: Effects) {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::ignored::{self, Groups, Ignoring};
 use crate::clock::wall_ms;
 use crate::freezer::Frozen;
-use crate::net::sleep::{Look, Watched};
+use crate::net::sleep::{PodActivity, WatchedPods};
 
 /// The time in which a pod can finish its answers on ignored connections before it freezes. It gets no new requests.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
@@ -172,9 +172,9 @@ impl Sleepers {
     }
 
     /// The sets that the kernel should have.
-    pub fn watched(&self) -> Watched {
+    pub fn watched(&self) -> WatchedPods {
         let ignoring = self.pods.values().filter_map(|pod| Some((pod.wish.address, pod.wish.ignored.as_ref()?)));
-        let mut watched = Watched { ignored: ignored::resolve(ignoring, &self.groups), ..Watched::default() };
+        let mut watched = WatchedPods { ignored: ignored::resolve(ignoring, &self.groups), ..WatchedPods::default() };
         for Sleeper { wish, phase, .. } in self.pods.values() {
             let rests = !matches!(phase, Phase::Awake(_));
             watched.all.insert(wish.address);
@@ -199,7 +199,7 @@ impl Sleepers {
     }
 
     /// Takes the result of a look that has begun at `now`. Returns the drowsy pods that are still unused.
-    pub fn judge(&mut self, looks: &BTreeMap<Ipv4Addr, Look>, now: Instant) -> Vec<(String, Depth)> {
+    pub fn judge(&mut self, looks: &BTreeMap<Ipv4Addr, PodActivity>, now: Instant) -> Vec<(String, Depth)> {
         let mut confirmed = Vec::new();
         for (uid, pod) in self.pods.iter_mut().filter(|(_, pod)| is_due(&pod.phase, now)) {
             let Some(look) = looks.get(&pod.wish.address) else { continue };
@@ -264,7 +264,7 @@ mod tests {
     }
 
     fn look(sleepers: &mut Sleepers, unused: Duration, now: Instant) -> usize {
-        let look = Look { unused, has_ignored_connection: true };
+        let look = PodActivity { unused, has_ignored_connection: true };
         let looks = sleepers.due(now).into_keys().map(|address| (address, look)).collect();
         sleepers.judge(&looks, now).len()
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use minipod_proto::sleep::MAX_WAKE_TIMEOUT_S;
 
 use crate::net::WaitingPorts;
-use crate::net::sleep::{Packet, Stage, Verdict};
+use crate::net::sleep::{Packet, PacketStage, PacketVerdict};
 
 /// The connections that wait on one node, and for one Service. The first packet of a further one is dropped, so its
 /// client repeats it. A held packet takes about 1 KiB of the kernel's memory.
@@ -37,7 +37,7 @@ pub struct Ask {
 /// The things to do after an event.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    pub verdicts: Vec<(u32, Verdict)>,
+    pub verdicts: Vec<(u32, PacketVerdict)>,
     pub asks: Vec<Ask>,
 }
 
@@ -54,7 +54,7 @@ struct Held {
 struct Asked {
     at: Instant,
     /// The verdict for the packets of a caller that wakes nothing.
-    denial: Option<Verdict>,
+    denial: Option<PacketVerdict>,
 }
 
 /// The connections that wait for one Service.
@@ -119,9 +119,9 @@ impl Waiting {
         effects
     }
 
-    /// Ends the wait of a caller that wakes nothing. [`Verdict::Drop`] is for one that the NetworkPolicies do not
-    /// allow, and [`Verdict::Pass`] refuses one that the workload ignores.
-    pub fn deny(&mut self, service: &str, caller: Caller, verdict: Verdict, now: Instant) -> Effects {
+    /// Ends the wait of a caller that wakes nothing. [`PacketVerdict::Drop`] is for one that the NetworkPolicies do not
+    /// allow, and [`PacketVerdict::Pass`] refuses one that the workload ignores.
+    pub fn deny(&mut self, service: &str, caller: Caller, verdict: PacketVerdict, now: Instant) -> Effects {
         let Some(line) = self.lines.get_mut(service) else { return Effects::default() };
         line.asked.insert(caller, Asked { at: now, denial: Some(verdict) });
         let is_denied = |flow: &Flow| caller_of(&self.ports, *flow) == Some(caller);
@@ -136,7 +136,7 @@ impl Waiting {
             let timeout =
                 |to| self.ports.get(to).map_or(Duration::from_secs(MAX_WAKE_TIMEOUT_S.into()), |it| it.timeout);
             let late = line.held.extract_if(.., |(_, to), held| now >= held.since + timeout(*to));
-            effects.verdicts.extend(late.map(|(_, held)| (held.packet.id, Verdict::Pass)));
+            effects.verdicts.extend(late.map(|(_, held)| (held.packet.id, PacketVerdict::Pass)));
             line.asked.retain(|_, asked| now < asked.at + ASK_EVERY);
 
             // The oldest first, so that a flood of new callers does not keep one from its turn.
@@ -157,7 +157,7 @@ impl Waiting {
         let service = match self.ports.get(packet.to) {
             Some(port) => Arc::clone(&port.service),
             None if self.is_changing => Arc::from(""),
-            None => return effects.verdicts.push((packet.id, Verdict::Repeat)),
+            None => return effects.verdicts.push((packet.id, PacketVerdict::Repeat)),
         };
         let line = self.lines.entry(Arc::clone(&service)).or_default();
         let asked = caller_of(&self.ports, flow).and_then(|caller| line.asked.get(&caller));
@@ -166,17 +166,17 @@ impl Waiting {
         // A repeated packet replaces the first one, which the kernel may have dropped.
         if let Some(first) = line.held.remove(&flow) {
             held.since = held.since.min(first.since);
-            effects.verdicts.push((first.packet.id, Verdict::Drop));
+            effects.verdicts.push((first.packet.id, PacketVerdict::Drop));
         } else if denial.is_some() || line.held.len() >= MAX_HELD_FOR_SERVICE {
             // A flood of packets must not keep other callers from waking the workload.
             effects.asks.extend(line.ask(&service, &self.ports, packet, now));
-            return effects.verdicts.push((packet.id, denial.unwrap_or(Verdict::Drop)));
+            return effects.verdicts.push((packet.id, denial.unwrap_or(PacketVerdict::Drop)));
         }
 
         line.held.insert(flow, held);
         effects.asks.extend(line.ask(&service, &self.ports, packet, now));
         if self.lines.values().map(|line| line.held.len()).sum::<usize>() > MAX_HELD {
-            effects.verdicts.extend(self.make_room(&service, flow).map(|held| (held.packet.id, Verdict::Drop)));
+            effects.verdicts.extend(self.make_room(&service, flow).map(|held| (held.packet.id, PacketVerdict::Drop)));
         }
     }
 
@@ -204,7 +204,7 @@ impl Line {
             return None;
         }
         self.asked.insert(caller, Asked { at: now, denial: None });
-        Some(Ask { service: Arc::clone(service), caller, is_node: packet.stage == Stage::FromNode })
+        Some(Ask { service: Arc::clone(service), caller, is_node: packet.stage == PacketStage::FromNode })
     }
 }
 
@@ -241,10 +241,10 @@ mod tests {
     /// The id is also the client's port.
     fn packet(id: u16, client: u8, service: u8) -> Packet {
         let from = SocketAddrV4::new([10, 42, 0, client].into(), id);
-        Packet { id: id.into(), stage: Stage::Arriving, from, to: frontend(service) }
+        Packet { id: id.into(), stage: PacketStage::Arriving, from, to: frontend(service) }
     }
 
-    fn summary(effects: Effects) -> (Vec<(u32, Verdict)>, Vec<u8>) {
+    fn summary(effects: Effects) -> (Vec<(u32, PacketVerdict)>, Vec<u8>) {
         (effects.verdicts, effects.asks.iter().map(|ask| ask.caller.address.octets()[3]).collect())
     }
 
@@ -255,9 +255,13 @@ mod tests {
         assert_eq!(summary(waiting.arrive(packet(1, 7, 1), now)), (vec![], vec![7]));
         assert_eq!(summary(waiting.arrive(packet(2, 7, 1), now)), (vec![], vec![]), "one question for each caller");
         assert_eq!(summary(waiting.arrive(packet(3, 7, 2), now)), (vec![], vec![7]));
-        let released = vec![(1, Verdict::Repeat), (2, Verdict::Repeat)];
+        let released = vec![(1, PacketVerdict::Repeat), (2, PacketVerdict::Repeat)];
         assert_eq!(summary(waiting.end_change(ports(&[2]), now)), (released, vec![]));
-        assert_eq!(summary(waiting.arrive(packet(4, 7, 1), now)), (vec![(4, Verdict::Repeat)], vec![]), "a late one");
+        assert_eq!(
+            summary(waiting.arrive(packet(4, 7, 1), now)),
+            (vec![(4, PacketVerdict::Repeat)], vec![]),
+            "a late one"
+        );
         assert_eq!(summary(waiting.tick(now + ASK_EVERY)), (vec![], vec![7]));
     }
 
@@ -268,7 +272,7 @@ mod tests {
         waiting.begin_change();
         assert_eq!(waiting.arrive(packet(1, 7, 1), now), Effects::default());
         assert_eq!(waiting.arrive(packet(2, 8, 2), now), Effects::default());
-        assert_eq!(summary(waiting.end_change(ports(&[1]), now)), (vec![(2, Verdict::Repeat)], vec![7]));
+        assert_eq!(summary(waiting.end_change(ports(&[1]), now)), (vec![(2, PacketVerdict::Repeat)], vec![7]));
     }
 
     #[test]
@@ -277,21 +281,21 @@ mod tests {
         let mut waiting = asleep(&[1], now);
         waiting.arrive(packet(1, 7, 1), now);
         let again = waiting.arrive(Packet { id: 2, ..packet(1, 7, 1) }, now + TIMEOUT / 2);
-        assert_eq!(again.verdicts, [(1, Verdict::Drop)]);
-        assert_eq!(waiting.tick(now + TIMEOUT).verdicts, [(2, Verdict::Pass)]);
+        assert_eq!(again.verdicts, [(1, PacketVerdict::Drop)]);
+        assert_eq!(waiting.tick(now + TIMEOUT).verdicts, [(2, PacketVerdict::Pass)]);
         assert!(!waiting.is_busy());
     }
 
     #[test]
     fn a_denied_caller_takes_no_room() {
-        for verdict in [Verdict::Drop, Verdict::Pass] {
+        for verdict in [PacketVerdict::Drop, PacketVerdict::Pass] {
             let now = Instant::now();
             let mut waiting = asleep(&[1], now);
             let caller = waiting.arrive(packet(1, 7, 1), now).asks[0].caller;
             waiting.arrive(packet(2, 8, 1), now);
             assert_eq!(waiting.deny("team-0/1", caller, verdict, now).verdicts, [(1, verdict)]);
             assert_eq!(summary(waiting.arrive(packet(3, 7, 1), now)), (vec![(3, verdict)], vec![]));
-            assert_eq!(waiting.end_change(ports(&[]), now).verdicts, [(2, Verdict::Repeat)]);
+            assert_eq!(waiting.end_change(ports(&[]), now).verdicts, [(2, PacketVerdict::Repeat)]);
         }
     }
 

@@ -22,7 +22,7 @@ use netlink_sys::protocols::NETLINK_GENERIC;
 
 use super::{NodeKey, PeerState, PeerUpdate, PublicKey};
 use crate::Cidr;
-use crate::netlink::{ANSWER_BYTES, connect_to_kernel};
+use crate::netlink::{RECEIVE_BUFFER_BYTES, connect_to_kernel};
 
 /// The limit for the peers of one request. They are one attribute, whose length has 16 bits.
 const PEERS_BYTES: usize = 32 << 10;
@@ -46,7 +46,7 @@ impl KernelControl {
         socket.set_cap_ack(true)?;
         let name = GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().to_owned());
         let question = GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas: vec![name] });
-        let mut attributes = exchange(&socket, question, NLM_F_ACK)?.into_iter().flat_map(|answer| answer.nlas);
+        let mut attributes = exchange(&socket, question, NLM_F_ACK)?.into_iter().flat_map(|response| response.nlas);
         let family = attributes.find_map(|attribute| match attribute {
             GenlCtrlAttrs::FamilyId(family) => Some(family),
             _ => None,
@@ -78,7 +78,7 @@ impl KernelControl {
     pub(super) fn peers(&self) -> io::Result<Vec<PeerState>> {
         let mut peers: Vec<PeerState> = Vec::new();
         let answers = self.call(WireguardCmd::GetDevice, Vec::new(), NLM_F_DUMP)?;
-        for attribute in answers.into_iter().flat_map(|answer| answer.attributes) {
+        for attribute in answers.into_iter().flat_map(|response| response.attributes) {
             let WireguardAttribute::Peers(entries) = attribute else { continue };
             for entry in entries.into_iter().map(read_entry) {
                 match peers.last_mut() {
@@ -123,7 +123,7 @@ where
     socket.send(&bytes, 0)?;
 
     let mut answers = Vec::new();
-    let mut datagram = Vec::with_capacity(ANSWER_BYTES);
+    let mut datagram = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
     loop {
         datagram.clear();
         socket.recv(&mut datagram, 0)?;
@@ -132,7 +132,7 @@ where
             let message = NetlinkMessage::<GenlMessage<F>>::deserialize(rest).map_err(io::Error::other)?;
             rest = rest.get((message.header.length as usize).next_multiple_of(4)..).unwrap_or_default();
             match message.payload {
-                NetlinkPayload::InnerMessage(answer) => answers.push(answer.payload),
+                NetlinkPayload::InnerMessage(response) => answers.push(response.payload),
                 NetlinkPayload::Error(end) if end.code.is_some() => return Err(end.to_io()),
                 NetlinkPayload::Done(end) if end.code < 0 => return Err(io::Error::from_raw_os_error(-end.code)),
                 NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(answers),

@@ -25,12 +25,12 @@ pub(super) struct DeviceLink {
 }
 
 impl DeviceLink {
-    fn of(answer: RouteNetlinkMessage) -> Option<Self> {
-        let RouteNetlinkMessage::NewLink(message) = &answer else { return None };
+    fn of(response: RouteNetlinkMessage) -> Option<Self> {
+        let RouteNetlinkMessage::NewLink(message) = &response else { return None };
         let is_kernel = message.attributes.iter().any(|attribute| {
             matches!(attribute, LinkAttribute::LinkInfo(infos) if infos.contains(&LinkInfo::Kind(InfoKind::Wireguard)))
         });
-        let Link { index, name, alias, .. } = Link::of(answer)?;
+        let Link { index, name, alias, .. } = Link::of(response)?;
         Some(Self { index, name, alias, is_kernel })
     }
 }
@@ -48,7 +48,7 @@ fn alias_for(bridge: &str) -> String {
 pub(super) fn named(netlink: &mut Netlink, name: &str) -> io::Result<Option<DeviceLink>> {
     match netlink.get(links::link_named(name)) {
         Err(error) if is_errno(&error, Errno::ENODEV) => Ok(None),
-        answer => answer.map(DeviceLink::of),
+        response => response.map(DeviceLink::of),
     }
 }
 

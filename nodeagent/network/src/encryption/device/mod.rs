@@ -31,7 +31,7 @@ use crate::requests::{ignore_errno, is_errno};
 use crate::{Cidr, links};
 
 /// The key of a peer that exists only within [`PeerChange::Disallow`]. Nobody has its secret half.
-const NOBODY: PublicKey = PublicKey(*b"minipod: ranges without an owner");
+const PLACEHOLDER_KEY: PublicKey = PublicKey(*b"minipod: ranges without an owner");
 
 /// The software that encrypts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,8 +109,8 @@ fn updates_for(changes: &[PeerChange]) -> Vec<PeerUpdate<'_>> {
             }
             // Before Linux 6.16, WireGuard can only empty a peer's list and fill it again, and drops packets meanwhile.
             PeerChange::Disallow(ref ranges) => {
-                updates.push(PeerUpdate { is_removal: false, allow: ranges, ..PeerUpdate::removal(NOBODY) });
-                updates.push(PeerUpdate::removal(NOBODY));
+                updates.push(PeerUpdate { is_removal: false, allow: ranges, ..PeerUpdate::removal(PLACEHOLDER_KEY) });
+                updates.push(PeerUpdate::removal(PLACEHOLDER_KEY));
             }
             PeerChange::Remove(key) => updates.push(PeerUpdate::removal(key)),
         }
@@ -159,7 +159,7 @@ impl Device {
         let netlink = &mut Netlink::open()?;
         let name = link::name_for(key.public());
         let mut found = link::named(netlink, &name)?;
-        if let Some(link) = found.take_if(|link| !link.is_kernel && UserspaceControl::of(&name).is_lost()) {
+        if let Some(link) = found.take_if(|link| !link.is_kernel && UserspaceControl::of(&name).is_unresponsive()) {
             delete(netlink, &link)?;
         }
 
@@ -272,7 +272,7 @@ fn create(netlink: &mut Netlink, name: &str) -> io::Result<()> {
 fn delete(netlink: &mut Netlink, link: &DeviceLink) -> io::Result<()> {
     ignore_errno(netlink.call(links::delete_link(link.index), 0), Errno::ENODEV)?;
     if !link.is_kernel {
-        UserspaceControl::of(&link.name).wait_for_end();
+        UserspaceControl::of(&link.name).wait_for_exit();
     }
     Ok(())
 }

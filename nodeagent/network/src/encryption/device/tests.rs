@@ -11,9 +11,9 @@ use nix::sys::stat::utimes;
 use nix::sys::time::TimeVal;
 use nix::unistd::Pid;
 
-use super::uapi_answer::{UapiAnswer, UapiPeer, parse_answer};
+use super::uapi_answer::{UapiPeer, UapiResponse, parse_response};
 use super::*;
-use crate::encryption::testing::{Internet, Machine, Uplink, carry, ip, nft};
+use crate::encryption::testing::{Internet, Machine, Uplink, ip, nft, round_trip};
 use crate::programs::run;
 use crate::tests::{BRIDGE, wait_until};
 
@@ -53,7 +53,7 @@ impl DeviceNode {
     }
 
     fn talk_to(&self, other: &Self) {
-        assert_eq!(carry(&self.machine.netns, &other.machine.netns, other.inner, &[7; 100_000]), self.inner);
+        assert_eq!(round_trip(&self.machine.netns, &other.machine.netns, other.inner, &[7; 100_000]), self.inner);
     }
 
     /// From now on, only the present sessions carry packets. The first byte of a handshake is 1.
@@ -294,9 +294,9 @@ fn wireguard_go_starts_again_and_leaves_nothing() {
     assert!(!node.socket().exists());
 }
 
-fn random_answer(random: &mut fastrand::Rng) -> (UapiAnswer, String) {
-    let mut answer = UapiAnswer { has_key: true, port: random.u16(..), peers: Vec::new() };
-    let mut text = format!("private_key={}\nlisten_port={}\n", "5e".repeat(32), answer.port);
+fn random_response(random: &mut fastrand::Rng) -> (UapiResponse, String) {
+    let mut response = UapiResponse { has_key: true, port: random.u16(..), peers: Vec::new() };
+    let mut text = format!("private_key={}\nlisten_port={}\n", "5e".repeat(32), response.port);
     for _ in 0..random.usize(..4) {
         let addresses = [IpAddr::V4(random.u32(..).into()), IpAddr::V6(random.u128(..).into())];
         let peer = UapiPeer {
@@ -312,27 +312,27 @@ fn random_answer(random: &mut fastrand::Rng) -> (UapiAnswer, String) {
         text += &format!("tx_bytes={}\nrx_bytes={}\n", peer.tx_bytes, peer.rx_bytes);
         text += &format!("persistent_keepalive_interval={}\nallowed_ip=fd00::/64\n", peer.keepalive_s);
         text.extend(peer.allowed.iter().map(|(base, prefix)| format!("allowed_ip={base}/{prefix}\n")));
-        answer.peers.push(peer);
+        response.peers.push(peer);
     }
 
-    (answer, text + "errno=0\n")
+    (response, text + "errno=0\n")
 }
 
 #[test]
 fn an_answer_is_read_whole_or_not_at_all() {
     for seed in 0..300 {
         let random = &mut fastrand::Rng::with_seed(seed);
-        let (answer, mut text) = random_answer(random);
-        assert_eq!(parse_answer(&text).expect(&text), answer, "seed {seed}");
+        let (response, mut text) = random_response(random);
+        assert_eq!(parse_response(&text).expect(&text), response, "seed {seed}");
 
         let place = random.usize(..text.len());
-        assert!(parse_answer(&text[..place]).is_err(), "seed {seed}: a cut answer passes");
+        assert!(parse_response(&text[..place]).is_err(), "seed {seed}: a cut answer passes");
         text.replace_range(place..=place, ["", "\n", "=", "/", "-", "ä", "99999"][random.usize(..7)]);
-        match parse_answer(&text) {
+        match parse_response(&text) {
             Ok(damaged) => assert!(damaged.peers.iter().flat_map(|peer| &peer.allowed).all(|range| range.1 <= 32)),
             Err(error) => assert!(!error.to_string().contains("5e5e"), "seed {seed}: the error has the key"),
         }
     }
 
-    assert!(is_errno(&parse_answer("errno=-98\n").expect_err("a refusal"), Errno::EADDRINUSE));
+    assert!(is_errno(&parse_response("errno=-98\n").expect_err("a refusal"), Errno::EADDRINUSE));
 }

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 /// The state of a device. The answer to a change is empty.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct UapiAnswer {
+pub struct UapiResponse {
     pub has_key: bool,
     /// 0 if the device has no socket.
     pub port: u16,
@@ -31,31 +31,31 @@ pub struct UapiPeer {
 /// # Errors
 /// The answer's `errno`, or that the answer is malformed or incomplete. An error never quotes the answer, because the
 /// answer has the secret key.
-pub fn parse_answer(text: &str) -> io::Result<UapiAnswer> {
-    let mut answer = UapiAnswer::default();
+pub fn parse_response(text: &str) -> io::Result<UapiResponse> {
+    let mut response = UapiResponse::default();
     // A last line without its end may be cut.
     for (index, line) in text.split_inclusive('\n').map_while(|line| line.strip_suffix('\n')).enumerate() {
         let malformed = || io::Error::other(format!("line {} of the answer of wireguard-go is malformed", index + 1));
         match line.split_once('=').ok_or_else(malformed)? {
-            ("errno", "0") => return Ok(answer),
+            ("errno", "0") => return Ok(response),
             ("errno", code) => {
                 let errno = code.trim_start_matches('-').parse().map_err(|_| malformed())?;
                 return Err(io::Error::from_raw_os_error(errno));
             }
-            (name, value) => read_field(&mut answer, name, value).ok_or_else(malformed)?,
+            (name, value) => read_field(&mut response, name, value).ok_or_else(malformed)?,
         }
     }
 
     Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the answer of wireguard-go is incomplete"))
 }
 
-fn read_field(answer: &mut UapiAnswer, name: &str, value: &str) -> Option<()> {
-    let peer = answer.peers.last_mut();
+fn read_field(response: &mut UapiResponse, name: &str, value: &str) -> Option<()> {
+    let peer = response.peers.last_mut();
     match name {
-        "private_key" => answer.has_key = true,
-        "listen_port" => answer.port = value.parse().ok()?,
+        "private_key" => response.has_key = true,
+        "listen_port" => response.port = value.parse().ok()?,
         "public_key" => {
-            answer.peers.push(UapiPeer { key: hex::FromHex::from_hex(value).ok()?, ..UapiPeer::default() });
+            response.peers.push(UapiPeer { key: hex::FromHex::from_hex(value).ok()?, ..UapiPeer::default() });
         }
         // A peer may send from a link-local address, such as `[fe80::1%eth0]:7657`. That must not hide the other peers.
         "endpoint" => peer?.endpoint = value.parse().ok(),

@@ -16,7 +16,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::link::NAME_PREFIX;
-use super::uapi_answer::{UapiAnswer, UapiPeer, parse_answer};
+use super::uapi_answer::{UapiPeer, UapiResponse, parse_response};
 use super::{NodeKey, PeerState, PeerUpdate, PublicKey};
 use crate::Cidr;
 use crate::programs::find_program;
@@ -25,9 +25,9 @@ pub(super) const PROGRAM: &str = "wireguard-go";
 /// The program has no option for another directory.
 pub(super) const SOCKET_DIR: &str = "/var/run/wireguard";
 /// The longest wait for the program. It only ends a hang.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// A process hangs if it needs longer for an empty request, or for its end.
-const HANGING: Duration = Duration::from_secs(4);
+const HANG_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Starts the program in this thread's namespace, and waits until it answers.
 pub(super) fn start(name: &str) -> io::Result<()> {
@@ -39,7 +39,7 @@ pub(super) fn start(name: &str) -> io::Result<()> {
 
     let control = UserspaceControl::of(name);
     // The process of a link that somebody has just deleted would take the new socket with it.
-    control.wait_for_end();
+    control.wait_for_exit();
     let mut command = Command::new(&program);
     command.arg(name).current_dir("/").process_group(0);
 
@@ -84,7 +84,7 @@ pub(super) fn remove_stale_sockets() {
 /// A young socket may belong to a process that is starting in another namespace, and does not listen yet.
 fn is_old(socket: &Path) -> bool {
     let made = fs::metadata(socket).and_then(|socket| socket.modified());
-    made.is_ok_and(|made| made.elapsed().is_ok_and(|age| age > PATIENCE))
+    made.is_ok_and(|made| made.elapsed().is_ok_and(|age| age > TIMEOUT))
 }
 
 pub(super) fn nobody_listens(socket: &Path) -> bool {
@@ -105,14 +105,14 @@ impl UserspaceControl {
     }
 
     /// Whether the process has ended or hangs.
-    pub(super) fn is_lost(&self) -> bool {
-        let error = self.exchange("set=1\n\n", HANGING).err().map(|error| error.kind());
+    pub(super) fn is_unresponsive(&self) -> bool {
+        let error = self.exchange("set=1\n\n", HANG_TIMEOUT).err().map(|error| error.kind());
         matches!(error, Some(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused | io::ErrorKind::WouldBlock))
     }
 
     /// Waits until the process has ended, and kills it if it hangs. Call it after the link is deleted.
-    pub(super) fn wait_for_end(&self) {
-        let Ok(mut stream) = self.connect(HANGING) else { return };
+    pub(super) fn wait_for_exit(&self) {
+        let Ok(mut stream) = self.connect(HANG_TIMEOUT) else { return };
         if !stream.read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
             return;
         }
@@ -133,7 +133,7 @@ impl UserspaceControl {
         set_up: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         set_up()?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut state = self.get()?;
 
         // The program reports a taken port only after it has noticed that its link is up. A new device shows that
@@ -147,26 +147,27 @@ impl UserspaceControl {
         if state.has_key && state.port == port {
             return Ok(());
         }
-        self.ask(&format!("set=1\nprivate_key={}\nlisten_port={port}\n\n", hex::encode(key.secret()))).map(drop)
+        self.send_request(&format!("set=1\nprivate_key={}\nlisten_port={port}\n\n", hex::encode(key.secret())))
+            .map(drop)
     }
 
     pub(super) fn update(&self, updates: &[PeerUpdate<'_>]) -> io::Result<()> {
         let mut request = "set=1\n".to_owned();
         updates.iter().try_for_each(|update| write_update(&mut request, update)).map_err(io::Error::other)?;
-        self.ask(&(request + "\n")).map(drop)
+        self.send_request(&(request + "\n")).map(drop)
     }
 
     pub(super) fn peers(&self) -> io::Result<Vec<PeerState>> {
         Ok(self.get()?.peers.into_iter().map(peer_state).collect())
     }
 
-    fn get(&self) -> io::Result<UapiAnswer> {
-        self.ask("get=1\n\n")
+    fn get(&self) -> io::Result<UapiResponse> {
+        self.send_request("get=1\n\n")
     }
 
-    fn ask(&self, request: &str) -> io::Result<UapiAnswer> {
-        parse_answer(&self.exchange(request, PATIENCE).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => io::Error::other(format!("{PROGRAM} has not answered for {PATIENCE:?}")),
+    fn send_request(&self, request: &str) -> io::Result<UapiResponse> {
+        parse_response(&self.exchange(request, TIMEOUT).map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => io::Error::other(format!("{PROGRAM} has not answered for {TIMEOUT:?}")),
             kind => io::Error::new(kind, format!("ask {PROGRAM} at {}: {error}", self.socket.display())),
         })?)
     }
@@ -175,10 +176,10 @@ impl UserspaceControl {
         let mut stream = self.connect(timeout)?;
         stream.write_all(request.as_bytes())?;
         let mut lines = BufReader::new(stream);
-        let mut answer = String::new();
+        let mut response = String::new();
         // An empty line ends the answer.
-        while lines.read_line(&mut answer)? > 1 {}
-        Ok(answer)
+        while lines.read_line(&mut response)? > 1 {}
+        Ok(response)
     }
 
     fn connect(&self, timeout: Duration) -> io::Result<UnixStream> {

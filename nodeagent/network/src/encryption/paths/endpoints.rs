@@ -5,18 +5,18 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use crate::Cidr;
-use crate::encryption::peer::{HELPER_RANGE, OwnNode, Peer};
+use crate::encryption::peer::{MONITORING_RANGE, OwnNode, Peer};
 
 /// The time for each candidate. WireGuard repeats a handshake after 5 s and up to a third of a second.
-const TURN: Duration = Duration::from_secs(6);
+const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The time that the present endpoint gets when a search begins.
-const FIRST_TURN: Duration = Duration::from_secs(2);
+const FIRST_CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A search goes on for this long after the last direct hello. WireGuard repeats its handshake meanwhile.
-const SEARCH: Duration = Duration::from_secs(40);
+const SEARCH_DURATION: Duration = Duration::from_secs(40);
 /// An endpoint stays for this long after a packet has come from it.
-const KEEP: Duration = Duration::from_secs(10);
+const ENDPOINT_TTL: Duration = Duration::from_secs(10);
 /// The same for a peer behind NAT. Its endpoint is hard to find again, and its next keep-alive comes within this time.
-const KEEP_BEHIND_NAT: Duration = Duration::from_secs(30);
+const ENDPOINT_TTL_BEHIND_NAT: Duration = Duration::from_secs(30);
 
 /// An address of this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(super) struct LocalNetworks {
 
 impl LocalNetworks {
     pub(super) fn new(own: &OwnNode, addresses: &[LocalAddress]) -> Self {
-        let inner_ranges = [HELPER_RANGE, own.pod_cidr].into_iter().chain(own.cluster_cidr).collect();
+        let inner_ranges = [MONITORING_RANGE, own.pod_cidr].into_iter().chain(own.cluster_cidr).collect();
         let mut networks = Self { addresses: Vec::new(), inner_ranges };
         networks.addresses = addresses.iter().copied().filter(|address| networks.is_outer(address.ip)).collect();
         networks
@@ -71,7 +71,7 @@ impl LocalNetworks {
 
 /// The search for the endpoint of one peer.
 #[derive(Debug, Default)]
-pub(super) struct Endpoints {
+pub(super) struct EndpointSearch {
     /// The endpoint that the device has.
     pub(super) present: Option<SocketAddr>,
     /// The peer's endpoint as each relay sees it, by the relay's link address.
@@ -82,10 +82,10 @@ pub(super) struct Endpoints {
     searched_until: Duration,
 }
 
-impl Endpoints {
+impl EndpointSearch {
     /// Records that a packet has come directly.
-    pub(super) fn record_heard(&mut self, now: Duration, peer: &Peer) {
-        self.kept_until = now + if peer.is_behind_nat { KEEP_BEHIND_NAT } else { KEEP };
+    pub(super) fn record_received(&mut self, now: Duration, peer: &Peer) {
+        self.kept_until = now + if peer.is_behind_nat { ENDPOINT_TTL_BEHIND_NAT } else { ENDPOINT_TTL };
         self.searched_until = now;
         self.tried.clear();
     }
@@ -93,9 +93,9 @@ impl Endpoints {
     /// Begins a search, or makes it last longer.
     pub(super) fn search(&mut self, now: Duration) {
         if now >= self.searched_until {
-            self.kept_until = self.kept_until.max(now + FIRST_TURN);
+            self.kept_until = self.kept_until.max(now + FIRST_CANDIDATE_TIMEOUT);
         }
-        self.searched_until = now + SEARCH;
+        self.searched_until = now + SEARCH_DURATION;
     }
 
     /// The time for the next candidate, during a search.
@@ -108,7 +108,7 @@ impl Endpoints {
         let neighbours = peer.endpoints.iter().filter(|endpoint| networks.has_neighbour(endpoint.ip()));
         let all = neighbours.chain(self.seen.values()).chain(&peer.endpoints).copied();
         let mut candidates: Vec<SocketAddr> = all.filter(|endpoint| networks.can_send_to(endpoint.ip())).collect();
-        self.kept_until = now + TURN;
+        self.kept_until = now + CANDIDATE_TIMEOUT;
         self.tried.retain(|endpoint| candidates.contains(endpoint));
         candidates.retain(|endpoint| Some(*endpoint) != self.present);
         if candidates.iter().all(|endpoint| self.tried.contains(endpoint)) {
@@ -138,7 +138,7 @@ mod tests {
         let [public, neighbour, seen] = ["198.18.0.2:7657", "192.168.1.6:7657", "198.18.0.2:40000"];
         let table = [public, "[2001:db8::2]:7657", "10.0.7.1:7657", "250.0.7.0:7657", "127.0.0.1:7657", neighbour];
         let peer = Peer { endpoints: table.map(|text| text.parse().expect("an endpoint")).to_vec(), ..peer(2) };
-        let mut endpoints = Endpoints::default();
+        let mut endpoints = EndpointSearch::default();
         endpoints.seen.insert(Ipv4Addr::UNSPECIFIED, seen.parse().expect("an endpoint"));
         let turns = [(); 6].map(|()| endpoints.turn(Duration::ZERO, &peer, &networks).expect("another").to_string());
         assert_eq!(turns, [neighbour, seen, public, neighbour, seen, public]);
@@ -146,10 +146,10 @@ mod tests {
 
     #[test]
     fn an_endpoint_that_was_heard_stays_until_a_keep_alive_is_missing() {
-        let mut endpoints = Endpoints::default();
-        endpoints.record_heard(Duration::ZERO, &Peer { is_behind_nat: true, ..peer(2) });
+        let mut endpoints = EndpointSearch::default();
+        endpoints.record_received(Duration::ZERO, &Peer { is_behind_nat: true, ..peer(2) });
         assert_eq!(endpoints.next_turn(Duration::from_secs(100)), None, "an idle peer");
         endpoints.search(Duration::from_secs(1));
-        assert_eq!(endpoints.next_turn(Duration::from_secs(1)), Some(KEEP_BEHIND_NAT));
+        assert_eq!(endpoints.next_turn(Duration::from_secs(1)), Some(ENDPOINT_TTL_BEHIND_NAT));
     }
 }

@@ -7,80 +7,80 @@ use super::PathState;
 /// The device has sent for this long and received nothing. A peer that works would have answered the data.
 const SUSPECT_AFTER: Duration = Duration::from_secs(3);
 /// After this silence two echoes are lost, and the agents look for another path.
-const SEEK_AFTER: Duration = Duration::from_secs(2);
+const FAILOVER_AFTER: Duration = Duration::from_secs(2);
 /// This silence leaves time for two lost handshakes of WireGuard, which repeats one after 5 s.
 const BROKEN_AFTER: Duration = Duration::from_secs(13);
-const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
 /// The pause between attempts while there are signs that the next attempt will succeed.
-const HURRIED_PAUSE: Duration = Duration::from_secs(5);
+const SHORT_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The times of repeated attempts. Each pause is a quarter of the time since the first attempt. So an outage lasts at
 /// most a quarter longer than its cause, and a node that stays down costs little.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Attempts {
+pub(super) struct Backoff {
     first: Duration,
     last: Duration,
     pub(super) next: Duration,
 }
 
-impl Attempts {
+impl Backoff {
     pub(super) fn from(first: Duration) -> Self {
         Self { first, last: first, next: first }
     }
 
-    pub(super) fn record(&mut self, now: Duration, max_pause: Duration) {
+    pub(super) fn record(&mut self, now: Duration, max_backoff: Duration) {
         self.last = now;
-        self.next = now + (now.saturating_sub(self.first) / 4).clamp(MIN_PAUSE, max_pause);
+        self.next = now + (now.saturating_sub(self.first) / 4).clamp(MIN_BACKOFF, max_backoff);
     }
 
-    pub(super) fn hurry(&mut self) {
-        self.next = self.next.min(self.last + HURRIED_PAUSE);
+    pub(super) fn shorten_backoff(&mut self) {
+        self.next = self.next.min(self.last + SHORT_BACKOFF);
     }
 }
 
 /// The results of the small echoes on one path.
 #[derive(Debug)]
-pub(super) struct Health {
+pub(super) struct PathHealth {
     pub(super) state: PathState,
     /// The echoes since the last answer. Until the first of them is sent, `next` is its time.
-    echoes: Attempts,
-    is_silent: bool,
+    echoes: Backoff,
+    is_unanswered: bool,
     /// The time since which the device has sent data and received nothing.
     unanswered_since: Option<Duration>,
 }
 
-impl Health {
+impl PathHealth {
     pub(super) fn new(first_echo: Duration) -> Self {
-        let echoes = Attempts::from(first_echo);
-        Self { state: PathState::Undecided, echoes, is_silent: false, unanswered_since: None }
+        let echoes = Backoff::from(first_echo);
+        Self { state: PathState::Undecided, echoes, is_unanswered: false, unanswered_since: None }
     }
 
     /// Whether the last echo has no answer yet.
-    pub(super) fn is_silent(&self) -> bool {
-        self.is_silent
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.is_unanswered
     }
 
     /// Whether so many echoes are lost that another path is needed.
     pub(super) fn is_failing(&self, now: Duration) -> bool {
-        self.is_silent && now >= self.echoes.first + SEEK_AFTER
+        self.is_unanswered && now >= self.echoes.first + FAILOVER_AFTER
     }
 
     pub(super) fn next_echo(&self) -> Duration {
-        let suspect_at = self.unanswered_since.filter(|_| !self.is_silent).map(|since| since + SUSPECT_AFTER);
+        let suspect_at = self.unanswered_since.filter(|_| !self.is_unanswered).map(|since| since + SUSPECT_AFTER);
         suspect_at.map_or(self.echoes.next, |at| at.min(self.echoes.next))
     }
 
-    pub(super) fn record_echo(&mut self, now: Duration, max_pause: Duration) {
-        if !self.is_silent {
-            (self.echoes, self.is_silent) = (Attempts::from(now), true);
+    pub(super) fn record_echo(&mut self, now: Duration, max_backoff: Duration) {
+        if !self.is_unanswered {
+            (self.echoes, self.is_unanswered) = (Backoff::from(now), true);
         }
         if now >= self.echoes.first + BROKEN_AFTER {
             self.state = PathState::Broken;
         }
-        self.echoes.record(now, max_pause);
+        self.echoes.record(now, max_backoff);
     }
 
-    pub(super) fn record_answer(&mut self, next_echo: Duration) {
+    pub(super) fn record_reply(&mut self, next_echo: Duration) {
         *self = Self { state: PathState::Works, ..Self::new(next_echo) };
     }
 
@@ -98,9 +98,9 @@ impl Health {
     }
 
     /// Shortens a long pause between the echoes of a silent path.
-    pub(super) fn hurry(&mut self) {
-        if self.is_silent {
-            self.echoes.hurry();
+    pub(super) fn shorten_backoff(&mut self) {
+        if self.is_unanswered {
+            self.echoes.shorten_backoff();
         }
     }
 }

@@ -19,9 +19,9 @@ pub(crate) struct Hello {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Message {
     /// The follower's echoes get no answer.
-    Help,
+    RequestPath,
     /// The follower tries the direct way, which opens its NAT for the leader.
-    Knock,
+    HolePunch,
     /// The leader asks whether the path works.
     Ping,
     Pong(u32),
@@ -47,8 +47,8 @@ pub(crate) enum Leg {
 impl Hello {
     pub(crate) fn encode(self) -> Vec<u8> {
         let (message, ticket) = match self.message {
-            Message::Help => (1, 0),
-            Message::Knock => (2, 0),
+            Message::RequestPath => (1, 0),
+            Message::HolePunch => (2, 0),
             Message::Ping => (3, 0),
             Message::Pong(ticket) => (4, ticket),
             Message::Use(ticket) => (5, ticket),
@@ -79,8 +79,8 @@ impl Hello {
         let ticket = u32::from_be_bytes(*ticket);
         let port = u16::from_be_bytes(*rest.first_chunk()?);
         let message = match message {
-            1 => Message::Help,
-            2 => Message::Knock,
+            1 => Message::RequestPath,
+            2 => Message::HolePunch,
             3 => Message::Ping,
             4 => Message::Pong(ticket),
             5 => Message::Use(ticket),

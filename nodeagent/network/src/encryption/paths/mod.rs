@@ -17,13 +17,13 @@
 mod endpoints;
 mod health;
 mod hello;
+mod mtu_prober;
 mod pair;
 #[cfg(test)]
 mod simulation;
 mod table;
 #[cfg(test)]
 mod tests;
-mod width;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -41,9 +41,9 @@ use super::peer::{OwnNode, Peer, link_address, probe_address, range_sets};
 /// The shortest time between two ticks. Each tick visits all peers.
 const TICK: Duration = Duration::from_millis(500);
 /// The shortest time between two looks at the device's peers.
-const LOOK_BUSY: Duration = Duration::from_secs(1);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two looks at the counters of an idle link.
-const LOOK_IDLE: Duration = Duration::from_secs(3);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The most direct paths for which one tick begins a probe.
 const PROBES_AT_A_TIME: usize = 64;
 
@@ -71,7 +71,7 @@ pub(crate) struct PathReport {
 
 /// The facts about this node.
 #[derive(Debug, Clone)]
-pub(crate) struct OwnFacts {
+pub(crate) struct LocalNodeInfo {
     pub(crate) node: OwnNode,
     pub(crate) is_behind_nat: bool,
     pub(crate) addresses: Vec<LocalAddress>,
@@ -103,7 +103,7 @@ struct Relay {
 
 /// The facts that all pairs share.
 #[derive(Debug, PartialEq, Eq)]
-struct Surroundings {
+struct PathContext {
     link_address: Ipv4Addr,
     is_behind_nat: bool,
     device_mtu: u32,
@@ -114,7 +114,7 @@ struct Surroundings {
     relays: BTreeMap<Ipv4Addr, Relay>,
 }
 
-impl Surroundings {
+impl PathContext {
     fn relay(&self, via: Via) -> Option<&Relay> {
         if let Via::Relay(address) = via { self.relays.get(&address) } else { None }
     }
@@ -127,7 +127,7 @@ impl Surroundings {
 /// The paths to all peers. Each `now` is the time since any fixed moment, on a monotonic clock.
 #[derive(Debug)]
 pub(crate) struct Paths {
-    surroundings: Surroundings,
+    context: PathContext,
     /// By link address.
     pairs: BTreeMap<Ipv4Addr, Pair>,
     /// The names of the nodes that are left out.
@@ -135,7 +135,7 @@ pub(crate) struct Paths {
     first_ticket: u32,
     last_tick: Duration,
     next_tick: Duration,
-    last_look: Duration,
+    last_poll: Duration,
     /// The link's count of packets at the last look.
     link_packets: u64,
     actions: Actions,
@@ -144,7 +144,7 @@ pub(crate) struct Paths {
 impl Paths {
     /// `random` must differ between the starts of the agent, so that hellos for an earlier agent have no effect.
     pub(crate) fn new(random: u32) -> Self {
-        let surroundings = Surroundings {
+        let context = PathContext {
             link_address: Ipv4Addr::UNSPECIFIED,
             is_behind_nat: false,
             device_mtu: 0,
@@ -153,27 +153,27 @@ impl Paths {
             relays: BTreeMap::new(),
         };
         Self {
-            surroundings,
+            context,
             pairs: BTreeMap::new(),
             conflicts: Vec::new(),
             first_ticket: random,
             last_tick: Duration::ZERO,
             next_tick: Duration::ZERO,
-            last_look: Duration::ZERO,
+            last_poll: Duration::ZERO,
             link_packets: 0,
             actions: Actions::default(),
         }
     }
 
     /// Replaces the peers. `device` has the device's present peers. The actions also undo changes by other programs.
-    pub(crate) fn set_peers(&mut self, now: Duration, own: &OwnFacts, peers: &[Peer], device: &[PeerState]) {
+    pub(crate) fn set_peers(&mut self, now: Duration, own: &LocalNodeInfo, peers: &[Peer], device: &[PeerState]) {
         let device = DevicePeers::new(device);
         let all = peers.iter().zip(range_sets(&own.node, peers)).zip(device.admits(&own.node, peers));
         let (admitted, conflicts): (Vec<_>, Vec<_>) = all.partition(|(_, is_admitted)| *is_admitted);
         self.conflicts = conflicts.into_iter().map(|((peer, _), _)| peer.name.clone()).collect();
         let relays = admitted.iter().map(|((peer, _), _)| peer).filter(|peer| peer.is_relay);
         let relays = relays.map(|peer| (link_address(peer.pod_cidr), Relay { name: peer.name.clone(), key: peer.key }));
-        let surroundings = Surroundings {
+        let context = PathContext {
             link_address: link_address(own.node.pod_cidr),
             is_behind_nat: own.is_behind_nat,
             device_mtu: own.device_mtu,
@@ -181,17 +181,17 @@ impl Paths {
             networks: LocalNetworks::new(&own.node, &own.addresses),
             relays: relays.collect(),
         };
-        if self.surroundings != surroundings {
-            self.surroundings = surroundings;
-            self.pairs.values_mut().for_each(Pair::hurry);
+        if self.context != context {
+            self.context = context;
+            self.pairs.values_mut().for_each(Pair::shorten_backoff);
         }
 
-        let step = Step { now, surroundings: &self.surroundings, actions: &mut self.actions };
+        let step = Step { now, context: &self.context, actions: &mut self.actions };
         let mut before = std::mem::take(&mut self.pairs);
         for ((peer, range_set), _) in admitted {
             let known = before.remove(&link_address(peer.pod_cidr)).filter(|pair| pair.peer.key == peer.key);
             let mut pair = known.unwrap_or_else(|| {
-                Pair::new(peer.clone(), device.path_to(peer, step.surroundings), self.first_ticket, &step)
+                Pair::new(peer.clone(), device.path_to(peer, step.context), self.first_ticket, &step)
             });
             pair.range_set = range_set;
             pair.update(peer, &step);
@@ -199,12 +199,12 @@ impl Paths {
                 pair.observe(now, state);
             }
             if pair.endpoints.present.is_none() {
-                pair.endpoints.turn(now, peer, &step.surroundings.networks);
+                pair.endpoints.turn(now, peer, &step.context.networks);
             }
             self.pairs.insert(pair.link_address(), pair);
         }
 
-        self.actions.changes.extend(device.changes_for(&self.pairs, &self.surroundings));
+        self.actions.changes.extend(device.changes_for(&self.pairs, &self.context));
         self.next_tick = now;
     }
 
@@ -215,25 +215,30 @@ impl Paths {
 
     /// Does the work that is due. `link_packets` is any sum of the link's counters. `look` reads the device's peers.
     /// That is costly in a large cluster, so it is called only if the counters have moved or an endpoint must change.
-    pub(crate) fn tick(&mut self, now: Duration, link_packets: u64, look: impl FnOnce() -> Option<Vec<PeerState>>) {
+    pub(crate) fn tick(
+        &mut self,
+        now: Duration,
+        link_packets: u64,
+        read_peers: impl FnOnce() -> Option<Vec<PeerState>>,
+    ) {
         let has_moved = link_packets != self.link_packets;
         let is_turn = |pair: &Pair| pair.endpoints.next_turn(now).is_some_and(|turn| now >= turn);
-        let wants_look = now >= self.last_look + LOOK_BUSY && (has_moved || self.pairs.values().any(is_turn));
-        let states = if wants_look { look() } else { None };
+        let wants_poll = now >= self.last_poll + BUSY_POLL_INTERVAL && (has_moved || self.pairs.values().any(is_turn));
+        let states = if wants_poll { read_peers() } else { None };
         if states.is_some() {
-            (self.last_look, self.link_packets) = (now, link_packets);
+            (self.last_poll, self.link_packets) = (now, link_packets);
         }
 
         let states: BTreeMap<PublicKey, &PeerState> = states.iter().flatten().map(|state| (state.key, state)).collect();
-        let step = &mut Step { now, surroundings: &self.surroundings, actions: &mut self.actions };
+        let step = &mut Step { now, context: &self.context, actions: &mut self.actions };
         let mut probes = 0;
-        let mut next = now + if has_moved { LOOK_BUSY } else { LOOK_IDLE };
+        let mut next = now + if has_moved { BUSY_POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
         for pair in self.pairs.values_mut() {
             if let Some(state) = states.get(&pair.peer.key) {
                 pair.observe(now, state);
                 // Only a fresh look shows that no packet has come from the present endpoint.
                 if is_turn(pair) {
-                    let endpoint = pair.endpoints.turn(now, &pair.peer, &step.surroundings.networks);
+                    let endpoint = pair.endpoints.turn(now, &pair.peer, &step.context.networks);
                     let change = PeerChange::Set { key: pair.peer.key, endpoint, keepalive_s: None, allow: Vec::new() };
                     step.actions.changes.extend(endpoint.is_some().then_some(change));
                 }
@@ -268,10 +273,10 @@ impl Paths {
             }
         };
 
-        let is_allowed = self.surroundings.allows(via) && via != Via::Relay(from);
+        let is_allowed = self.context.allows(via) && via != Via::Relay(from);
         let Some(pair) = self.pairs.get_mut(&from).filter(|_| is_allowed) else { return };
         pair.endpoints.seen.extend(seen.map(|seen| (sender, seen)));
-        pair.on_message(via, message, &mut Step { now, surroundings: &self.surroundings, actions: &mut self.actions });
+        pair.on_message(via, message, &mut Step { now, context: &self.context, actions: &mut self.actions });
         self.next_tick = self.next_tick.min(pair.next_work(now).max(self.last_tick + TICK));
     }
 
@@ -280,9 +285,9 @@ impl Paths {
         let pair = self.pairs.get_mut(&Ipv4Addr::from_bits(sender.to_bits() & !1));
         let Some(pair) = pair.filter(|pair| probe_address(pair.peer.pod_cidr) == sender) else { return };
         let is_relay_back = pair.peer.is_relay && pair.health.state == PathState::Broken;
-        pair.on_echo(size, &mut Step { now, surroundings: &self.surroundings, actions: &mut self.actions });
+        pair.on_echo(size, &mut Step { now, context: &self.context, actions: &mut self.actions });
         if is_relay_back {
-            self.pairs.values_mut().for_each(Pair::hurry);
+            self.pairs.values_mut().for_each(Pair::shorten_backoff);
         }
     }
 
@@ -294,7 +299,7 @@ impl Paths {
     pub(crate) fn report(&self) -> Vec<PathReport> {
         let conflict =
             |node: &String| PathReport { node: node.clone(), state: PathState::Conflict, relay: None, mtu: None };
-        let pairs = self.pairs.values().map(|pair| pair.report(&self.surroundings));
+        let pairs = self.pairs.values().map(|pair| pair.report(&self.context));
         let mut report: Vec<PathReport> = pairs.chain(self.conflicts.iter().map(conflict)).collect();
         report.sort_by(|one, other| one.node.cmp(&other.node));
         report

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use super::endpoints::Endpoints;
-use super::health::{Attempts, Health};
+use super::endpoints::EndpointSearch;
+use super::health::{Backoff, PathHealth};
 use super::hello::{Hello, Leg, Message};
-use super::width::Width;
-use super::{Actions, PathReport, PathState, Surroundings, TICK, Via};
+use super::mtu_prober::MtuProber;
+use super::{Actions, PathContext, PathReport, PathState, TICK, Via};
 use crate::Cidr;
 use crate::encryption::device::{PeerChange, PeerState};
 use crate::encryption::peer::{Peer, link_address, probe_address};
@@ -24,15 +24,15 @@ const ECHO_RELAYED: Duration = Duration::from_secs(5);
 /// A relay that has restarted cannot call a node behind NAT, and that node's device makes a new session only for data.
 const ECHO_TO_RELAY_FROM_NAT: Duration = Duration::from_secs(10);
 /// The longest pause between the echoes on a broken path. A node that returns sends echoes itself.
-const MAX_PAUSE_BROKEN: Duration = Duration::from_secs(120);
+const MAX_BACKOFF_BROKEN: Duration = Duration::from_secs(120);
 /// The same for the path to a relay, which other paths need.
-const MAX_PAUSE_BROKEN_RELAY: Duration = Duration::from_secs(15);
+const MAX_BACKOFF_BROKEN_RELAY: Duration = Duration::from_secs(15);
 /// The longest pause between the attempts to make a relayed path direct.
-const MAX_PAUSE_RELAYED: Duration = Duration::from_secs(300);
+const MAX_BACKOFF_RELAYED: Duration = Duration::from_secs(300);
 /// After the first pong through a relay, the leader waits this long for a better one.
-const COLLECT: Duration = Duration::from_secs(1);
+const COLLECT_WINDOW: Duration = Duration::from_secs(1);
 /// The leader repeats `Use` for this long.
-const INSIST: Duration = Duration::from_secs(3);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The echoes that follow an agreement on a silent path, one in each tick. The first may come before the other end has
 /// changed.
 const TRIAL_ECHOES: u8 = 4;
@@ -52,16 +52,16 @@ struct Offer {
 
 /// The leader's progress towards another path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Choice {
+enum Negotiation {
     Settled,
     Collecting { best: Offer, until: Duration },
-    Insisting { offer: Offer, until: Duration },
+    Proposing { offer: Offer, until: Duration },
 }
 
 /// The time, the facts and the output of one call.
 pub(super) struct Step<'a> {
     pub(super) now: Duration,
-    pub(super) surroundings: &'a Surroundings,
+    pub(super) context: &'a PathContext,
     pub(super) actions: &'a mut Actions,
 }
 
@@ -70,19 +70,19 @@ pub(super) struct Pair {
     pub(super) peer: Peer,
     pub(super) range_set: BTreeSet<Cidr>,
     pub(super) via: Via,
-    pub(super) health: Health,
-    pub(super) endpoints: Endpoints,
-    width: Width,
+    pub(super) health: PathHealth,
+    pub(super) endpoints: EndpointSearch,
+    mtu_prober: MtuProber,
     is_leader: bool,
-    choice: Choice,
+    negotiation: Negotiation,
     /// Whether both ends have agreed on the present path since its last answer. Such a relay passes on hellos but no
     /// other packets.
-    is_agreed_in_vain: bool,
+    is_agreed_but_unanswered: bool,
     trial_echoes: u8,
     /// The leader's attempts to make a relayed path direct.
-    upgrades: Attempts,
+    upgrades: Backoff,
     /// Help comes along all paths at once. The leader ignores further calls until this time.
-    helped_until: Duration,
+    ignore_path_requests_until: Duration,
     /// The ticket that the follower accepts.
     ticket: u32,
     /// The received and the sent bytes at the last look at the device.
@@ -91,24 +91,24 @@ pub(super) struct Pair {
 
 impl Pair {
     pub(super) fn new(peer: Peer, via: Via, ticket: u32, step: &Step<'_>) -> Self {
-        let Step { now, surroundings, .. } = *step;
-        let is_leader = surroundings.link_address < link_address(peer.pod_cidr);
+        let Step { now, context, .. } = *step;
+        let is_leader = context.link_address < link_address(peer.pod_cidr);
 
         // Two handshakes that cross cancel each other for 5 s. So one end waits, and it is not the end behind NAT.
-        let waits = (surroundings.is_behind_nat, is_leader) < (peer.is_behind_nat, !is_leader);
+        let waits = (context.is_behind_nat, is_leader) < (peer.is_behind_nat, !is_leader);
         Self {
             peer,
             range_set: BTreeSet::new(),
             via,
-            health: Health::new(if waits { now + TICK } else { now }),
-            endpoints: Endpoints::default(),
-            width: Width::new(surroundings.device_mtu),
+            health: PathHealth::new(if waits { now + TICK } else { now }),
+            endpoints: EndpointSearch::default(),
+            mtu_prober: MtuProber::new(context.device_mtu),
             is_leader,
-            choice: Choice::Settled,
-            is_agreed_in_vain: false,
+            negotiation: Negotiation::Settled,
+            is_agreed_but_unanswered: false,
             trial_echoes: 0,
-            upgrades: Attempts::from(now),
-            helped_until: now,
+            upgrades: Backoff::from(now),
+            ignore_path_requests_until: now,
             ticket,
             counters: (0, 0),
         }
@@ -118,57 +118,57 @@ impl Pair {
         link_address(self.peer.pod_cidr)
     }
 
-    pub(super) fn keepalive_s(&self, surroundings: &Surroundings) -> u16 {
-        match (surroundings.is_behind_nat, self.peer.is_relay, self.via) {
+    pub(super) fn keepalive_s(&self, context: &PathContext) -> u16 {
+        match (context.is_behind_nat, self.peer.is_relay, self.via) {
             (true, true, _) => KEEPALIVE_TO_RELAY_S,
             (true, false, Via::Direct) => KEEPALIVE_S,
             _ => 0,
         }
     }
 
-    pub(super) fn report(&self, surroundings: &Surroundings) -> PathReport {
-        let is_measuring = self.health.state == PathState::Works && !self.width.is_measured;
+    pub(super) fn report(&self, context: &PathContext) -> PathReport {
+        let is_measuring = self.health.state == PathState::Works && !self.mtu_prober.is_measured;
         PathReport {
             node: self.peer.name.clone(),
             state: if is_measuring { PathState::Undecided } else { self.health.state },
-            relay: surroundings.relay(self.via).map(|relay| relay.name.clone()),
-            mtu: self.width.mtu(),
+            relay: context.relay(self.via).map(|relay| relay.name.clone()),
+            mtu: self.mtu_prober.mtu(),
         }
     }
 
     /// Takes the peer's new description and the new surroundings.
     pub(super) fn update(&mut self, peer: &Peer, step: &Step<'_>) {
-        let Step { now, surroundings, .. } = *step;
+        let Step { now, context, .. } = *step;
         if self.peer != *peer {
             self.peer = peer.clone();
             self.health.probe_now(now);
-            self.hurry();
+            self.shorten_backoff();
         }
 
-        if self.width.full() != surroundings.device_mtu {
-            self.width.renew(surroundings.device_mtu);
+        if self.mtu_prober.full() != context.device_mtu {
+            self.mtu_prober.renew(context.device_mtu);
             self.health.probe_now(now);
         }
 
-        self.endpoints.seen.retain(|relay, _| surroundings.allows(Via::Relay(*relay)));
-        if let Choice::Collecting { best: offer, .. } | Choice::Insisting { offer, .. } = self.choice
-            && !surroundings.allows(offer.via)
+        self.endpoints.seen.retain(|relay, _| context.allows(Via::Relay(*relay)));
+        if let Negotiation::Collecting { best: offer, .. } | Negotiation::Proposing { offer, .. } = self.negotiation
+            && !context.allows(offer.via)
         {
-            self.choice = Choice::Settled;
+            self.negotiation = Negotiation::Settled;
             self.health.probe_now(now);
         }
 
         // This is the only change without the other end. A relay without permission must get no more packets.
-        if !surroundings.allows(self.via) {
-            (self.via, self.health) = (Via::Direct, Health::new(now));
-            self.width.renew(surroundings.device_mtu);
+        if !context.allows(self.via) {
+            (self.via, self.health) = (Via::Direct, PathHealth::new(now));
+            self.mtu_prober.renew(context.device_mtu);
         }
     }
 
     /// Shortens the pauses of a broken or relayed path, because its next attempt may succeed.
-    pub(super) fn hurry(&mut self) {
-        self.health.hurry();
-        self.upgrades.hurry();
+    pub(super) fn shorten_backoff(&mut self) {
+        self.health.shorten_backoff();
+        self.upgrades.shorten_backoff();
     }
 
     /// Takes a look at the device.
@@ -177,20 +177,20 @@ impl Pair {
         let has_received = state.rx_bytes > received_before;
         let sent = state.tx_bytes.saturating_sub(sent_before);
         self.endpoints.present = state.endpoint;
-        self.width.record_sent(sent);
+        self.mtu_prober.record_sent(sent);
         if self.via == Via::Direct {
             self.health.record_traffic(now, sent > KEEPALIVE_BYTES, has_received);
         }
         if has_received {
-            self.endpoints.record_heard(now, &self.peer);
-            self.hurry();
+            self.endpoints.record_received(now, &self.peer);
+            self.shorten_backoff();
         }
     }
 
     /// The time at which [`Pair::tick`] has work.
     pub(super) fn next_work(&self, now: Duration) -> Duration {
-        let change = (self.choice != Choice::Settled || self.trial_echoes > 0).then_some(now);
-        let others = [change, self.next_upgrade(), self.width.round_end(), self.endpoints.next_turn(now)];
+        let change = (self.negotiation != Negotiation::Settled || self.trial_echoes > 0).then_some(now);
+        let others = [change, self.next_upgrade(), self.mtu_prober.round_end(), self.endpoints.next_turn(now)];
         others.into_iter().flatten().fold(self.health.next_echo(), Duration::min)
     }
 
@@ -200,25 +200,25 @@ impl Pair {
 
     /// Whether the pair's next echo may wait while many others are due.
     pub(super) fn can_wait(&self) -> bool {
-        self.via == Via::Direct && !self.health.is_silent() && !self.peer.is_relay
+        self.via == Via::Direct && !self.health.is_unanswered() && !self.peer.is_relay
     }
 
     /// Does the work that is due, except for the echoes that [`Pair::probe`] sends.
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now;
-        match self.choice {
-            Choice::Collecting { best, until } if now >= until => self.insist(best, step),
-            Choice::Insisting { until, .. } if now >= until => {
+        match self.negotiation {
+            Negotiation::Collecting { best, until } if now >= until => self.propose(best, step),
+            Negotiation::Proposing { until, .. } if now >= until => {
                 // The follower may have changed, and only its answers are lost.
-                self.choice = Choice::Settled;
+                self.negotiation = Negotiation::Settled;
                 self.health.probe_now(now);
             }
-            Choice::Insisting { offer, .. } => self.send(offer.via, Message::Use(offer.ticket), step),
-            Choice::Settled | Choice::Collecting { .. } => {}
+            Negotiation::Proposing { offer, .. } => self.send(offer.via, Message::Use(offer.ticket), step),
+            Negotiation::Settled | Negotiation::Collecting { .. } => {}
         }
 
         if self.next_upgrade().is_some_and(|next| now >= next) {
-            self.upgrades.record(now, MAX_PAUSE_RELAYED);
+            self.upgrades.record(now, MAX_BACKOFF_RELAYED);
             if !self.health.is_failing(now) {
                 self.try_direct(Message::Ping, step);
                 self.send(self.via, Message::Ping, step);
@@ -230,7 +230,7 @@ impl Pair {
             self.send_echoes(vec![SMALL_BYTES], step);
         }
 
-        let sizes = self.width.end_round(now);
+        let sizes = self.mtu_prober.end_round(now);
         self.send_echoes(sizes, step);
     }
 
@@ -239,46 +239,49 @@ impl Pair {
         if step.now >= self.health.next_echo() {
             self.send_small_echo(step);
             if self.health.is_failing(step.now) {
-                self.seek(step);
+                self.search_all_paths(step);
             }
             return true;
         }
 
-        let sizes =
-            if self.health.is_silent() { Vec::new() } else { self.width.check(step.now, self.via != Via::Direct) };
+        let sizes = if self.health.is_unanswered() {
+            Vec::new()
+        } else {
+            self.mtu_prober.check(step.now, self.via != Via::Direct)
+        };
         let is_checked = !sizes.is_empty();
         self.send_echoes(sizes, step);
         is_checked
     }
 
     pub(super) fn on_echo(&mut self, size: u32, step: &mut Step<'_>) {
-        self.record_answer(step);
-        let sizes = self.width.record_answer(step.now, size);
+        self.record_reply(step);
+        let sizes = self.mtu_prober.record_reply(step.now, size);
         self.send_echoes(sizes, step);
     }
 
     /// Handles a message that has come along the path `via`.
     pub(super) fn on_message(&mut self, via: Via, message: Message, step: &mut Step<'_>) {
         match (self.is_leader, message) {
-            (true, Message::Help) if step.now >= self.helped_until => {
-                self.helped_until = step.now + TICK;
+            (true, Message::RequestPath) if step.now >= self.ignore_path_requests_until => {
+                self.ignore_path_requests_until = step.now + TICK;
                 self.send_small_echo(step);
-                self.seek(step);
+                self.search_all_paths(step);
             }
-            (true, Message::Knock) if self.via != Via::Direct || self.health.is_silent() => {
+            (true, Message::HolePunch) if self.via != Via::Direct || self.health.is_unanswered() => {
                 self.send(Via::Direct, Message::Ping, step);
             }
             (true, Message::Pong(ticket)) => self.on_offer(Offer { via, ticket }, step),
             (true, Message::Using(ticket)) => {
-                if matches!(self.choice, Choice::Insisting { offer, .. } if offer == Offer { via, ticket }) {
-                    self.choice = Choice::Settled;
+                if matches!(self.negotiation, Negotiation::Proposing { offer, .. } if offer == Offer { via, ticket }) {
+                    self.negotiation = Negotiation::Settled;
                     self.agree(via, step);
                 }
             }
             (false, Message::Ping) => {
                 self.send(via, Message::Pong(self.ticket), step);
                 if via != Via::Direct {
-                    self.try_direct(Message::Knock, step);
+                    self.try_direct(Message::HolePunch, step);
                 }
             }
             (false, Message::Use(ticket)) if ticket == self.ticket || via == self.via => {
@@ -291,28 +294,28 @@ impl Pair {
     }
 
     fn on_offer(&mut self, offer: Offer, step: &mut Step<'_>) {
-        match self.choice {
-            Choice::Insisting { .. } => {}
-            _ if offer.via == Via::Direct => self.insist(offer, step),
-            Choice::Settled if self.health.is_silent() => {
-                self.choice = Choice::Collecting { best: offer, until: step.now + COLLECT };
+        match self.negotiation {
+            Negotiation::Proposing { .. } => {}
+            _ if offer.via == Via::Direct => self.propose(offer, step),
+            Negotiation::Settled if self.health.is_unanswered() => {
+                self.negotiation = Negotiation::Collecting { best: offer, until: step.now + COLLECT_WINDOW };
             }
-            Choice::Collecting { best, until } if self.rank(offer.via, step) <= self.rank(best.via, step) => {
-                self.choice = Choice::Collecting { best: offer, until };
+            Negotiation::Collecting { best, until } if self.rank(offer.via, step) <= self.rank(best.via, step) => {
+                self.negotiation = Negotiation::Collecting { best: offer, until };
             }
-            Choice::Settled | Choice::Collecting { .. } => {}
+            Negotiation::Settled | Negotiation::Collecting { .. } => {}
         }
     }
 
     /// Orders the relays: the present one, and then the others by name. If the present one was agreed in vain, the next
     /// by name comes first, so that each gets its turn.
     fn rank<'a>(&self, via: Via, step: &Step<'a>) -> (bool, Option<&'a String>) {
-        let [name, present] = [via, self.via].map(|via| step.surroundings.relay(via).map(|relay| &relay.name));
-        (if self.is_agreed_in_vain { name <= present } else { name != present }, name)
+        let [name, present] = [via, self.via].map(|via| step.context.relay(via).map(|relay| &relay.name));
+        (if self.is_agreed_but_unanswered { name <= present } else { name != present }, name)
     }
 
-    fn insist(&mut self, offer: Offer, step: &mut Step<'_>) {
-        self.choice = Choice::Insisting { offer, until: step.now + INSIST };
+    fn propose(&mut self, offer: Offer, step: &mut Step<'_>) {
+        self.negotiation = Negotiation::Proposing { offer, until: step.now + PROPOSAL_TIMEOUT };
         self.send(offer.via, Message::Use(offer.ticket), step);
     }
 
@@ -320,29 +323,29 @@ impl Pair {
     fn agree(&mut self, via: Via, step: &mut Step<'_>) {
         if (self.via, via) == (Via::Direct, Via::Direct) {
             // The hellos have taken the way of the pods' packets. So the path works, also if the peer ignores echoes.
-            self.record_answer(step);
-            let sizes = self.width.go_on(step.now);
+            self.record_reply(step);
+            let sizes = self.mtu_prober.continue_search(step.now);
             return self.send_echoes(sizes, step);
         }
 
         if self.via != via {
             if self.via == Via::Direct {
-                self.upgrades = Attempts::from(step.now);
+                self.upgrades = Backoff::from(step.now);
             }
 
             self.via = via;
-            self.width.renew(step.surroundings.device_mtu);
-            let owner = step.surroundings.relay(via).map_or(self.peer.key, |relay| relay.key);
+            self.mtu_prober.renew(step.context.device_mtu);
+            let owner = step.context.relay(via).map_or(self.peer.key, |relay| relay.key);
             let allow = self.range_set.iter().copied().collect();
-            let keepalive_s = self.keepalive_s(step.surroundings);
+            let keepalive_s = self.keepalive_s(step.context);
             step.actions.changes.extend([
                 PeerChange::Set { key: owner, endpoint: None, keepalive_s: None, allow },
                 PeerChange::Set { key: self.peer.key, endpoint: None, keepalive_s: Some(keepalive_s), allow: vec![] },
             ]);
         }
 
-        self.is_agreed_in_vain = true;
-        if self.health.is_silent() {
+        self.is_agreed_but_unanswered = true;
+        if self.health.is_unanswered() {
             // The pauses stay long, because this path may be as useless as the last one.
             self.trial_echoes = TRIAL_ECHOES;
         } else {
@@ -350,24 +353,24 @@ impl Pair {
         }
     }
 
-    fn record_answer(&mut self, step: &Step<'_>) {
+    fn record_reply(&mut self, step: &Step<'_>) {
         let pause = match self.via {
             Via::Relay(_) => ECHO_RELAYED,
-            Via::Direct if self.peer.is_relay && step.surroundings.is_behind_nat => ECHO_TO_RELAY_FROM_NAT,
-            Via::Direct => ECHO_DIRECT * step.surroundings.rounds,
+            Via::Direct if self.peer.is_relay && step.context.is_behind_nat => ECHO_TO_RELAY_FROM_NAT,
+            Via::Direct => ECHO_DIRECT * step.context.rounds,
         };
-        self.health.record_answer(step.now + pause);
-        (self.is_agreed_in_vain, self.trial_echoes) = (false, 0);
-        if matches!(self.choice, Choice::Collecting { .. }) {
-            self.choice = Choice::Settled;
+        self.health.record_reply(step.now + pause);
+        (self.is_agreed_but_unanswered, self.trial_echoes) = (false, 0);
+        if matches!(self.negotiation, Negotiation::Collecting { .. }) {
+            self.negotiation = Negotiation::Settled;
         }
     }
 
     /// Calls the other end along all paths.
-    fn seek(&mut self, step: &mut Step<'_>) {
-        let message = if self.is_leader { Message::Ping } else { Message::Help };
+    fn search_all_paths(&mut self, step: &mut Step<'_>) {
+        let message = if self.is_leader { Message::Ping } else { Message::RequestPath };
         self.try_direct(message, step);
-        for relay in step.surroundings.relays.keys().filter(|relay| **relay != self.link_address()) {
+        for relay in step.context.relays.keys().filter(|relay| **relay != self.link_address()) {
             self.send(Via::Relay(*relay), message, step);
         }
     }
@@ -385,7 +388,8 @@ impl Pair {
     }
 
     fn send_small_echo(&mut self, step: &mut Step<'_>) {
-        self.health.record_echo(step.now, if self.peer.is_relay { MAX_PAUSE_BROKEN_RELAY } else { MAX_PAUSE_BROKEN });
+        self.health
+            .record_echo(step.now, if self.peer.is_relay { MAX_BACKOFF_BROKEN_RELAY } else { MAX_BACKOFF_BROKEN });
         self.send_echoes(vec![SMALL_BYTES], step);
     }
 

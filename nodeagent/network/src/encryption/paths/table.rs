@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use super::pair::Pair;
-use super::{Surroundings, Via};
+use super::{PathContext, Via};
 use crate::Cidr;
 use crate::encryption::device::{PeerChange, PeerState};
 use crate::encryption::key::PublicKey;
@@ -36,9 +36,9 @@ impl<'a> DevicePeers<'a> {
     }
 
     /// The path that an earlier agent has agreed on.
-    pub(super) fn path_to(&self, peer: &Peer, surroundings: &Surroundings) -> Via {
+    pub(super) fn path_to(&self, peer: &Peer, context: &PathContext) -> Via {
         let owner = self.owner_of(probe_address(peer.pod_cidr)).filter(|owner| *owner != peer.key && self.has(peer));
-        let relay = owner.and_then(|owner| surroundings.relays.iter().find(|(_, relay)| relay.key == owner));
+        let relay = owner.and_then(|owner| context.relays.iter().find(|(_, relay)| relay.key == owner));
         relay.map_or(Via::Direct, |(link_address, _)| Via::Relay(*link_address))
     }
 
@@ -61,10 +61,10 @@ impl<'a> DevicePeers<'a> {
     }
 
     /// The changes that give the device exactly these pairs. A range that stays is never without an owner.
-    pub(super) fn changes_for(&self, pairs: &BTreeMap<Ipv4Addr, Pair>, surroundings: &Surroundings) -> Vec<PeerChange> {
+    pub(super) fn changes_for(&self, pairs: &BTreeMap<Ipv4Addr, Pair>, context: &PathContext) -> Vec<PeerChange> {
         let mut owners = BTreeMap::new();
         for (address, pair) in pairs {
-            let owner = surroundings.relay(pair.via).map_or(pair.peer.key, |relay| relay.key);
+            let owner = context.relay(pair.via).map_or(pair.peer.key, |relay| relay.key);
             owners.extend(pair.range_set.iter().map(|range| (*range, owner)));
             owners.insert(Cidr::around(*address, 32), pair.peer.key);
         }
@@ -79,8 +79,8 @@ impl<'a> DevicePeers<'a> {
             let key = pair.peer.key;
             let state = self.get(pair.peer.key);
             let endpoint = pair.endpoints.present.filter(|_| state.is_none_or(|state| state.endpoint.is_none()));
-            let keepalive_s = Some(pair.keepalive_s(surroundings))
-                .filter(|wanted| state.is_none_or(|state| state.keepalive_s != *wanted));
+            let keepalive_s =
+                Some(pair.keepalive_s(context)).filter(|wanted| state.is_none_or(|state| state.keepalive_s != *wanted));
             let allow = gains.remove(&key).unwrap_or_default();
             if endpoint.is_some() || keepalive_s.is_some() || !allow.is_empty() {
                 changes.push(PeerChange::Set { key, endpoint, keepalive_s, allow });

@@ -17,8 +17,8 @@ const FULL_TUNNEL_DOWN: &str = "rule del table 52\nrule del table main suppress_
 /// does not encrypt, so the capture sees all that a VPN's provider would see.
 fn add_vpn(internet: &Internet, node: &Node) {
     let machine = &node.machine.netns;
-    let place = format!("/proc/{}/fd/{}", std::process::id(), machine.as_fd().as_raw_fd());
-    ip(&internet.netns, &format!("link add vpn up type veth peer name vpn netns {place}"));
+    let netns_path = format!("/proc/{}/fd/{}", std::process::id(), machine.as_fd().as_raw_fd());
+    ip(&internet.netns, &format!("link add vpn up type veth peer name vpn netns {netns_path}"));
     ip(&internet.netns, "addr add 198.19.0.1/24 dev vpn");
 
     ip(machine, "link set vpn up\naddr add 198.19.0.2/24 dev vpn");
@@ -50,7 +50,7 @@ fn send_to(from: &Netns, source: Ipv4Addr, target: SocketAddrV4, data: &[u8]) {
 
 fn listen(netns: &Netns) -> UdpSocket {
     let socket = inside(netns, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket
 }
 
@@ -74,11 +74,11 @@ fn assert_diverted(node: &Node, taken: Cidr) {
 
 fn assert_works_encrypted(a: &Node, b: &Node, client: &Netns, capture: &Capture, when: &str) {
     for (what, connection, _) in connections(a, b, client) {
-        connection.carry(MARKER, &format!("{what}, {when}"));
+        connection.round_trip(MARKER, &format!("{what}, {when}"));
     }
-    Connection::open(&b.pod, a.pod_ip, &a.pod).carry(MARKER, when);
-    Connection::open(&b.pod, a.address(), &a.machine.netns).carry(MARKER, when);
-    Connection::open(&a.machine.netns, a.pod_ip, &a.pod).carry(MARKER, when);
+    Connection::open(&b.pod, a.pod_ip, &a.pod).round_trip(MARKER, when);
+    Connection::open(&b.pod, a.address(), &a.machine.netns).round_trip(MARKER, when);
+    Connection::open(&a.machine.netns, a.pod_ip, &a.pod).round_trip(MARKER, when);
 
     send_everywhere(a, b);
     capture.assert_clean(a, when);
@@ -92,7 +92,7 @@ fn pods_work_and_stay_encrypted_beside_a_vpn() {
     let client = a.client();
     add_vpn(&internet, &a);
     a.serve(&[b.pod_ip, b.address()]);
-    tell_all(Stage::On, &[&a, &b]);
+    push_nodes_to_all(Stage::On, &[&a, &b]);
     let capture = Capture::start(&internet);
     let usual_rules = ip(&a.machine.netns, "rule");
 
@@ -171,7 +171,7 @@ fn a_reconfigured_link_lets_no_packet_of_a_pod_out() {
     let client = a.client();
     let machine = &a.machine.netns;
     a.serve(&[b.pod_ip, b.address()]);
-    tell_all(Stage::On, &[&a, &b]);
+    push_nodes_to_all(Stage::On, &[&a, &b]);
     let capture = Capture::start(&internet);
 
     // systemd-networkd sets the address again, and deletes the routes that have no link.
@@ -202,29 +202,29 @@ fn a_neighbour_reaches_cluster_ips_only_from_an_allowed_range() {
     let neighbour = a.client();
     let backend = listen(&a.pod);
     a.serve(&[a.pod_ip, b.pod_ip, NEIGHBOUR]);
-    tell_all(Stage::Off, &[&a, &b]);
-    Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod).carry(MARKER, "in an unencrypted cluster");
+    push_nodes_to_all(Stage::Off, &[&a, &b]);
+    Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod).round_trip(MARKER, "in an unencrypted cluster");
 
-    tell_all(Stage::On, &[&a, &b]);
+    push_nodes_to_all(Stage::On, &[&a, &b]);
     assert_closed(&neighbour, ANY, CLUSTER_IP, &backend);
     for from in [&a.pod, &a.machine.netns] {
         let service = SocketAddrV4::new([10, 43, 0, 3].into(), 80);
-        Connection::open_from(from, ANY, service, &neighbour).carry(MARKER, "to an endpoint outside the cluster");
+        Connection::open_from(from, ANY, service, &neighbour).round_trip(MARKER, "to an endpoint outside the cluster");
     }
 
     for sources in ["0.0.0.0/0", "172.16.0.0/24"] {
         allow(&a, &[sources]);
         let remote = SocketAddrV4::new([10, 43, 0, 2].into(), 80);
-        Connection::open_from(&neighbour, ANY, remote, &b.pod).carry(MARKER, sources);
-        Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod).carry(MARKER, sources);
+        Connection::open_from(&neighbour, ANY, remote, &b.pod).round_trip(MARKER, sources);
+        Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod).round_trip(MARKER, sources);
         assert_closed(&neighbour, ANY, SocketAddrV4::new(a.pod_ip, BACKEND_PORT), &backend);
     }
 
     allow(&a, &["172.16.0.3/32", "172.16.1.0/24"]);
     assert_closed(&neighbour, ANY, CLUSTER_IP, &backend);
 
-    tell_all(Stage::Off, &[&a, &b]);
-    Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod).carry(MARKER, "after decryption");
+    push_nodes_to_all(Stage::Off, &[&a, &b]);
+    Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod).round_trip(MARKER, "after decryption");
 }
 
 /// The cluster IP is outside the protected ranges here, like one of a further ServiceCIDR.
@@ -236,7 +236,7 @@ fn a_lan_inside_the_ranges_works_but_reaches_no_pod_and_no_cluster_ip() {
     let machine = &a.machine.netns;
     let backend = listen(&a.pod);
     a.serve(&[a.pod_ip]);
-    tell_all(Stage::On, &[&a, &b]);
+    push_nodes_to_all(Stage::On, &[&a, &b]);
 
     for lan in ["10.42.200.0/24", "10.43.0.0/24"].map(range) {
         let own = lan.nth(100);
@@ -246,15 +246,15 @@ fn a_lan_inside_the_ranges_works_but_reaches_no_pod_and_no_cluster_ip() {
         ip(machine, &format!("addr add {own}/24 dev eth1\nroute replace 203.0.113.0/24 via {other} dev eth1"));
         react(&a);
 
-        Connection::open(&neighbour, own, machine).carry(MARKER, "from the LAN");
-        Connection::open(machine, other, &neighbour).carry(MARKER, "to the LAN");
-        Connection::open(&a.pod, other, &neighbour).carry(MARKER, "from a pod to the LAN");
+        Connection::open(&neighbour, own, machine).round_trip(MARKER, "from the LAN");
+        Connection::open(machine, other, &neighbour).round_trip(MARKER, "to the LAN");
+        Connection::open(&a.pod, other, &neighbour).round_trip(MARKER, "from a pod to the LAN");
         assert_closed(&neighbour, other, CLUSTER_IP, &backend);
         assert_closed(&neighbour, other, SocketAddrV4::new(a.pod_ip, BACKEND_PORT), &backend);
     }
 
     allow(&a, &["172.16.0.0/24"]);
-    Connection::open_from(&neighbour, NEIGHBOUR, CLUSTER_IP, &a.pod).carry(MARKER, "from an allowed range");
+    Connection::open_from(&neighbour, NEIGHBOUR, CLUSTER_IP, &a.pod).round_trip(MARKER, "from an allowed range");
 }
 
 #[test]
@@ -273,20 +273,21 @@ fn an_upgraded_node_closes_cluster_ips_when_it_knows_the_allowed_sources() {
     // The packets of pods are protected at once.
     let b = Node::new(&mut internet, 2, Uplink::Public);
     add_vpn(&internet, &a);
-    tell_all(Stage::On, &[&a, &b]);
+    push_nodes_to_all(Stage::On, &[&a, &b]);
     let capture = Capture::start(&internet);
     ip(&a.machine.netns, "rule add priority 100 lookup 52");
     send(&a.pod, ANY, b.pod_ip, MARKER);
     react(&a);
-    Connection::open(&a.pod, b.pod_ip, &b.pod).carry(MARKER, "beside a VPN");
+    Connection::open(&a.pod, b.pod_ip, &b.pod).round_trip(MARKER, "beside a VPN");
     capture.assert_clean(&a, "before an API server has sent the sources");
 
     allow(&a, &["172.16.0.2/32"]);
     assert!(!a.network.encryption().awaits_sources);
-    open.carry(MARKER, "when an API server has answered");
+    open.round_trip(MARKER, "when an API server has answered");
 
     a.reopen();
-    Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod).carry(MARKER, "after a restart without an API server");
+    Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod)
+        .round_trip(MARKER, "after a restart without an API server");
     ip(&neighbour, "addr add 172.16.0.3/24 dev eth0");
     assert_closed(&neighbour, [172, 16, 0, 3].into(), CLUSTER_IP, &listen(&a.pod));
 }

@@ -24,7 +24,7 @@ use crate::tests::{BRIDGE, netns, wait_until};
 use crate::{Cidr, NetConfig, Netns, Network, OtherNode, Reachability, Reserved, ServiceRules};
 
 /// Only ends a hang.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const MARKER: &[u8] = b"a secret of a pod";
 /// The port at which each backend listens.
 const BACKEND_PORT: u16 = 8080;
@@ -77,7 +77,7 @@ impl Node {
             endpoints: machine.public_addresses.iter().map(|ip| SocketAddr::new(*ip, config.wireguard_port)).collect(),
             is_relay: false,
             is_behind_nat: false,
-            moving_addresses: Vec::new(),
+            virtual_ips: Vec::new(),
         };
 
         let network = machine.run(|| Network::open(config.clone())).expect("a network");
@@ -93,7 +93,7 @@ impl Node {
     }
 
     /// Does what an API server does: it names the stage and the other nodes of `all`.
-    fn try_tell(&self, stage: Stage, all: &[&Node]) -> Result<(), String> {
+    fn try_push_nodes(&self, stage: Stage, all: &[&Node]) -> Result<(), String> {
         let mut peers: Vec<Peer> = all.iter().map(|node| node.peer.clone()).filter(|peer| *peer != self.peer).collect();
         let other = |peer: &Peer| OtherNode { name: peer.name.clone(), pod_cidr: peer.pod_cidr, address: peer.address };
         let nodes: Vec<OtherNode> = peers.iter().map(other).collect();
@@ -101,8 +101,8 @@ impl Node {
         self.machine.run(|| self.network.set_nodes(Some(stage), &nodes, &peers)).map_err(|error| error.to_string())
     }
 
-    fn tell(&self, stage: Stage, all: &[&Node]) {
-        self.try_tell(stage, all).expect("routes");
+    fn push_nodes(&self, stage: Stage, all: &[&Node]) {
+        self.try_push_nodes(stage, all).expect("routes");
         let report = self.network.encryption();
         assert_eq!((report.stage, report.problem), (stage, None));
     }
@@ -148,8 +148,8 @@ impl Node {
     /// A machine that is no node, on a link of its own. It reaches this node at 172.16.0.1.
     fn client(&self) -> Netns {
         let client = netns();
-        let place = format!("/proc/{}/fd/{}", std::process::id(), client.as_fd().as_raw_fd());
-        let link = format!("link add eth1 up type veth peer name eth0 netns {place}");
+        let netns_path = format!("/proc/{}/fd/{}", std::process::id(), client.as_fd().as_raw_fd());
+        let link = format!("link add eth1 up type veth peer name eth0 netns {netns_path}");
         ip(&self.machine.netns, &format!("{link}\naddr add 172.16.0.1/24 dev eth1"));
         ip(&client, "link set eth0 up\naddr add 172.16.0.2/24 dev eth0\nroute add default via 172.16.0.1");
         client
@@ -160,8 +160,8 @@ impl Node {
     }
 }
 
-fn tell_all(stage: Stage, all: &[&Node]) {
-    all.iter().for_each(|node| node.tell(stage, all));
+fn push_nodes_to_all(stage: Stage, all: &[&Node]) {
+    all.iter().for_each(|node| node.push_nodes(stage, all));
 }
 
 /// Both ends of a TCP connection.
@@ -177,7 +177,7 @@ impl Connection {
         let client =
             inside(from, || socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None));
         let client = TcpStream::from(client.expect("a socket"));
-        client.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+        client.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
         socket::bind(client.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(source, 0))).expect("bind");
 
         let connected = uninterrupted(|| socket::connect(client.as_raw_fd(), &SockaddrIn::from(target)));
@@ -204,9 +204,9 @@ impl Connection {
     }
 
     /// Sends the data in both directions.
-    fn carry(&self, data: &[u8], what: &str) {
+    fn round_trip(&self, data: &[u8], what: &str) {
         for (mut sender, mut receiver) in [(&self.client, &self.server), (&self.server, &self.client)] {
-            sender.set_write_timeout(Some(PATIENCE)).and(receiver.set_read_timeout(Some(PATIENCE))).expect("timeouts");
+            sender.set_write_timeout(Some(TIMEOUT)).and(receiver.set_read_timeout(Some(TIMEOUT))).expect("timeouts");
             let mut received = vec![0; data.len()];
             thread::scope(|scope| {
                 scope.spawn(move || sender.write_all(data).expect(what));
@@ -227,7 +227,7 @@ fn send(from: &Netns, source: Ipv4Addr, target: Ipv4Addr, data: &[u8]) {
 fn echo_by_udp(clients: &[(&Netns, SocketAddrV4)], to: &Netns) {
     let bind = |netns, port| {
         let socket = inside(netns, || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))).expect("bind");
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         socket
     };
     let server = bind(to, BACKEND_PORT);

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use minipod_proto::v1::node_path::State;
 
-use super::{Node, inside, tell_all};
+use super::{Node, inside, push_nodes_to_all};
 use crate::echo::answered_sizes;
 use crate::encryption::device::Device;
-use crate::encryption::testing::{Internet, Uplink, carry, ip, nft};
+use crate::encryption::testing::{Internet, Uplink, ip, nft, round_trip};
 use crate::encryption::{NodeKey, Stage};
 use crate::path_mtu::SMALL_BYTES;
 use crate::tests::{BRIDGE, wait_until};
@@ -42,8 +42,8 @@ fn use_wireguard_go(node: &Node) {
 
 /// Connects two machines by a further link. Its addresses are their last endpoints.
 fn share_a_link(nodes: [&mut Node; 2]) {
-    let place = format!("/proc/{}/fd/{}", std::process::id(), nodes[1].machine.netns.as_fd().as_raw_fd());
-    ip(&nodes[0].machine.netns, &format!("link add eth1 type veth peer name eth1 netns {place}"));
+    let netns_path = format!("/proc/{}/fd/{}", std::process::id(), nodes[1].machine.netns.as_fd().as_raw_fd());
+    ip(&nodes[0].machine.netns, &format!("link add eth1 type veth peer name eth1 netns {netns_path}"));
     for (host, node) in (1..).zip(nodes) {
         ip(&node.machine.netns, &format!("link set eth1 up\naddr add 172.16.0.{host}/24 dev eth1"));
         node.peer.endpoints.push(SocketAddr::from(([172, 16, 0, host], node.config.wireguard_port)));
@@ -63,7 +63,7 @@ fn wait_for_path(one: &Node, other: &Node, relay: &str, mtu: i32) {
 
 /// Sends many full packets between the pods, in both directions.
 fn exchange(one: &Node, other: &Node) {
-    assert_eq!(carry(&one.pod, &other.pod, other.pod_ip, &[7; 100_000]), one.pod_ip);
+    assert_eq!(round_trip(&one.pod, &other.pod, other.pod_ip, &[7; 100_000]), one.pod_ip);
 }
 
 fn expect_recovery(one: &Node, other: &Node, start: Instant) {
@@ -88,7 +88,7 @@ fn each_pair_gets_its_best_path_and_carries_data() {
     nft(&internet.netns, &format!("table ip wall {{\n{wall}\n}}\n"));
     let all = [&hub, &first_home, &second_home, &strict_home, &housemate, &ipv6, &cloud];
     use_wireguard_go(&second_home);
-    tell_all(Stage::On, &all);
+    push_nodes_to_all(Stage::On, &all);
 
     wait_for_path(&first_home, &second_home, "n1", 0);
     exchange(&first_home, &second_home);
@@ -123,9 +123,9 @@ fn a_relayed_path_outlives_its_agent_its_relay_and_the_address_of_a_home() {
     let mut strict_home = home(&mut internet, 3, Uplink::NatWithRandomPorts);
     let mut other_home = home(&mut internet, 4, Uplink::NatThatKeepsPorts);
     // The second relay joins later, so that the first one certainly gets the path.
-    tell_all(Stage::On, &[&first_relay, &strict_home, &other_home]);
+    push_nodes_to_all(Stage::On, &[&first_relay, &strict_home, &other_home]);
     wait_for_path(&strict_home, &other_home, "n1", 0);
-    tell_all(Stage::On, &[&first_relay, &second_relay, &strict_home, &other_home]);
+    push_nodes_to_all(Stage::On, &[&first_relay, &second_relay, &strict_home, &other_home]);
 
     strict_home.network.close();
     exchange(&strict_home, &other_home);
@@ -147,6 +147,6 @@ fn a_relayed_path_outlives_its_agent_its_relay_and_the_address_of_a_home() {
         device.peers().expect("the peers").iter().filter(|peer| peer.keepalive_s != 0).count()
     };
     assert_eq!(keepalives(), 2, "one for each relay");
-    other_home.tell(Stage::Off, &[&other_home]);
+    other_home.push_nodes(Stage::Off, &[&other_home]);
     assert_eq!(keepalives(), 0, "the device is frozen");
 }

@@ -49,18 +49,18 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
     let capture = Capture::start(&internet);
     a.filter_reverse_paths_loosely();
     let mut services = a.serve(&[b.pod_ip, b.address()]);
-    tell_all(Stage::Off, &[&a, &b]);
+    push_nodes_to_all(Stage::Off, &[&a, &b]);
     for (what, connection, _) in connections(&a, &b, &client) {
         capture.leaks(&a);
-        connection.carry(MARKER, &what);
+        connection.round_trip(MARKER, &what);
         assert!(!capture.leaks(&a).is_empty(), "the capture does not see {what}");
     }
 
-    tell_all(Stage::On, &[&a, &b]);
+    push_nodes_to_all(Stage::On, &[&a, &b]);
     capture.leaks(&a);
     let open = connections(&a, &b, &client);
     for (what, connection, seen) in &open {
-        connection.carry(MARKER, what);
+        connection.round_trip(MARKER, what);
         assert_eq!(connection.sender(), *seen, "{what}");
     }
     let direct = SocketAddrV4::new(b.address(), BACKEND_PORT);
@@ -71,8 +71,8 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
     capture.assert_clean(&a, "in the stage On");
     let both_ways = |a: &Node, when: &str| {
         for (from, to) in [(a, &b), (&b, a)] {
-            Connection::open(&from.pod, to.pod_ip, &to.pod).carry(MARKER, when);
-            Connection::open(&from.pod, to.address(), &to.machine.netns).carry(MARKER, when);
+            Connection::open(&from.pod, to.pod_ip, &to.pod).round_trip(MARKER, when);
+            Connection::open(&from.pod, to.address(), &to.machine.netns).round_trip(MARKER, when);
         }
         send_everywhere(a, &b);
         capture.assert_clean(a, when);
@@ -132,17 +132,17 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
         let _ = inside(from, || UdpSocket::bind((ANY, 0))).expect("bind").send_to(MARKER, target);
     }
     capture.assert_clean(&a, "after a boot with a damaged file");
-    a.tell(Stage::On, &[&a, &b]);
+    a.push_nodes(Stage::On, &[&a, &b]);
     both_ways(&a, "when an API server has answered");
 
-    a.tell(Stage::On, &[]);
+    a.push_nodes(Stage::On, &[]);
     nft(&a.machine.netns, "flush ruleset\n");
     send_everywhere(&a, &b);
     capture.assert_clean(&a, "after the removal of the other node");
 }
 
 #[test]
-fn packets_for_a_moving_address_are_encrypted_for_its_holder() {
+fn packets_for_a_virtual_ip_are_encrypted_for_its_owner() {
     let mut internet = Internet::new();
     let [a, b, c] = [1, 2, 3].map(|number| Node::new(&mut internet, number, Uplink::Public));
     let all = [&a, &b, &c];
@@ -150,17 +150,17 @@ fn packets_for_a_moving_address_are_encrypted_for_its_holder() {
 
     // The internet routes this address to the site of `b`, so a plain packet would show in the capture.
     let address = Ipv4Addr::new(198, 18, 2, 200);
-    let tell_holder = |holder: &str| {
-        all.iter().for_each(|node| node.network.set_moving_addresses([(address, holder.to_owned())].into()));
-        tell_all(Stage::On, &all);
+    let set_owner = |holder: &str| {
+        all.iter().for_each(|node| node.network.set_virtual_ips([(address, holder.to_owned())].into()));
+        push_nodes_to_all(Stage::On, &all);
     };
 
     for holder in [&b, &c, &a, &b] {
         ip(&holder.machine.netns, &format!("addr add {address}/32 dev eth0"));
-        tell_holder(&holder.peer.name);
+        set_owner(&holder.peer.name);
         for node in all {
             let connection = Connection::open(&node.pod, address, &holder.machine.netns);
-            connection.carry(MARKER, &format!("from {} to {}", node.peer.name, holder.peer.name));
+            connection.round_trip(MARKER, &format!("from {} to {}", node.peer.name, holder.peer.name));
             assert_eq!(connection.sender(), node.pod_ip);
         }
 
@@ -169,7 +169,7 @@ fn packets_for_a_moving_address_are_encrypted_for_its_holder() {
         capture.assert_clean(&a, &format!("while and after {} holds the address", holder.peer.name));
     }
 
-    tell_holder("");
+    set_owner("");
     nft(&a.machine.netns, "flush ruleset\n");
     send(&a.pod, ANY, address, MARKER);
     capture.assert_clean(&a, "without a holder and without nftables");
@@ -201,17 +201,17 @@ fn plain_and_forged_packets_reach_no_pod() {
         send(&client, b.pod_ip, a.address(), data);
     };
     // The client learns the node's MAC address, and the stage Sending shows that the forged packets can arrive.
-    tell_all(Stage::Sending, &[&a, &b, &c]);
+    push_nodes_to_all(Stage::Sending, &[&a, &b, &c]);
     let socket = inside(&a.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     forge(b"plain");
     (0..3).for_each(|_| assert_eq!(uninterrupted(|| socket.recv(&mut [0; 64])).expect("a plain packet"), 5));
-    tell_all(Stage::On, &[&a, &b, &c]);
+    push_nodes_to_all(Stage::On, &[&a, &b, &c]);
     assert!(!ip(&a.machine.netns, "link").contains(&format!("{BRIDGE}-t")), "the tunnel is gone");
     assert_dropped(&socket, || forge(b"forged"), || send(&client, stranger, a.address(), b"control"));
 
     // Node c has no rules of its own in the way, and sends in the name of the pod of b.
-    Connection::open(&c.pod, a.pod_ip, &a.pod).carry(MARKER, "a pod of c");
+    Connection::open(&c.pod, a.pod_ip, &a.pod).round_trip(MARKER, "a pod of c");
     nft(&c.machine.netns, "flush ruleset\n");
     ip(&c.machine.netns, &format!("addr add {}/32 dev lo", b.pod_ip));
     let forge = || send(&c.machine.netns, b.pod_ip, a.pod_ip, b"forged");
@@ -219,7 +219,7 @@ fn plain_and_forged_packets_reach_no_pod() {
 
     // The machine of b is a client of the hostPort like any other, and gets its answer on the way that it came.
     let asker = b.machine.run(|| UdpSocket::bind((ANY, 0))).expect("bind");
-    asker.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    asker.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let capture = Capture::start(&internet);
     asker.send_to(b"question", (a.address(), BACKEND_PORT)).expect("sent");
     let (_, sender) = uninterrupted(|| socket.recv_from(&mut [0; 64])).expect("the question");
@@ -238,7 +238,7 @@ fn a_node_without_ipv4_reaches_a_node_behind_one_to_one_nat_by_a_relay() {
     relay.peer.is_relay = true;
     let all = [&relay, &cloud, &modern];
     for node in [&relay, &modern] {
-        let lost = node.try_tell(Stage::Off, &all).expect_err("a plain network has no IPv6");
+        let lost = node.try_push_nodes(Stage::Off, &all).expect_err("a plain network has no IPv6");
         assert!(lost.contains("a node with an IPv6 address needs an encrypted network"), "{lost}");
     }
     for rule in ["-P FORWARD DROP", "-P INPUT DROP", "-A INPUT -p udp --dport 7657 -j ACCEPT"] {
@@ -247,7 +247,7 @@ fn a_node_without_ipv4_reaches_a_node_behind_one_to_one_nat_by_a_relay() {
     }
     all.iter().for_each(|node| node.filter_reverse_paths_loosely());
     let capture = Capture::start(&internet);
-    tell_all(Stage::On, &all);
+    push_nodes_to_all(Stage::On, &all);
     for node in [&cloud, &modern] {
         wait_until("a relayed path", || {
             let paths = node.network.encryption().paths;
@@ -269,7 +269,7 @@ fn a_node_without_ipv4_reaches_a_node_behind_one_to_one_nat_by_a_relay() {
             Connection::open_from(&modern.machine.netns, ANY, cluster_ip, &cloud.machine.netns),
         ),
     ] {
-        connection.carry(&data, what);
+        connection.round_trip(&data, what);
     }
     echo_by_udp(&[(&modern.pod, cluster_ip)], &cloud.machine.netns);
     capture.assert_clean(&relay, "through a relay");
@@ -279,7 +279,7 @@ fn a_node_without_ipv4_reaches_a_node_behind_one_to_one_nat_by_a_relay() {
     }
     send(&modern.pod, ANY, cloud.address(), MARKER);
     send(&cloud.machine.netns, cloud.config.pod_cidr.gateway(), modern.pod_ip, MARKER);
-    Connection::open(&modern.pod, cloud.pod_ip, &cloud.pod).carry(MARKER, "without nftables");
+    Connection::open(&modern.pod, cloud.pod_ip, &cloud.pod).round_trip(MARKER, "without nftables");
     capture.assert_clean(&relay, "without nftables");
 }
 
@@ -287,11 +287,11 @@ fn a_node_without_ipv4_reaches_a_node_behind_one_to_one_nat_by_a_relay() {
 fn a_node_that_cannot_encrypt_says_why_and_sends_nothing() {
     let mut internet = Internet::new();
     let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
-    tell_all(Stage::Off, &[&a, &b]);
+    push_nodes_to_all(Stage::Off, &[&a, &b]);
     a.serve(&[b.pod_ip]);
     let other_program = a.machine.run(|| UdpSocket::bind((ANY, a.config.wireguard_port))).expect("the port");
     let capture = Capture::start(&internet);
-    a.try_tell(Stage::On, &[&a, &b]).expect("no error of the routes");
+    a.try_push_nodes(Stage::On, &[&a, &b]).expect("no error of the routes");
     let report = a.network.encryption();
     assert_eq!((report.wanted, report.stage), (Stage::On, Stage::Off));
     assert!(report.problem.is_some_and(|problem| problem.contains("UDP port 7657")));
@@ -300,10 +300,10 @@ fn a_node_that_cannot_encrypt_says_why_and_sends_nothing() {
     capture.assert_clean(&a, "without a device");
 
     drop(other_program);
-    b.tell(Stage::On, &[&a, &b]);
+    b.push_nodes(Stage::On, &[&a, &b]);
     a.repair();
     assert!(a.machine.run(|| Device::find(BRIDGE)).expect("the links").is_some());
-    Connection::open(&a.pod, b.pod_ip, &b.pod).carry(MARKER, "when the port is free");
+    Connection::open(&a.pod, b.pod_ip, &b.pod).round_trip(MARKER, "when the port is free");
     capture.assert_clean(&a, "when the port is free");
 
     let mapping = crate::PortMapping { protocol: crate::Protocol::Udp, host_ip: None, host_port: 7657, port: 80 };
@@ -313,12 +313,12 @@ fn a_node_that_cannot_encrypt_says_why_and_sends_nothing() {
 }
 
 #[test]
-fn pods_call_the_api_on_the_way_of_their_agent() {
+fn pods_reach_the_api_by_the_same_route_as_their_agent() {
     let mut internet = Internet::new();
     let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
     a.filter_reverse_paths_loosely();
     a.serve(&[]);
-    a.tell(Stage::On, &[&a, &b]);
+    a.push_nodes(Stage::On, &[&a, &b]);
 
     let service = "10.43.0.1:443".parse().expect("a port");
     let server = SocketAddrV4::new(b.address(), BACKEND_PORT);
@@ -329,10 +329,10 @@ fn pods_call_the_api_on_the_way_of_their_agent() {
 
     // The machine of the API server has no device yet.
     let plain = call(true);
-    b.tell(Stage::On, &[&a, &b]);
+    b.push_nodes(Stage::On, &[&a, &b]);
     let encrypted = call(false);
     assert_eq!([plain[0].sender(), encrypted[0].sender()], [a.address(), a.config.pod_cidr.gateway()]);
 
     call(true);
-    plain.iter().chain(&encrypted).for_each(|connection| connection.carry(MARKER, "each call keeps its way"));
+    plain.iter().chain(&encrypted).for_each(|connection| connection.round_trip(MARKER, "each call keeps its way"));
 }

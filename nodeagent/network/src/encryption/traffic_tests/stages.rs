@@ -27,7 +27,7 @@ fn open_connections_survive_each_step_to_on_and_back() {
     let node_port = |port| SocketAddrV4::new([172, 16, 0, 1].into(), port);
     let any = Ipv4Addr::UNSPECIFIED;
     let mut open = Vec::new();
-    tell_all(Off, &[&a, &b]);
+    push_nodes_to_all(Off, &[&a, &b]);
 
     for stage in [Prepared, Sending, On, Sending, Prepared, Off] {
         if matches!(a.network.encryption().stage, Off | On) {
@@ -43,9 +43,9 @@ fn open_connections_survive_each_step_to_on_and_back() {
         }
 
         for node in [&a, &b] {
-            node.tell(stage, &[&a, &b]);
+            node.push_nodes(stage, &[&a, &b]);
             for (number, connection) in open.iter().enumerate() {
-                connection.carry(&data, &format!("connection {number}, {} in {stage:?}", node.peer.name));
+                connection.round_trip(&data, &format!("connection {number}, {} in {stage:?}", node.peer.name));
             }
         }
     }
@@ -59,14 +59,14 @@ fn open_connections_survive_each_step_to_on_and_back() {
 fn a_node_that_has_never_sent_leaves_nothing_in_the_stage_off() {
     let mut internet = Internet::new();
     let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
-    a.tell(Stage::Off, &[&a, &b]);
+    a.push_nodes(Stage::Off, &[&a, &b]);
     let plain = kernel_state(&a);
     let file = a.machine.dir().join(VIEW_FILE);
     assert!(!plain.contains("mpw") && !file.exists() && a.network.own_ports().0 == [7659], "{plain}");
 
-    a.tell(Stage::Prepared, &[&a, &b]);
+    a.push_nodes(Stage::Prepared, &[&a, &b]);
     assert!(kernel_state(&a).contains("mpw") && file.exists() && a.network.own_ports().0 == [7657, 7659]);
-    a.tell(Stage::Off, &[&a, &b]);
+    a.push_nodes(Stage::Off, &[&a, &b]);
     assert_eq!(kernel_state(&a), plain);
     assert!(!file.exists());
 }
@@ -76,26 +76,26 @@ fn a_failing_disk_keeps_a_node_from_no_stage_that_is_safe() {
     let mut internet = Internet::new();
     let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
     let file = a.machine.dir().join(VIEW_FILE);
-    a.tell(Stage::Prepared, &[&a, &b]);
+    a.push_nodes(Stage::Prepared, &[&a, &b]);
     std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).expect("a directory in its place");
-    a.tell(Stage::Off, &[&a, &b]);
-    a.try_tell(Stage::Sending, &[&a, &b]).expect("routes");
+    a.push_nodes(Stage::Off, &[&a, &b]);
+    a.try_push_nodes(Stage::Sending, &[&a, &b]).expect("routes");
     assert!(a.network.encryption().problem.is_some_and(|problem| problem.contains(VIEW_FILE)));
 
     std::fs::remove_dir(&file).expect("removed");
-    a.tell(Stage::Sending, &[&a, &b]);
+    a.push_nodes(Stage::Sending, &[&a, &b]);
     std::fs::create_dir(file.with_extension("draft")).expect("no room for a draft");
-    a.tell(Stage::On, &[&a, &b]);
+    a.push_nodes(Stage::On, &[&a, &b]);
 }
 
 /// Each change of a link, an address, a route or a rule makes the agent update its routes again.
 #[test]
-fn an_update_without_news_changes_nothing() {
+fn a_redundant_update_changes_nothing() {
     let mut internet = Internet::new();
     let a = Node::new(&mut internet, 1, Uplink::OneToOneNat);
     let b = Node::new(&mut internet, 2, Uplink::Public);
     for stage in [Stage::Prepared, Stage::Sending, Stage::On, Stage::Off] {
-        a.tell(stage, &[&a, &b]);
+        a.push_nodes(stage, &[&a, &b]);
         // The groups of IPv4 addresses, routes and rules.
         let listen = || -> nix::Result<OwnedFd> {
             let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
@@ -114,11 +114,11 @@ fn an_update_without_news_changes_nothing() {
 fn a_node_with_a_new_pod_cidr_stays_encrypted() {
     let mut internet = Internet::new();
     let [mut a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
-    tell_all(Stage::On, &[&a, &b]);
+    push_nodes_to_all(Stage::On, &[&a, &b]);
     a.machine.run(|| a.network.reconcile(Default::default)).expect("no pod");
     (a.config.pod_cidr, a.peer.pod_cidr) = (range("10.42.9.0/24"), range("10.42.9.0/24"));
     a.reopen();
-    b.tell(Stage::On, &[&a, &b]);
+    b.push_nodes(Stage::On, &[&a, &b]);
     assert_eq!(Connection::open(&a.pod, b.address(), &b.machine.netns).sender(), a.pod_ip);
 
     wait_until("the path works", || a.network.reachability() == Reachability::Complete);
@@ -149,7 +149,7 @@ fn two_agents_of_one_machine_reach_each_other_and_keep_their_own_rules() {
         let talk = || {
             let pod_ip = second.attach("other-pod", &pod, &[]).expect("a pod").ip;
             a.network.set_nodes(Some(Stage::On), &[sibling], &[]).expect("routes");
-            Connection::open(&a.pod, pod_ip, &pod).carry(MARKER, "to the other agent's pod");
+            Connection::open(&a.pod, pod_ip, &pod).round_trip(MARKER, "to the other agent's pod");
             kernel_state(&a)
         };
         scope.spawn(|| a.machine.run(talk)).join()
@@ -170,7 +170,7 @@ fn a_narrow_path_that_drops_fragments_carries_large_answers() {
     let data = vec![7; 300_000];
     // The tunnel adds 36 bytes, and WireGuard 60 to a packet that it has padded to a multiple of 16.
     for (stage, mtu) in [(Stage::Off, 1_364), (Stage::On, 1_328)] {
-        tell_all(stage, &[&a, &b]);
+        push_nodes_to_all(stage, &[&a, &b]);
         thread::scope(|scope| {
             for node in [&a, &b] {
                 let is_found = || {
@@ -183,16 +183,16 @@ fn a_narrow_path_that_drops_fragments_carries_large_answers() {
                 scope.spawn(move || node.machine.run(|| wait_until("the MTU is found", is_found)));
             }
         });
-        Connection::open(&a.pod, b.pod_ip, &b.pod).carry(&data, "pod to pod");
+        Connection::open(&a.pod, b.pod_ip, &b.pod).round_trip(&data, "pod to pod");
         a.reopen();
-        a.tell(stage, &[&a, &b]);
+        a.push_nodes(stage, &[&a, &b]);
         assert!(route(&a).contains(&format!("mtu {mtu}")), "after a restart: {}", route(&a));
     }
-    Connection::open(&a.pod, b.address(), &b.machine.netns).carry(&data, "to the node's address");
+    Connection::open(&a.pod, b.address(), &b.machine.netns).round_trip(&data, "to the node's address");
 
     a.config.path_mtu = Some(1_300);
     a.reopen();
-    a.tell(Stage::Sending, &[&a, &b]);
+    a.push_nodes(Stage::Sending, &[&a, &b]);
     let links = ip(&a.machine.netns, "link");
     assert!(links.contains("mtu 1220") && links.contains("mtu 1264"), "{links}");
 }

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 pub(super) use self::wireguard::SimulatedDevice;
 use self::wireguard::{Content, Inner, Outer};
-use super::tests::{DEVICE_MTU, PORT, own_facts, peer};
-use super::{LocalAddress, OwnFacts, PathState, Paths};
+use super::tests::{DEVICE_MTU, PORT, local_info, peer};
+use super::{LocalAddress, LocalNodeInfo, PathState, Paths};
 use crate::encryption::key::PublicKey;
 use crate::encryption::peer::{OwnNode, Peer, link_address, probe_address};
 use crate::encryption::testing::Uplink;
 
 const STEP: Duration = Duration::from_millis(50);
 /// The shortest time for which common routers remember an idle UDP connection.
-const NAT_MEMORY: Duration = Duration::from_secs(30);
+const NAT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Node {
     /// The node as the API server describes it.
@@ -34,7 +34,7 @@ pub(super) struct Node {
     pub(super) mtu: u32,
     pub(super) sent_packets: usize,
     /// The number of times that the agent has read the device's peers in a tick.
-    pub(super) looks: usize,
+    pub(super) polls: usize,
     /// The router's public port and its last use, for each remote endpoint.
     pub(super) connections: BTreeMap<SocketAddr, (u16, Duration)>,
     next_requests: Duration,
@@ -47,11 +47,16 @@ impl Node {
         !self.is_down && !self.is_removed
     }
 
-    fn facts(&self) -> OwnFacts {
+    fn node_info(&self) -> LocalNodeInfo {
         let Peer { key, pod_cidr, address, is_behind_nat, .. } = self.peer;
         let addresses = self.public_addresses.iter().map(|ip| LocalAddress { ip: *ip, netmask: *ip }).collect();
-        let facts = own_facts(0);
-        OwnFacts { node: OwnNode { key, pod_cidr, address, ..facts.node }, is_behind_nat, addresses, ..facts }
+        let node_info = local_info(0);
+        LocalNodeInfo {
+            node: OwnNode { key, pod_cidr, address, ..node_info.node },
+            is_behind_nat,
+            addresses,
+            ..node_info
+        }
     }
 
     fn perform(&mut self, now: Duration) {
@@ -89,7 +94,7 @@ impl Node {
     /// The source that the internet sees on a packet to `to`.
     fn source_for(&mut self, now: Duration, to: SocketAddr, random_port: u16) -> Option<SocketAddr> {
         let ip = *self.public_addresses.iter().find(|ip| ip.is_ipv4() == to.is_ipv4())?;
-        let known = self.connections.get(&to).filter(|(_, used)| now < *used + NAT_MEMORY).map(|(port, _)| *port);
+        let known = self.connections.get(&to).filter(|(_, used)| now < *used + NAT_TIMEOUT).map(|(port, _)| *port);
         let port = known.unwrap_or(if self.uplink == Uplink::NatWithRandomPorts { random_port } else { PORT });
         self.connections.insert(to, (port, now));
         Some(SocketAddr::new(ip, port))
@@ -97,7 +102,7 @@ impl Node {
 
     fn lets_in(&mut self, now: Duration, source: SocketAddr, port: u16) -> bool {
         match self.connections.get_mut(&source) {
-            Some((open, used)) if *open == port && now < *used + NAT_MEMORY => {
+            Some((open, used)) if *open == port && now < *used + NAT_TIMEOUT => {
                 *used = now;
                 true
             }
@@ -106,7 +111,7 @@ impl Node {
     }
 }
 
-struct Flight {
+struct InFlightPacket {
     sender: usize,
     keys: (PublicKey, PublicKey),
     source: SocketAddr,
@@ -126,7 +131,7 @@ pub(super) struct Cluster {
     pub(super) blocked: BTreeSet<(usize, usize)>,
     /// Whether each node's pods send a request to each other node, about twice a second.
     pub(super) has_traffic: bool,
-    flights: BTreeMap<Duration, Vec<Flight>>,
+    flights: BTreeMap<Duration, Vec<InFlightPacket>>,
 }
 
 impl Cluster {
@@ -149,7 +154,7 @@ impl Cluster {
 
     pub(super) fn start_agent(&mut self, node: usize) {
         self.nodes[node].agent = Some(Paths::new(self.random.u32(..)));
-        self.tell(node);
+        self.push_nodes(node);
     }
 
     pub(super) fn reboot(&mut self, node: usize) {
@@ -164,17 +169,17 @@ impl Cluster {
     }
 
     /// Gives all agents the present table of nodes.
-    pub(super) fn tell_all(&mut self) {
-        (0..self.nodes.len()).for_each(|node| self.tell(node));
+    pub(super) fn push_nodes_to_all(&mut self) {
+        (0..self.nodes.len()).for_each(|node| self.push_nodes(node));
     }
 
-    fn tell(&mut self, number: usize) {
+    fn push_nodes(&mut self, number: usize) {
         let others = self.nodes.iter().enumerate().filter(|(other, node)| *other != number && !node.is_removed);
         let peers: Vec<Peer> = others.map(|(_, node)| node.peer.clone()).collect();
         let node = &mut self.nodes[number];
-        let facts = node.facts();
+        let node_info = node.node_info();
         if let Some(agent) = &mut node.agent {
-            agent.set_peers(self.now, &facts, &peers, &node.device.peers());
+            agent.set_peers(self.now, &node_info, &peers, &node.device.peers());
         }
         node.perform(self.now);
     }
@@ -188,11 +193,11 @@ impl Cluster {
 
     /// Runs with traffic until the condition holds and each pair has answered a new request.
     #[track_caller]
-    pub(super) fn expect_within(&mut self, seconds: u64, what: &str, is_so: impl Fn(&Self) -> bool) {
+    pub(super) fn expect_within(&mut self, seconds: u64, what: &str, is_met: impl Fn(&Self) -> bool) {
         let start = self.now;
         let had_traffic = std::mem::replace(&mut self.has_traffic, true);
         let silent = |cluster: &Self| cluster.pairs().find(|(from, to)| !cluster.has_answered(*from, *to, start));
-        while silent(self).is_some() || !is_so(self) {
+        while silent(self).is_some() || !is_met(self) {
             let reports = self.nodes.iter().map(|node| node.agent.as_ref().map(Paths::report));
             assert!(
                 self.now < start + Duration::from_secs(seconds),
@@ -238,7 +243,7 @@ impl Cluster {
         self.now += STEP;
         let now = self.now;
         while let Some(due) = self.flights.first_entry().filter(|due| *due.key() <= now) {
-            due.remove().into_iter().for_each(|flight| self.land(flight));
+            due.remove().into_iter().for_each(|flight| self.arrive(flight));
         }
 
         for sender in 0..self.nodes.len() {
@@ -250,7 +255,7 @@ impl Cluster {
         for (sender, node) in self.nodes.iter_mut().enumerate() {
             if let Some(agent) = node.agent.as_mut().filter(|agent| agent.next_tick().is_some_and(|at| at <= now)) {
                 agent.tick(now, node.device.link_packets, || {
-                    node.looks += 1;
+                    node.polls += 1;
                     Some(node.device.peers())
                 });
             }
@@ -261,7 +266,7 @@ impl Cluster {
                 let Some(source) = node.source_for(now, target, self.random.u16(10_000..)) else { continue };
                 if !node.is_down && packet.bytes() <= node.mtu + 32 && self.random.f64() >= self.loss {
                     let arrival = now + Duration::from_millis(self.random.u64(..=self.max_delay_ms));
-                    let flight = Flight { sender, keys: (node.peer.key, key), source, target, packet };
+                    let flight = InFlightPacket { sender, keys: (node.peer.key, key), source, target, packet };
                     self.flights.entry(arrival).or_default().push(flight);
                 }
             }
@@ -279,8 +284,8 @@ impl Cluster {
         }
     }
 
-    fn land(&mut self, flight: Flight) {
-        let Flight { sender, keys: (from, to), source, target, packet } = flight;
+    fn arrive(&mut self, flight: InFlightPacket) {
+        let InFlightPacket { sender, keys: (from, to), source, target, packet } = flight;
         let Some(number) = self.nodes.iter().position(|node| node.public_addresses.contains(&target.ip())) else {
             return;
         };
@@ -327,7 +332,7 @@ fn node(number: u16, uplink: Uplink, is_relay: bool) -> Node {
         answers_echoes: true,
         mtu: DEVICE_MTU,
         sent_packets: 0,
-        looks: 0,
+        polls: 0,
         connections: BTreeMap::new(),
         // The agent makes the first handshakes, as in the stage Prepared.
         next_requests: 5 * STEP,

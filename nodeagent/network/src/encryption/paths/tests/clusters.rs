@@ -34,7 +34,7 @@ fn settled(seed: u64, uplinks: &[Uplink], relays: &[usize]) -> Cluster {
 }
 
 fn sent_packets(cluster: &mut Cluster, seconds: u64) -> usize {
-    cluster.nodes.iter_mut().for_each(|node| (node.sent_packets, node.looks) = (0, 0));
+    cluster.nodes.iter_mut().for_each(|node| (node.sent_packets, node.polls) = (0, 0));
     cluster.run(seconds);
     cluster.nodes.iter().map(|node| node.sent_packets).sum()
 }
@@ -61,7 +61,7 @@ fn an_idle_public_pair_sends_less_than_on_a_plain_network() {
         cluster.nodes[0].mtu = mtu;
         cluster.run(100);
         let sent = sent_packets(&mut cluster, 1_200);
-        assert!(sent <= 100 && cluster.nodes[0].looks <= 20, "{sent} packets, {} looks", cluster.nodes[0].looks);
+        assert!(sent <= 100 && cluster.nodes[0].polls <= 20, "{sent} packets, {} looks", cluster.nodes[0].polls);
     }
 }
 
@@ -103,7 +103,7 @@ fn a_relay_is_replaced() {
         let mut cluster = settled(seed, &RELAYED, &[0, 1]);
         assert_eq!(cluster.relay(2, 3), Some(0), "the first by name");
         event(&mut cluster);
-        cluster.tell_all();
+        cluster.push_nodes_to_all();
         cluster.expect_within(seconds, what, |cluster| cluster.relay(2, 3) == Some(1) && cluster.is_agreed());
     }
 }
@@ -192,7 +192,7 @@ fn a_machine_returns_with_an_empty_device() {
         cluster.expect_within(20, &format!("the paths after a reboot of {node}"), is_best);
         cluster.nodes[node].peer.key = peer(9).key;
         cluster.reboot(node);
-        cluster.tell_all();
+        cluster.push_nodes_to_all();
         cluster.expect_within(20, &format!("a new key of {node}"), is_best);
     }
 }
@@ -204,7 +204,7 @@ fn a_node_gets_a_new_range() {
         let mut cluster = settled(0, &RELAYED, &[0]);
         cluster.nodes[node].peer.pod_cidr = peer(9).pod_cidr;
         cluster.start_agent(node);
-        cluster.tell_all();
+        cluster.push_nodes_to_all();
         cluster.expect_within(10, &format!("a new range of {node}"), is_best);
         assert!(
             cluster.nodes.iter().all(|other| other.device.owner_of(peer(node as u16).pod_cidr.gateway()).is_none())
@@ -264,7 +264,7 @@ fn both_ends_agree_after_any_events() {
                 _ => drop(cluster.blocked.insert((node, other))),
             }
 
-            cluster.tell_all();
+            cluster.push_nodes_to_all();
             cluster.run(random.u64(..8));
         }
 

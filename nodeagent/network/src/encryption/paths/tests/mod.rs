@@ -8,7 +8,7 @@ use super::hello::Message;
 use super::simulation::SimulatedDevice;
 use super::*;
 use crate::Cidr;
-use crate::encryption::peer::carried_addresses;
+use crate::encryption::peer::routable_node_addresses;
 
 pub(super) const PORT: u16 = 7657;
 pub(super) const DEVICE_MTU: u32 = 1_420;
@@ -27,7 +27,7 @@ pub(super) fn peer(number: u16) -> Peer {
         endpoints: vec![(address, PORT).into()],
         is_relay: false,
         is_behind_nat: false,
-        moving_addresses: Vec::new(),
+        virtual_ips: Vec::new(),
     }
 }
 
@@ -36,10 +36,10 @@ pub(super) fn own_node(number: u16) -> OwnNode {
     OwnNode { key, pod_cidr, address, cluster_cidr: Some(Cidr::around(pod_cidr.base, 8)) }
 }
 
-pub(super) fn own_facts(number: u16) -> OwnFacts {
+pub(super) fn local_info(number: u16) -> LocalNodeInfo {
     let ip = peer(number).endpoints[0].ip();
     let addresses = vec![LocalAddress { ip, netmask: Ipv4Addr::BROADCAST.into() }];
-    OwnFacts { node: own_node(number), is_behind_nat: false, addresses, device_mtu: DEVICE_MTU }
+    LocalNodeInfo { node: own_node(number), is_behind_nat: false, addresses, device_mtu: DEVICE_MTU }
 }
 
 fn relay(number: u16) -> Peer {
@@ -66,7 +66,7 @@ impl Agent {
     }
 
     fn set_peers(&mut self, peers: &[Peer]) -> Vec<PeerChange> {
-        self.paths.set_peers(Duration::ZERO, &own_facts(5), peers, &self.device.peers());
+        self.paths.set_peers(Duration::ZERO, &local_info(5), peers, &self.device.peers());
         self.perform().changes
     }
 
@@ -200,11 +200,11 @@ fn a_node_gets_no_packets_of_others_by_its_address() {
         ("2001:db8::1", false),
     ] {
         let claimant = Peer { address: Some(address.parse().expect("an address")), ..peer(1) };
-        assert_eq!(carried_addresses(&own_node(5), &[claimant, peer(2)])[0].is_some(), is_carried, "{address}");
+        assert_eq!(routable_node_addresses(&own_node(5), &[claimant, peer(2)])[0].is_some(), is_carried, "{address}");
     }
 
     let claimant = Peer { address: Some(peer(2).pod_cidr.gateway().into()), ..peer(1) };
-    assert_eq!(carried_addresses(&OwnNode { cluster_cidr: None, ..own_node(5) }, &[claimant, peer(2)])[0], None);
+    assert_eq!(routable_node_addresses(&OwnNode { cluster_cidr: None, ..own_node(5) }, &[claimant, peer(2)])[0], None);
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn the_only_relay_among_nodes_with_one_address_keeps_it() {
         (5, [true, false], [false, false]),
     ] {
         let twins = [0, 1].map(|at| Peer { address: peer(named).address, is_relay: are_relays[at], ..peer(at as u16) });
-        let carried: Vec<bool> = carried_addresses(&own_node(5), &twins).iter().map(Option::is_some).collect();
+        let carried: Vec<bool> = routable_node_addresses(&own_node(5), &twins).iter().map(Option::is_some).collect();
         assert_eq!(carried, want, "{named}, {are_relays:?}");
     }
 }
@@ -243,7 +243,8 @@ fn a_hello_survives_its_encoding_and_any_packet_is_read_without_a_panic() {
         let seen = [None, Some(ipv4), Some((random.u128(..).to_be_bytes(), port).into())][random.usize(..3)];
         let leg = [Leg::Direct, Leg::ToRelay { to: node }, Leg::FromRelay { from: node, seen }][random.usize(..3)];
         let with_ticket = [Message::Pong, Message::Use, Message::Using].map(|kind| kind(ticket));
-        let message = [[Message::Help, Message::Knock, Message::Ping], with_ticket].concat()[random.usize(..6)];
+        let message =
+            [[Message::RequestPath, Message::HolePunch, Message::Ping], with_ticket].concat()[random.usize(..6)];
         let hello = Hello { message, leg };
         let mut packet = hello.encode();
         assert_eq!(Hello::parse(&packet[..random.usize(..packet.len())]), None);

@@ -8,14 +8,14 @@ use std::net::Ipv4Addr;
 
 use super::Stage;
 use super::boundary::Boundary;
-use super::peer::HELPER_RANGE;
+use super::peer::MONITORING_RANGE;
 use crate::firewall::set_of;
-use crate::machine_rules::SERVICE_MARK;
+use crate::host_firewall::SERVICE_MARK;
 use crate::{ApiForward, Cidr};
 
 /// A bit of the packet mark: the packet goes to a node's address without encryption. Like the next two bits, it is none
 /// that kube-proxy, Tailscale or the agent's probes use.
-pub(super) const PLAIN_MARK: u32 = 0x1000_0000;
+pub(super) const UNENCRYPTED_MARK: u32 = 0x1000_0000;
 /// A bit of the packet mark: the packet goes to a node's address through the device. In the mark of a connection: the
 /// connection has done so.
 pub(super) const DEVICE_MARK: u32 = 0x0200_0000;
@@ -51,7 +51,7 @@ impl EncryptionRules {
         let gateway = pod_cidr.gateway();
         format!(
             r#"        oifname "{device}" ip saddr {pod_cidr} return
-        oifname "{device}" ip saddr != {HELPER_RANGE} fib saddr type local snat to {gateway}
+        oifname "{device}" ip saddr != {MONITORING_RANGE} fib saddr type local snat to {gateway}
 "#
         )
     }
@@ -90,7 +90,7 @@ impl EncryptionRules {
                 format!("ct direction reply ct mark & {ARRIVED_MARK} != 0 ip saddr {private} ip saddr set {public}");
         }
         let nodes = set_of(&self.nodes).map(|all| format!("add element ip {table} nodes {all}\n")).unwrap_or_default();
-        let plain = format!("meta mark set meta mark | {PLAIN_MARK} accept");
+        let plain = format!("meta mark set meta mark | {UNENCRYPTED_MARK} accept");
         let encrypt = format!("meta mark set meta mark | {DEVICE_MARK} accept");
         let inside = format!(r#"{{ "{bridge}", "{device}" }}"#);
         let secret = format!(r#"{{ "{device}", "lo" }}"#);
@@ -119,7 +119,7 @@ impl EncryptionRules {
         type filter hook prerouting priority raw; policy accept;
         {to_private}
         iifname {secret} accept
-        ip saddr {HELPER_RANGE} ip daddr {HELPER_RANGE} drop
+        ip saddr {MONITORING_RANGE} ip daddr {MONITORING_RANGE} drop
         {on}iifname != "{bridge}" ip saddr {cluster_cidr} fib saddr . iif oif missing drop
     }}
     chain wg_choice {{
@@ -141,7 +141,7 @@ impl EncryptionRules {
     }}
     chain wg_output {{
         type route hook output priority -90; policy accept;
-        ip daddr {HELPER_RANGE} oifname != {secret} ct mark & {ARRIVED_MARK} != 0 drop
+        ip daddr {MONITORING_RANGE} oifname != {secret} ct mark & {ARRIVED_MARK} != 0 drop
         {unknown}
         ip daddr != @nodes accept
         {api_call}

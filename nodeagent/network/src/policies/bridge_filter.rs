@@ -19,7 +19,7 @@ const MAX_SENDERS: u32 = 1 << 16;
 
 /// The contents of the table.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Frames {
+pub(super) struct BridgeFilter {
     /// The node's pod CIDR.
     pub range: Cidr,
     pub no_ingress: BTreeSet<Ipv4Addr>,
@@ -43,7 +43,7 @@ pub(super) fn exists(name: &str) -> bool {
 }
 
 /// The commands for nft that turn the table `old` into `new`. Without `old` they work whatever the kernel has.
-pub(super) fn changes(name: &str, old: Option<&Frames>, new: Option<&Frames>) -> String {
+pub(super) fn changes(name: &str, old: Option<&BridgeFilter>, new: Option<&BridgeFilter>) -> String {
     let delete = format!("table bridge {name}\ndelete table bridge {name}\n");
     let Some(new) = new else { return delete };
     let mut out = match old {

@@ -31,7 +31,7 @@ pub(crate) fn notable(mut paths: Vec<NodePath>) -> Vec<NodePath> {
         let state = path.state();
         let is_relayed = !path.relay.is_empty();
         let kinds = [state == node_path::State::Broken, state == node_path::State::Undecided, is_relayed, path.mtu > 0];
-        kinds.into_iter().position(|is_so| is_so)
+        kinds.into_iter().position(|is_met| is_met)
     };
     paths.retain(|path| rank(path).is_some());
     paths.sort_by_key(rank);

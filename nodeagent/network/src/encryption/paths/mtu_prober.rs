@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::path_mtu::MtuSearch;
 
 /// The time that a round waits for its answers.
-const ROUND: Duration = Duration::from_secs(1);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time between the checks of a path that carries traffic.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// The traffic that makes a check due, in full packets. The checks of both ends are less, so they do not cause each
@@ -14,7 +14,7 @@ const TRAFFIC_PACKETS: u64 = 6;
 
 /// The MTU of one path.
 #[derive(Debug)]
-pub(super) struct Width {
+pub(super) struct MtuProber {
     search: MtuSearch,
     /// The end of the present round, and the sizes of its answers so far.
     round: Option<(Duration, Vec<u32>)>,
@@ -24,7 +24,7 @@ pub(super) struct Width {
     sent_bytes: u64,
 }
 
-impl Width {
+impl MtuProber {
     pub(super) fn new(full: u32) -> Self {
         let search = MtuSearch::new(full, None);
         Self { search, round: None, is_measured: false, next_check: Duration::ZERO, sent_bytes: 0 }
@@ -52,7 +52,7 @@ impl Width {
     }
 
     /// Begins a round if the search needs one. Returns the sizes of the echoes to send, as the next functions do.
-    pub(super) fn go_on(&mut self, now: Duration) -> Vec<u32> {
+    pub(super) fn continue_search(&mut self, now: Duration) -> Vec<u32> {
         if self.search.is_undecided() { self.begin_round(now) } else { Vec::new() }
     }
 
@@ -67,8 +67,8 @@ impl Width {
         if is_busy || is_relayed { self.begin_round(now) } else { Vec::new() }
     }
 
-    pub(super) fn record_answer(&mut self, now: Duration, size: u32) -> Vec<u32> {
-        let Some((end, answered)) = &mut self.round else { return self.go_on(now) };
+    pub(super) fn record_reply(&mut self, now: Duration, size: u32) -> Vec<u32> {
+        let Some((end, answered)) = &mut self.round else { return self.continue_search(now) };
         if !answered.contains(&size) && self.search.sizes().contains(&size) {
             answered.push(size);
         }
@@ -84,14 +84,14 @@ impl Width {
         self.search.record(&answered);
         self.is_measured |= answered.is_empty() || !self.search.is_undecided();
         // A silent peer gets no more large echoes until it answers a small one.
-        if answered.is_empty() { Vec::new() } else { self.go_on(now) }
+        if answered.is_empty() { Vec::new() } else { self.continue_search(now) }
     }
 
     fn begin_round(&mut self, now: Duration) -> Vec<u32> {
         if self.round.is_some() {
             return Vec::new();
         }
-        self.round = Some((now + ROUND, Vec::new()));
+        self.round = Some((now + ROUND_TIMEOUT, Vec::new()));
         self.next_check = now + CHECK_EVERY;
         self.search.sizes()
     }

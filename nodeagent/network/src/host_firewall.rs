@@ -16,17 +16,17 @@ pub(super) const SERVICE_MARK: u32 = 0x4000;
 pub(super) const HELLO_PORT: u16 = 276;
 
 /// Rules for the chains of the machine, each as `iptables -S` prints it after the chain's name.
-pub(super) type MachineRules = [(&'static str, Vec<String>); 2];
+pub(super) type HostRules = [(&'static str, Vec<String>); 2];
 
 /// The rules for the WireGuard device. A relay passes packets on, and the nodes probe their paths.
-pub(super) fn for_encryption() -> MachineRules {
+pub(super) fn for_encryption() -> HostRules {
     let hellos = format!("-i mpw+ -p udp -m udp --dport {HELLO_PORT} -j ACCEPT");
     let echoes = "-i mpw+ -p icmp -j ACCEPT".to_owned();
     [("FORWARD", vec!["-i mpw+ -o mpw+ -j ACCEPT".to_owned()]), ("INPUT", vec![hellos, echoes])]
 }
 
 /// The rules for pods and Services.
-pub(super) fn for_pods(bridge: &str, dns_port: u16) -> MachineRules {
+pub(super) fn for_pods(bridge: &str, dns_port: u16) -> HostRules {
     let forward = vec![
         format!("-i {bridge} -j ACCEPT"),
         format!("-o {bridge} -j ACCEPT"),
@@ -41,7 +41,7 @@ pub(super) fn for_pods(bridge: &str, dns_port: u16) -> MachineRules {
 ///
 /// # Errors
 /// When such a chain does not take a rule. A chain that iptables cannot read is no error: nft's own syntax has made it.
-pub(super) fn add(rules: MachineRules) -> io::Result<()> {
+pub(super) fn add(rules: HostRules) -> io::Result<()> {
     let Some(iptables) = Iptables::find() else { return Ok(()) };
     for (name, rules) in rules {
         match iptables.chain(name) {
@@ -59,7 +59,7 @@ pub(super) fn add(rules: MachineRules) -> io::Result<()> {
 }
 
 /// Removes the rules that [`add`] has made.
-pub(super) fn remove(rules: MachineRules) -> io::Result<()> {
+pub(super) fn remove(rules: HostRules) -> io::Result<()> {
     let Some(iptables) = Iptables::find() else { return Ok(()) };
     for (name, rules) in rules {
         let chain = iptables.chain(name)?;

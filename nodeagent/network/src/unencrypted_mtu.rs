@@ -21,9 +21,9 @@ struct PathSearch {
 
 /// The searches, by the pod CIDR of the other node.
 #[derive(Debug, Default)]
-pub(crate) struct PlainMtus(BTreeMap<Cidr, PathSearch>);
+pub(crate) struct UnencryptedMtus(BTreeMap<Cidr, PathSearch>);
 
-impl PlainMtus {
+impl UnencryptedMtus {
     /// Replaces the paths. Each has the size in bytes that it should carry. An unchanged path keeps its search, and
     /// after a restart of the agent it begins with the MTU of its route.
     pub(crate) fn set_paths(&mut self, paths: impl Iterator<Item = (Cidr, NextHop, u32)>, existing: &AgentRoutes) {
@@ -86,10 +86,10 @@ mod tests {
     fn only_new_paths_and_busy_nodes_get_large_echoes() {
         let pods: Cidr = "10.42.7.0/24".parse().expect("a range");
         let via = |last: u8| std::iter::once((pods, NextHop::Neighbour([10, 0, 0, last].into()), 1_500));
-        let mut mtus = PlainMtus::default();
+        let mut mtus = UnencryptedMtus::default();
 
         // Makes a round on a path that carries everything, and returns whether the round had any echo.
-        let round = |mtus: &mut PlainMtus, is_reached: bool, pod_packets: u64| {
+        let round = |mtus: &mut UnencryptedMtus, is_reached: bool, pod_packets: u64| {
             let asked = mtus.next_round(is_reached.then_some(pods).into_iter(), pod_packets);
             assert!(!mtus.record(&asked, &asked, pod_packets) && !mtus.is_undecided());
             !asked.is_empty()

@@ -17,11 +17,11 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrStorage, setsockopt, sockopt};
 
 use super::device::{Device, PeerChange};
-use super::paths::{LocalAddress, OwnFacts, PathReport, Paths};
+use super::paths::{LocalAddress, LocalNodeInfo, PathReport, Paths};
 use super::peer::{OwnNode, Peer, link_address, probe_address};
 use crate::Cidr;
 use crate::echo::{EchoSocket, wait_for_input};
-use crate::machine_rules::HELLO_PORT;
+use crate::host_firewall::HELLO_PORT;
 use crate::netlink::Netlink;
 
 /// The most packets that the thread reads from one socket before it does its other work.
@@ -31,11 +31,11 @@ const HELLO_BUFFER_BYTES: usize = 2 << 20;
 /// The pause after an error of the device or of a socket.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The shortest time between two reports of such errors. Each report causes a repair, which may fail in the same way.
-const ALARM_EVERY: Duration = Duration::from_secs(10);
+const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Keeps the device's peers and the paths to them. Dropping it ends the thread and leaves the device as it is.
 #[derive(Debug)]
-pub(crate) struct PathKeeper {
+pub(crate) struct PathMonitor {
     /// The thread ends when this sender is gone.
     requests: Option<SyncSender<Request>>,
     shared: Arc<Shared>,
@@ -50,7 +50,7 @@ struct Shared {
     has_failed: AtomicBool,
 }
 
-/// A call of [`PathKeeper::set_peers`].
+/// A call of [`PathMonitor::set_peers`].
 struct Request {
     own: OwnNode,
     is_behind_nat: bool,
@@ -58,9 +58,9 @@ struct Request {
     done: SyncSender<io::Result<()>>,
 }
 
-impl PathKeeper {
+impl PathMonitor {
     /// Starts the thread in this thread's namespace. The device must have both helper addresses of `pod_cidr`. Its
-    /// peers stay untouched until [`PathKeeper::set_peers`].
+    /// peers stay untouched until [`PathMonitor::set_peers`].
     ///
     /// The thread calls `changed` when the report has changed or the device has failed. `changed` must not block.
     pub(crate) fn start(device: Arc<Device>, pod_cidr: Cidr, changed: impl Fn() + Send + 'static) -> io::Result<Self> {
@@ -120,7 +120,7 @@ pub(super) fn stop_keepalives(device: &Device) -> io::Result<()> {
     device.apply(&kept_alive.map(|peer| stop(peer.key)).collect::<Vec<_>>())
 }
 
-impl Drop for PathKeeper {
+impl Drop for PathMonitor {
     fn drop(&mut self) {
         self.requests = None;
         if let (Ok(_), Some(thread)) = (self.shared.wake.write(1), self.thread.take()) {
@@ -143,7 +143,7 @@ struct Worker {
 
 impl Worker {
     fn run(mut self, requests: &Receiver<Request>) {
-        let mut next_alarm = self.start;
+        let mut next_failure_report = self.start;
         loop {
             // This comes first, so that a later request wakes the thread again. An error means that nobody has called.
             let _ = self.shared.wake.read();
@@ -158,8 +158,8 @@ impl Worker {
             }
 
             if let Err(error) = self.work().and_then(|()| self.wait()) {
-                if Instant::now() >= next_alarm {
-                    next_alarm = Instant::now() + ALARM_EVERY;
+                if Instant::now() >= next_failure_report {
+                    next_failure_report = Instant::now() + FAILURE_REPORT_INTERVAL;
                     tracing::warn!(%error, "the agent cannot keep the paths to other nodes");
                     // The callback makes the agent repair the device and give it its peers again.
                     self.shared.has_failed.store(true, Ordering::Relaxed);
@@ -178,7 +178,7 @@ impl Worker {
     fn set_peers(&mut self, request: &Request) -> io::Result<()> {
         let (device_mtu, _) = self.read_link()?;
         let addresses = local_addresses()?;
-        let own = OwnFacts { node: request.own, is_behind_nat: request.is_behind_nat, addresses, device_mtu };
+        let own = LocalNodeInfo { node: request.own, is_behind_nat: request.is_behind_nat, addresses, device_mtu };
         self.paths.set_peers(self.start.elapsed(), &own, &request.peers, &self.device.peers()?);
         self.publish();
         self.perform()
