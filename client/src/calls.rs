@@ -257,8 +257,8 @@ impl Client {
             dry_run: options.dry_run,
         };
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.evict(request).await };
-        let answer = self.objects(operation.clone(), Retry::NeverSent, request, call).await;
-        let answer = answer.map_err(|error| match error {
+        let response = self.objects(operation.clone(), Retry::NeverSent, request, call).await;
+        let response = response.map_err(|error| match error {
             // A full store gives the same gRPC code. Only the server's message distinguishes the two errors.
             ClientError::TooLarge { operation, message } if message.contains("disruption budget") => {
                 ClientError::Budget { operation, message }
@@ -266,7 +266,7 @@ impl Client {
             error => error,
         })?;
         let missing = || ClientError::Answer { operation: operation.clone(), message: "it has no object".to_owned() };
-        Ok((typed(answer.object.ok_or_else(missing)?, || operation)?, answer.gone))
+        Ok((typed(response.object.ok_or_else(missing)?, || operation)?, response.gone))
     }
 
     /// Reads when the stages of a pod's startup happened. The pod's status lacks these times.
@@ -426,8 +426,8 @@ impl Client {
             let all = Operation::new("create", format!("{} objects", operations.len()));
 
             match self.objects(all, Retry::NeverSent, request.clone(), call).await {
-                Ok(answer) => {
-                    let mut results = answer.results.into_iter();
+                Ok(response) => {
+                    let mut results = response.results.into_iter();
                     let creation_outcome = |operation| match results.next() {
                         Some(result) => creation_outcome(operation, result),
                         None => {
@@ -552,9 +552,9 @@ impl Client {
                 resource_version: options.resource_version.clone(),
             };
             let call = |mut api: ObjectsClient<Transport>, request| async move { api.delete(request).await };
-            let answer = self.objects(operation.clone(), Retry::NeverSent, request, call).await?;
+            let response = self.objects(operation.clone(), Retry::NeverSent, request, call).await?;
             let missing = || ClientError::Answer { operation, message: "it has no object".to_owned() };
-            Ok((answer.object.ok_or_else(missing)?, answer.gone))
+            Ok((response.object.ok_or_else(missing)?, response.gone))
         })
     }
 
@@ -576,8 +576,8 @@ impl Client {
                 allow_stale: query.allow_stale,
             };
             let call = |mut api: ObjectsClient<Transport>, request| async move { api.list(request).await };
-            let answer = self.objects(listing(kind, query), Retry::Always, request, call).await?;
-            Ok(Page { items: answer.items, revision: answer.revision, next: answer.r#continue })
+            let response = self.objects(listing(kind, query), Retry::Always, request, call).await?;
+            Ok(Page { items: response.items, revision: response.revision, next: response.r#continue })
         })
     }
 
@@ -593,13 +593,13 @@ impl Client {
         let operation = Operation::new("bind", format!("{item_count} pods"));
         let api = |channel| SchedulingClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let call = |channel| async { api(channel).bind_batch(request.clone()).await };
-        let answer = self.call(operation.clone(), Retry::NeverSent, call).await?;
-        if answer.results.len() != item_count {
-            let message = format!("{} results for {item_count} items", answer.results.len());
+        let response = self.call(operation.clone(), Retry::NeverSent, call).await?;
+        if response.results.len() != item_count {
+            let message = format!("{} results for {item_count} items", response.results.len());
             return Err(ClientError::Answer { operation, message });
         }
 
-        Ok(answer)
+        Ok(response)
     }
 
     /// Reports why pods stay pending.

@@ -139,8 +139,8 @@ pub fn stand_ins<'a>(workloads: impl IntoIterator<Item = &'a Object>, pods: &[&P
     let mut all: Vec<Pod> = workloads.into_iter().filter(may_lack_pods).flat_map(pods_of).collect();
     if !all.is_empty() {
         let active = pods.iter().copied().filter(|pod| !pod.is_terminal() && !pod.is_terminating());
-        let taken: HashSet<String> = active.filter_map(place_of).collect();
-        all.retain(|pod| replica_key(pod).is_none_or(|place| !taken.contains(&place)));
+        let taken: HashSet<String> = active.filter_map(replica_key).collect();
+        all.retain(|pod| replica_key(pod).is_none_or(|key| !taken.contains(&key)));
     }
 
     all

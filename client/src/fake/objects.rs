@@ -392,12 +392,12 @@ impl Shared {
 
             loop {
                 changed.mark_unchanged();
-                let (pending_events, lag) = {
+                let (batch, lag) = {
                     let state = shared.lock();
                     (pending_events(&state, &selection, epoch, &mut cursor), state.lag)
                 };
 
-                for item in pending_events {
+                for item in batch {
                     tokio::time::sleep(lag).await;
                     let last = item.is_err();
                     if sender.send(item).await.is_err() || last {

@@ -49,7 +49,7 @@ impl Shutdown {
     pub async fn requested(&self) {
         let mut receiver = self.0.clone();
         // An error means that the trigger was dropped, which also starts the shutdown.
-        let _ = receiver.wait_for(|asked| *asked).await;
+        let _ = receiver.wait_for(|requested| *requested).await;
     }
 
     /// Whether the shutdown has started.

@@ -26,7 +26,7 @@ pub fn for_creation(mut object: Object) -> Object {
 }
 
 /// Whether an object comes from a running cluster. It does if it has a uid, because only servers set the uid.
-pub(super) fn is_one(node: &Node) -> bool {
+pub(super) fn is_exported(node: &Node) -> bool {
     let uid = field(node, "metadata").and_then(|meta| field(meta, "uid"));
     matches!(uid, Some(Node { tree: Tree::Text(uid), .. }) if !uid.is_empty())
 }

@@ -237,7 +237,7 @@ fn unknown_kind(kind: &str) -> String {
 /// Reads an object that was written by hand or exported from a running cluster (`kubectl get -o yaml`). The module
 /// `export` recognises an export, which may contain fields that the cluster has added.
 fn read_manifest_or_export(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
-    if !export::is_one(node) {
+    if !export::is_exported(node) {
         return read_object(checker, kind, node);
     }
 
