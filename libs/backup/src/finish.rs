@@ -127,9 +127,9 @@ impl Repository {
             nodes.insert(name.into_bytes(), node);
         }
 
-        let mut outline = TreeBuilder::new(self.files.may_compress);
-        nodes.into_values().try_for_each(|node| outline.add(0, node, &mut writer))?;
-        let top = outline.finish(&mut writer)?;
+        let mut tree_builder = TreeBuilder::new(self.files.may_compress);
+        nodes.into_values().try_for_each(|node| tree_builder.add(0, node, &mut writer))?;
+        let top = tree_builder.finish(&mut writer)?;
         writer.finish().map(|_| top)
     }
 }

@@ -226,14 +226,15 @@ fn damaged_messages_cause_no_panic_and_no_change() {
         |operation: u8, name: &str, body: &[u8]| [vec![operation], field(name.as_bytes()), field(body)].concat();
     let requests =
         [request(1, "data", b""), request(2, "config", &range), request(3, "config", b"x"), request(4, "config", b"")];
-    let answer = [vec![0], field(&[&3u64.to_be_bytes()[..], &field(b"name")].concat())].concat();
+    let response = [vec![0], field(&[&3u64.to_be_bytes()[..], &field(b"name")].concat())].concat();
     let mut served = 0;
     let mut listed = 0;
 
     for seed in 0..3000 {
         let mut random = fastrand::Rng::with_seed(seed);
         served += u32::from(serve(&*storage, &damage(&mut random, requests.concat())[..], io::sink()).is_ok());
-        listed += u32::from(remote(Cursor::new(damage(&mut random, answer.clone())), io::sink()).list("data").is_ok());
+        listed +=
+            u32::from(remote(Cursor::new(damage(&mut random, response.clone())), io::sink()).list("data").is_ok());
         assert_eq!(storage.read("config", None).unwrap(), "abc", "seed {seed}");
     }
 

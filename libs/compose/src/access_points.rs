@@ -57,13 +57,13 @@ impl<'a> ProjectAccessPoints<'a> {
         let first = &member.service.ports.first()?.location;
         if member.has_network_mode("host") || networks::is_isolated(draft, member) {
             let reason = "Docker publishes no port with `network_mode: host` or `none`, or with only internal networks";
-            draft.findings.without_effect(first, member.key("ports"), reason);
+            draft.diagnostics.without_effect(first, member.key("ports"), reason);
             return None;
         }
 
         if let Some(port) = member.service.ports.get(MAX_PORTS) {
             let message = format!("want at most {MAX_PORTS} ports: for a larger range, use `network_mode: host`");
-            draft.findings.refuse(&port.location, member.key("ports"), message);
+            draft.diagnostics.refuse(&port.location, member.key("ports"), message);
             return None;
         }
 
@@ -127,7 +127,7 @@ impl<'a> ProjectAccessPoints<'a> {
 
         match mapping.host_ip.map(|address| address.to_canonical()) {
             Some(address) if address.is_loopback() => {
-                draft.findings.note(
+                draft.diagnostics.note(
                     location,
                     key,
                     "a port on a loopback address is not published. `minictl port-forward` reaches it",
@@ -142,14 +142,14 @@ impl<'a> ProjectAccessPoints<'a> {
             Some(address) if !address.is_unspecified() => {
                 let message = "a published port answers at all addresses of all nodes: remove the address, or write \
                                127.0.0.1 to keep the port closed";
-                draft.findings.refuse(location, key, message);
+                draft.diagnostics.refuse(location, key, message);
                 return None;
             }
             _ => {}
         }
 
         if mapping.is_host_mode {
-            draft.findings.note(location, &key, "`mode: host` has no effect: every node answers at the port");
+            draft.diagnostics.note(location, &key, "`mode: host` has no effect: every node answers at the port");
         }
 
         let Some(range) = range else { return Some(None) };
@@ -158,9 +158,9 @@ impl<'a> ProjectAccessPoints<'a> {
             if member.extension.hosts.is_empty() {
                 let message = "the gateway needs the ports 80 and 443 for the hosts of x-minipod: give this service a \
                                host too, or another port";
-                draft.findings.refuse(location, key, message);
+                draft.diagnostics.refuse(location, key, message);
             } else {
-                draft.findings.note(
+                draft.diagnostics.note(
                     location,
                     key,
                     "the gateway has this port, so the service answers there only for its hosts",
@@ -173,7 +173,7 @@ impl<'a> ProjectAccessPoints<'a> {
             None => return Some(Some(port)),
             // Files name a port twice for IPv4 and IPv6.
             Some(same) if same == (member.name, target) => {}
-            Some((other, _)) => draft.findings.refuse(
+            Some((other, _)) => draft.diagnostics.refuse(
                 location,
                 key,
                 format!("the service {other} has this port already: choose another"),
@@ -192,7 +192,7 @@ impl<'a> ProjectAccessPoints<'a> {
             known_ports(member).iter().filter(|port| port.1 == PortProtocol::Tcp).map(|port| port.0).collect();
         let only = tcp.first().copied().filter(|_| tcp.len() == 1);
         let Some(port) = extension.port.or(only).or(tcp.contains(&HTTP_PORT).then_some(HTTP_PORT)) else {
-            draft.findings.refuse(
+            draft.diagnostics.refuse(
                 location,
                 member.key(KEY),
                 "want `port` beside it, with the container's port for HTTP",
@@ -201,11 +201,15 @@ impl<'a> ProjectAccessPoints<'a> {
         };
 
         if leader.has_network_mode("none") {
-            draft.findings.refuse(location, member.key(KEY), "the service has no network: remove `network_mode: none`");
+            draft.diagnostics.refuse(
+                location,
+                member.key(KEY),
+                "the service has no network: remove `network_mode: none`",
+            );
         } else if leader.has_network_mode("host") {
             let message =
                 format!("an administrator must run `minictl gateway set host-network-backends={}`", draft.namespace);
-            draft.findings.note(location, member.key(KEY), message);
+            draft.diagnostics.note(location, member.key(KEY), message);
         }
 
         // The Service with the service's own name may list pods that are not ready.
@@ -222,7 +226,7 @@ impl<'a> ProjectAccessPoints<'a> {
 
         for Located { value: host, location, .. } in &extension.hosts {
             if let Some(other) = self.routes.insert((host.clone(), path.to_owned()), member.name) {
-                draft.findings.refuse(
+                draft.diagnostics.refuse(
                     location,
                     member.key(KEY),
                     format!("the service {other} has this host already: add a `path`"),

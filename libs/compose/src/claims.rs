@@ -54,8 +54,8 @@ pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a
     let mut claims = BTreeMap::new();
     for (name, volume) in &draft.project.volumes {
         let key = format!("volumes.{name}");
-        let findings = &mut draft.findings;
-        let extension = VolumeExtension::read(volume.minipod.as_ref(), format!("{key}.x-minipod"), findings);
+        let diagnostics = &mut draft.diagnostics;
+        let extension = VolumeExtension::read(volume.minipod.as_ref(), format!("{key}.x-minipod"), diagnostics);
         if volume.external {
             let claim = object_name(volume.name.as_ref().map_or(name, |name| &name.value));
             let advice = format!("is external: create the PersistentVolumeClaim {claim}, or remove `external`");
@@ -66,7 +66,7 @@ pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a
                 &[],
             );
             if let Some(section) = &volume.minipod {
-                findings.without_effect(&section.location, format!("{key}.x-minipod"), "the volume is external");
+                diagnostics.without_effect(&section.location, format!("{key}.x-minipod"), "the volume is external");
             }
 
             claims.insert(name.as_str(), claim);
@@ -77,14 +77,14 @@ pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a
         if let Some(option) = driver.chain(volume.driver_opts.values()).next() {
             let message = "drivers and their options are not supported: mount a path of the node, name a StorageClass \
                            in `x-minipod: {class: NAME}`, or create a claim and write `external: true`";
-            findings.refuse(&option.location, &key, message);
+            diagnostics.refuse(&option.location, &key, message);
         }
 
         if let Some(own_name) = &volume.name {
-            findings.without_effect(&own_name.location, format!("{key}.name"), "the claim is named after the key");
+            diagnostics.without_effect(&own_name.location, format!("{key}.name"), "the claim is named after the key");
         }
         if let Some(label) = volume.labels.values().next() {
-            findings.without_effect(&label.location, format!("{key}.labels"), LABELS);
+            diagnostics.without_effect(&label.location, format!("{key}.labels"), LABELS);
         }
 
         let claim = label_of(&[name]);
@@ -126,7 +126,7 @@ pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], p
                 && pod.spec.node_selector.entry(NODE_LABEL.to_owned()).or_insert_with(|| node.clone()) != node
             {
                 let message = "shares volumes with a service that names another node: name the same node";
-                draft.findings.refuse(&leader.service.location, leader.key(""), message);
+                draft.diagnostics.refuse(&leader.service.location, leader.key(""), message);
             }
         }
     }

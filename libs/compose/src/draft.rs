@@ -25,7 +25,7 @@ pub(crate) struct ProjectDraft<'a> {
     pub namespace: String,
     pub files: &'a dyn LocalFiles,
     pub volume_defaults: VolumeExtension,
-    pub findings: Diagnostics,
+    pub diagnostics: Diagnostics,
     pub objects: ComposeObjectSet,
 }
 
@@ -39,7 +39,7 @@ impl ProjectDraft<'_> {
     }
 
     pub fn add(&mut self, draft: DraftObject, users: &[&str]) {
-        self.objects.add(draft, users, &mut self.findings);
+        self.objects.add(draft, users, &mut self.diagnostics);
     }
 }
 

@@ -46,16 +46,16 @@ type UntypedEntry = Located<UntypedValue>;
 struct SectionReader<'a> {
     key: String,
     entries: &'a [(String, UntypedEntry)],
-    findings: &'a mut Diagnostics,
+    diagnostics: &'a mut Diagnostics,
 }
 
 impl<'a> SectionReader<'a> {
-    fn open(section: Option<&'a UntypedEntry>, key: String, known: &[&str], findings: &'a mut Diagnostics) -> Self {
+    fn open(section: Option<&'a UntypedEntry>, key: String, known: &[&str], diagnostics: &'a mut Diagnostics) -> Self {
         let entries = match section {
             Some(Located { value: UntypedValue::Map(entries), .. }) => entries.as_slice(),
             None | Some(Located { value: UntypedValue::Null, .. }) => &[],
             Some(other) => {
-                findings.refuse(&other.location, &key, format!("want a map with keys of {}", known.join(", ")));
+                diagnostics.refuse(&other.location, &key, format!("want a map with keys of {}", known.join(", ")));
                 &[]
             }
         };
@@ -65,10 +65,10 @@ impl<'a> SectionReader<'a> {
                 Some(meant) => format!("did you mean {meant}?"),
                 None => format!("want one of {}", known.join(", ")),
             };
-            findings.refuse(&entry.location, format!("{key}.{name}"), format!("unknown key, {advice}"));
+            diagnostics.refuse(&entry.location, format!("{key}.{name}"), format!("unknown key, {advice}"));
         }
 
-        Self { key, entries, findings }
+        Self { key, entries, diagnostics }
     }
 
     fn entry(&self, name: &str) -> Option<&'a UntypedEntry> {
@@ -85,14 +85,14 @@ impl<'a> SectionReader<'a> {
     ) -> Option<Located<String>> {
         let key = format!("{}.{name}", self.key);
         let UntypedValue::Text(text) = &entry.value else {
-            self.findings.refuse(&entry.location, key, format!("want {wanted}"));
+            self.diagnostics.refuse(&entry.location, key, format!("want {wanted}"));
             return None;
         };
 
         let text =
             Located { value: text.clone(), location: entry.location.clone(), from_variable: entry.from_variable };
         if !is_valid(&text.value) {
-            self.findings.want(&text, key, wanted);
+            self.diagnostics.want(&text, key, wanted);
             return None;
         }
         Some(text)
@@ -115,7 +115,7 @@ impl<'a> SectionReader<'a> {
     fn only_beside(&mut self, needed: &str, names: &[&str]) {
         for name in names {
             if let (Some(entry), None) = (self.entry(name), self.entry(needed)) {
-                self.findings.refuse(
+                self.diagnostics.refuse(
                     &entry.location,
                     format!("{}.{name}", self.key),
                     format!("want `{needed}` beside it"),
@@ -144,9 +144,9 @@ fn is_schedule(text: &str) -> bool {
 }
 
 impl ServiceExtension {
-    pub fn read(section: Option<&UntypedEntry>, key: String, findings: &mut Diagnostics) -> Self {
+    pub fn read(section: Option<&UntypedEntry>, key: String, diagnostics: &mut Diagnostics) -> Self {
         let known = ["host", "port", "path", "sleep", "sleep_depth", "one_off", "rollback", "node"];
-        let mut reader = SectionReader::open(section, key, &known, findings);
+        let mut reader = SectionReader::open(section, key, &known, diagnostics);
         reader.only_beside("host", &["port", "path"]);
         reader.only_beside("sleep", &["sleep_depth"]);
         let hosts = match reader.entry("host") {
@@ -171,8 +171,8 @@ impl ServiceExtension {
 }
 
 impl VolumeExtension {
-    pub fn read(section: Option<&UntypedEntry>, key: String, findings: &mut Diagnostics) -> Self {
-        let mut reader = SectionReader::open(section, key, &["size", "class"], findings);
+    pub fn read(section: Option<&UntypedEntry>, key: String, diagnostics: &mut Diagnostics) -> Self {
+        let mut reader = SectionReader::open(section, key, &["size", "class"], diagnostics);
         // Compose writes 500m for megabytes, and a quantity means thousandths by it.
         let is_size = |text: &str| text.parse::<Quantity>().is_ok_and(|size| size.value_ceil() >= 1_000_000);
         Self {
@@ -183,24 +183,24 @@ impl VolumeExtension {
 }
 
 impl ProjectExtension {
-    pub fn read(section: Option<&UntypedEntry>, findings: &mut Diagnostics) -> Self {
-        let reader = SectionReader::open(section, "x-minipod".to_owned(), &["backup", "volumes"], findings);
+    pub fn read(section: Option<&UntypedEntry>, diagnostics: &mut Diagnostics) -> Self {
+        let reader = SectionReader::open(section, "x-minipod".to_owned(), &["backup", "volumes"], diagnostics);
         let backup = reader.entry("backup").cloned();
         let volumes = reader.entry("volumes").cloned();
         Self {
-            backup: backup.map(|backup| (backup.location.clone(), backup_plan(&backup, findings))),
-            volumes: VolumeExtension::read(volumes.as_ref(), "x-minipod.volumes".to_owned(), findings),
+            backup: backup.map(|backup| (backup.location.clone(), backup_plan(&backup, diagnostics))),
+            volumes: VolumeExtension::read(volumes.as_ref(), "x-minipod.volumes".to_owned(), diagnostics),
         }
     }
 }
 
-fn backup_plan(section: &UntypedEntry, findings: &mut Diagnostics) -> PlanSpec {
+fn backup_plan(section: &UntypedEntry, diagnostics: &mut Diagnostics) -> PlanSpec {
     const KEY: &str = "x-minipod.backup";
     let known = ["destination", "schedule", "time_zone", "keep", "keep_daily", "keep_weekly", "keep_monthly"];
-    let mut reader = SectionReader::open(Some(section), KEY.to_owned(), &known, findings);
+    let mut reader = SectionReader::open(Some(section), KEY.to_owned(), &known, diagnostics);
     if reader.entry("destination").is_none() || reader.entry("schedule").is_none() {
         let wanted = "want a destination and a schedule, as in {destination: nas, schedule: \"0 3 * * *\"}";
-        reader.findings.refuse(&section.location, KEY, wanted);
+        reader.diagnostics.refuse(&section.location, KEY, wanted);
     }
 
     let destination = reader.text("destination", "the name of a backup destination", is_subdomain);

@@ -213,7 +213,12 @@ fn content_object(
 ) -> Option<ContentObject> {
     let key = format!("{section}.{name}");
     for untyped in &content.untyped {
-        unsupported_keys::report_key(unsupported_keys::PROJECT_KEYS, &format!("{key}."), untyped, &mut draft.findings);
+        unsupported_keys::report_key(
+            unsupported_keys::PROJECT_KEYS,
+            &format!("{key}."),
+            untyped,
+            &mut draft.diagnostics,
+        );
     }
 
     let is_secret = section == "secrets" || content.source.from_variable;
@@ -230,12 +235,16 @@ fn content_object(
         }
         ContentSource::Text(text) => SmallFile { path: String::new(), bytes: text.clone().into_bytes(), mode: 0o444 },
         ContentSource::File(path) => SmallFile::read(draft.files, path)
-            .map_err(|message| draft.findings.refuse(&content.source.location, &key, message))
+            .map_err(|message| draft.diagnostics.refuse(&content.source.location, &key, message))
             .ok()?,
     };
 
     if let Some(own_name) = &content.name {
-        draft.findings.without_effect(&own_name.location, format!("{key}.name"), "the object is named after the key");
+        draft.diagnostics.without_effect(
+            &own_name.location,
+            format!("{key}.name"),
+            "the object is named after the key",
+        );
     }
 
     let kind = kind_for(is_secret || file.looks_secret());
@@ -271,7 +280,7 @@ pub(crate) fn mount_contents(
             if [uid, gid].into_iter().flatten().any(|id| *id != 0) {
                 let message =
                     "uid and gid have no effect: the file belongs to root, and every user of the container may read it";
-                draft.findings.note(location, member.key(section), message);
+                draft.diagnostics.note(location, member.key(section), message);
                 mode |= 0o044;
             }
 

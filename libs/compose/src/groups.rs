@@ -39,9 +39,9 @@ impl<'a> ServiceGroup<'a> {
 }
 
 /// The groups, each after those that it depends on.
-pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut Diagnostics) -> Vec<ServiceGroup<'a>> {
+pub(crate) fn in_order<'a>(project: &'a ComposeProject, diagnostics: &mut Diagnostics) -> Vec<ServiceGroup<'a>> {
     if let Some(service) = project.services.values().nth(MAX_SERVICES) {
-        findings.refuse(
+        diagnostics.refuse(
             &service.location,
             "services",
             format!("want at most {MAX_SERVICES} services: split the project"),
@@ -52,12 +52,12 @@ pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut Diagnosti
     let mut by_leader: BTreeMap<&str, Vec<PodMember>> = BTreeMap::new();
     for (name, service) in &project.services {
         let key = format!("services.{name}");
-        let extension = ServiceExtension::read(service.minipod.as_ref(), format!("{key}.x-minipod"), findings);
+        let extension = ServiceExtension::read(service.minipod.as_ref(), format!("{key}.x-minipod"), diagnostics);
         let member = PodMember { name, id: object_name(name), service, extension };
         if name.contains('.') || dns_label(&member.id).is_err() {
             let wanted = "no other service could call this name: want at most 63 letters, digits, '-' and '_', \
                           beginning and ending with a letter or digit";
-            findings.refuse(&service.location, key, wanted);
+            diagnostics.refuse(&service.location, key, wanted);
         }
 
         let leader = network_owner(project, name);
@@ -75,10 +75,10 @@ pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut Diagnosti
     }
 
     let groups = by_leader.into_values().map(|members| {
-        check_members(&members, &awaited, findings);
+        check_members(&members, &awaited, diagnostics);
         ServiceGroup { is_one_off: members.len() == 1 && is_one_off(&members[0], &awaited), members }
     });
-    sorted(groups.collect(), findings)
+    sorted(groups.collect(), diagnostics)
 }
 
 #[derive(Default)]
@@ -111,18 +111,18 @@ fn is_one_off(member: &PodMember, awaited: &AwaitedNames) -> bool {
     })
 }
 
-fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut Diagnostics) {
+fn check_members(members: &[PodMember], awaited: &AwaitedNames, diagnostics: &mut Diagnostics) {
     for (position, member) in members.iter().enumerate() {
         let service = member.service;
         let extension = &member.extension;
         let must_end = awaited.to_complete.contains(member.name);
         if must_end && extension.one_off == Some(false) {
             let message = "is false, but another service waits for the end of this one: remove one of the two";
-            findings.refuse(&service.location, member.key("x-minipod.one_off"), message);
+            diagnostics.refuse(&service.location, member.key("x-minipod.one_off"), message);
         }
         if members.len() > 1 && (must_end || extension.one_off == Some(true)) {
             let message = "a one-off service cannot share a network by network_mode: use `networks`";
-            findings.refuse(&service.location, member.key(""), message);
+            diagnostics.refuse(&service.location, member.key(""), message);
         }
 
         let has_keys_of_pod = extension.sleep.is_some()
@@ -139,12 +139,12 @@ fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut D
                  to that service",
                 members[0].name
             );
-            findings.refuse(&service.location, member.key(""), message);
+            diagnostics.refuse(&service.location, member.key(""), message);
         }
     }
 }
 
-fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut Diagnostics) -> Vec<ServiceGroup<'a>> {
+fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, diagnostics: &mut Diagnostics) -> Vec<ServiceGroup<'a>> {
     let mut position_of = BTreeMap::new();
     for (position, group) in groups.iter().enumerate() {
         position_of.extend(group.names().into_iter().map(|name| (name, position)));
@@ -178,7 +178,7 @@ fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut Diagnostics) -> Vec<
             "{} share a pod and start together, so their dependencies form a circle: remove one from depends_on",
             group.names().join(" and ")
         );
-        findings.refuse(&group.leader().service.location, group.leader().key(""), message);
+        diagnostics.refuse(&group.leader().service.location, group.leader().key(""), message);
     }
 
     ordered

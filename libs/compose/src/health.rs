@@ -43,7 +43,7 @@ pub(crate) fn probes(
     member: &PodMember,
     container: &mut Container,
     hidden: &mut BTreeMap<String, String>,
-    findings: &mut Diagnostics,
+    diagnostics: &mut Diagnostics,
 ) {
     let Some(written) = &member.service.healthcheck else { return };
     let check = &written.value;
@@ -51,7 +51,7 @@ pub(crate) fn probes(
         HealthTest::Disabled => return,
         HealthTest::OfImage => {
             let reason = "minipod does not run the HEALTHCHECK of an image. Add `test`";
-            return findings.without_effect(&written.location, member.key("healthcheck"), reason);
+            return diagnostics.without_effect(&written.location, member.key("healthcheck"), reason);
         }
         HealthTest::Command(words) => words.clone(),
         HealthTest::Shell(words) => {
@@ -67,7 +67,7 @@ pub(crate) fn probes(
             hidden.insert(HIDDEN_CHECK.to_owned(), std::mem::replace(script, silent));
         }
         // Nodes replace no variables in a probe, and the image may lack a shell.
-        _ => findings.note(&written.location, member.key("healthcheck"), VISIBLE_VARIABLE),
+        _ => diagnostics.note(&written.location, member.key("healthcheck"), VISIBLE_VARIABLE),
     }
 
     let readiness = Probe {

@@ -116,7 +116,7 @@ impl MountTranslator<'_, '_> {
         let member = self.member;
         let service = self.member.service;
         for source in service.volumes_from.iter().filter(|source| source.value.starts_with("container:")) {
-            self.draft.findings.want(source, member.key("volumes_from"), "a service of this project");
+            self.draft.diagnostics.want(source, member.key("volumes_from"), "a service of this project");
         }
 
         let mounts = with_inherited(self.draft.project, member.name);
@@ -135,7 +135,7 @@ impl MountTranslator<'_, '_> {
             if !is_privileged || !device.source.starts_with('/') {
                 let message = "only a privileged container can open a device of the node: name a path and add \
                                `privileged: true`, or use `gpus`";
-                self.draft.findings.refuse(location, member.key("devices"), message);
+                self.draft.diagnostics.refuse(location, member.key("devices"), message);
             } else if !mounts.contains_key(device.target.as_str()) {
                 // A privileged container has all devices of its node under their own names.
                 if device.source != device.target {
@@ -158,11 +158,11 @@ impl MountTranslator<'_, '_> {
     }
 
     fn note(&mut self, mount: &Located<ServiceMount>, message: &str) {
-        self.draft.findings.note(&mount.location, self.member.key("volumes"), message);
+        self.draft.diagnostics.note(&mount.location, self.member.key("volumes"), message);
     }
 
     fn refuse(&mut self, mount: &Located<ServiceMount>, message: &str) {
-        self.draft.findings.refuse(&mount.location, self.member.key("volumes"), message);
+        self.draft.diagnostics.refuse(&mount.location, self.member.key("volumes"), message);
     }
 
     fn mount(&mut self, owner: &str, mount: &Located<ServiceMount>) {

@@ -46,23 +46,23 @@ fn is_harmless_option(untyped: &UntypedKey) -> bool {
 
 /// Judges the keys of the project's `networks`.
 pub(crate) fn check_all(draft: &mut ProjectDraft) {
-    let findings = &mut draft.findings;
+    let diagnostics = &mut draft.diagnostics;
     for (name, network) in &draft.project.networks {
         let key = format!("networks.{name}");
         for untyped in &network.untyped {
             if is_harmless_option(untyped) {
-                findings.without_effect(
+                diagnostics.without_effect(
                     &untyped.value.location,
                     format!("{key}.driver_opts"),
                     "all pods have one network",
                 );
             } else {
-                unsupported_keys::report_key(unsupported_keys::PROJECT_KEYS, &format!("{key}."), untyped, findings);
+                unsupported_keys::report_key(unsupported_keys::PROJECT_KEYS, &format!("{key}."), untyped, diagnostics);
             }
         }
 
         if let Some(driver) = network.driver.as_ref().filter(|driver| !matches!(&*driver.value, "bridge" | "overlay")) {
-            findings.want(
+            diagnostics.want(
                 driver,
                 format!("{key}.driver"),
                 "bridge or overlay. For the node's network, use `network_mode: host`",
@@ -71,10 +71,10 @@ pub(crate) fn check_all(draft: &mut ProjectDraft) {
 
         if network.external {
             let message = "the pods of every namespace can join this network. Other projects call SERVICE.PROJECT";
-            findings.note(&network.location, key, message);
+            diagnostics.note(&network.location, key, message);
         } else if let Some(own_name) = &network.name {
             let reason = "to share a network, write `external: true` in all projects";
-            findings.without_effect(&own_name.location, format!("{key}.name"), reason);
+            diagnostics.without_effect(&own_name.location, format!("{key}.name"), reason);
         }
     }
 }
@@ -100,7 +100,7 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
             }
             // On Docker's own bridge, a container is apart from the networks of the project.
             "none" | "bridge" | "default" => {}
-            _ => draft.findings.want(mode, leader.key("network_mode"), "host, none, bridge or service:NAME"),
+            _ => draft.diagnostics.want(mode, leader.key("network_mode"), "host, none, bridge or service:NAME"),
         }
     }
 
@@ -143,7 +143,7 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
 }
 
 /// Translates `extra_hosts` and the keys `dns*`. `has_peers` says whether the service can call others by their names.
-pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, findings: &mut Diagnostics) {
+pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     let service = member.service;
     for entry in &service.extra_hosts {
         if entry.value.address.parse::<IpAddr>().is_ok() {
@@ -151,7 +151,7 @@ pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, 
             pod.spec.host_aliases.push(HostAlias { ip: entry.value.address.clone(), hostnames });
         } else {
             let message = "want an IP address. Instead of host-gateway, write the address of the machine that you mean";
-            findings.refuse(&entry.location, member.key("extra_hosts"), message);
+            diagnostics.refuse(&entry.location, member.key("extra_hosts"), message);
         }
     }
 
@@ -159,7 +159,7 @@ pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, 
         if has_peers {
             let message = "with other nameservers, the service would not find the other services: remove it, and \
                            give the nameservers to the agent's --resolv-conf";
-            findings.refuse(&server.location, member.key("dns"), message);
+            diagnostics.refuse(&server.location, member.key("dns"), message);
         }
         pod.spec.dns_policy = "None".to_owned();
         pod.spec.dns_config.get_or_insert_default().nameservers.push(server.value.clone());

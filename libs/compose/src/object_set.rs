@@ -37,7 +37,7 @@ pub(crate) struct ComposeObjectSet {
 
 impl ComposeObjectSet {
     /// Adds an object that the services `users` need.
-    pub fn add(&mut self, draft: DraftObject, users: &[&str], findings: &mut Diagnostics) {
+    pub fn add(&mut self, draft: DraftObject, users: &[&str], diagnostics: &mut Diagnostics) {
         self.add_users(draft.kind, &draft.name, users);
         let position = *self.positions.entry((draft.kind.name(), draft.name.clone())).or_insert(self.drafts.len());
         match self.drafts.get(position) {
@@ -46,7 +46,7 @@ impl ComposeObjectSet {
             Some(first) => {
                 let message =
                     format!("its {} gets the same name as that of {}: rename one of them", draft.kind, first.key);
-                findings.refuse(&draft.location, draft.key, message);
+                diagnostics.refuse(&draft.location, draft.key, message);
             }
         }
     }
@@ -65,7 +65,11 @@ impl ComposeObjectSet {
     }
 
     /// The objects in the order of their creation.
-    pub fn finish(mut self, namespace: &str, findings: &mut Diagnostics) -> (Vec<PlannedObject>, Vec<ExternalObject>) {
+    pub fn finish(
+        mut self,
+        namespace: &str,
+        diagnostics: &mut Diagnostics,
+    ) -> (Vec<PlannedObject>, Vec<ExternalObject>) {
         let users_of = |key: &ObjectKey| self.users.get(key).into_iter().flatten().cloned().collect::<Vec<_>>();
         self.drafts.sort_by_key(|draft| rank(draft.kind));
         let mut objects = Vec::new();
@@ -75,7 +79,7 @@ impl ComposeObjectSet {
                     objects
                         .push(PlannedObject { object, services: users_of(&(draft.kind.name(), draft.name.clone())) });
                 }
-                Err(problems) => problems.iter().for_each(|problem| refuse_invalid(draft, problem, findings)),
+                Err(problems) => problems.iter().for_each(|problem| refuse_invalid(draft, problem, diagnostics)),
             }
         }
 
@@ -127,9 +131,9 @@ fn checked_object(draft: &mut DraftObject, namespace: &str) -> Result<Object, Ve
     if problems.is_empty() { Ok(object) } else { Err(problems) }
 }
 
-fn refuse_invalid(draft: &DraftObject, problem: &Problem, findings: &mut Diagnostics) {
+fn refuse_invalid(draft: &DraftObject, problem: &Problem, diagnostics: &mut Diagnostics) {
     // The message begins with the value in quotes, and the value may be that of a variable.
     let rule = problem.message.rsplit('"').next().unwrap_or_default().trim_start_matches([':', ',', ' ', '…']);
     let message = format!("its {} would not be valid at {}: {rule}", draft.kind, problem.path);
-    findings.refuse(&draft.location, &draft.key, message.trim_end_matches([':', ' ']));
+    diagnostics.refuse(&draft.location, &draft.key, message.trim_end_matches([':', ' ']));
 }

@@ -27,28 +27,29 @@ pub(crate) struct PodContext<'a> {
 
 pub(crate) fn of_group<'a>(
     draft: &mut ProjectDraft<'a>,
-    around: &mut PodContext<'a>,
+    pod_context: &mut PodContext<'a>,
     group: &ServiceGroup<'a>,
 ) -> PodDraft {
     let mut pod = PodDraft::default();
     let leader = group.leader();
     let names = group.names();
-    let mut open_rules = Vec::from_iter(around.entrances.publish(draft, leader));
+    let mut open_rules = Vec::from_iter(pod_context.entrances.publish(draft, leader));
     for member in &group.members {
         let service = member.service;
-        let findings = &mut draft.findings;
+        let diagnostics = &mut draft.diagnostics;
         pod.annotations.extend(service.annotations.iter().map(|(name, value)| (name.clone(), value.value.clone())));
-        unsupported_keys::of_service(member, &mut pod, findings);
-        resources::select_nodes(member, &mut pod, findings);
-        networks::resolver(member, around.has_peers && !leader.service.networks.is_empty(), &mut pod, findings);
+        unsupported_keys::of_service(member, &mut pod, diagnostics);
+        resources::select_nodes(member, &mut pod, diagnostics);
+        networks::resolver(member, pod_context.has_peers && !leader.service.networks.is_empty(), &mut pod, diagnostics);
 
-        let mut container = process::container(draft, member, around.images, &mut pod);
-        container.security_context = Some(Box::new(security::context(member, &names, &mut pod, &mut draft.findings)));
-        container.resources = resources::requirements(member, &mut draft.findings);
-        MountTranslator { draft, shared: &around.volumes, member, container: &mut container, pod: &mut pod }
+        let mut container = process::container(draft, member, pod_context.images, &mut pod);
+        container.security_context =
+            Some(Box::new(security::context(member, &names, &mut pod, &mut draft.diagnostics)));
+        container.resources = resources::requirements(member, &mut draft.diagnostics);
+        MountTranslator { draft, shared: &pod_context.volumes, member, container: &mut container, pod: &mut pod }
             .mount_all();
-        files::mount_contents(draft, member, &around.contents, (&mut container, &mut pod));
-        open_rules.extend(around.entrances.route(draft, member, leader));
+        files::mount_contents(draft, member, &pod_context.contents, (&mut container, &mut pod));
+        open_rules.extend(pod_context.entrances.route(draft, member, leader));
 
         if let Some(probe) = container.readiness_probe.as_deref().filter(|_| is_awaited_in_pod(member, group)) {
             // The other containers start only when the startup probe of a sidecar has passed.

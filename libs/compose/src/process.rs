@@ -51,17 +51,21 @@ pub(crate) fn container(
     };
     image(draft, member, images, &mut container);
 
-    let findings = &mut draft.findings;
+    let diagnostics = &mut draft.diagnostics;
     if let Some(directory) = service.working_dir.as_ref().filter(|directory| directory.from_variable) {
         let message = "the value of a variable stands in the workload, and not in a Secret";
-        findings.note(&directory.location, member.key("working_dir"), message);
+        diagnostics.note(&directory.location, member.key("working_dir"), message);
     }
 
     let mut hidden = BTreeMap::new();
     for (name, value) in &service.environment {
         if env_name(name).is_err() {
             // A broken line of an env_file can put a part of a secret into the name.
-            findings.refuse(&value.location, member.key("environment"), "want a name of printable ASCII without '='");
+            diagnostics.refuse(
+                &value.location,
+                member.key("environment"),
+                "want a name of printable ASCII without '='",
+            );
         } else if value.from_variable {
             hidden.insert(name.clone(), value.value.clone());
         } else {
@@ -69,10 +73,10 @@ pub(crate) fn container(
         }
     }
 
-    command(member, &mut container, &mut hidden, findings);
-    health::probes(member, &mut container, &mut hidden, findings);
-    hooks(member, &mut container, findings);
-    stop(member, &mut container, pod, findings);
+    command(member, &mut container, &mut hidden, diagnostics);
+    health::probes(member, &mut container, &mut hidden, diagnostics);
+    hooks(member, &mut container, diagnostics);
+    stop(member, &mut container, pod, diagnostics);
     if is_on(&service.init) {
         // The infra container is then process 1, and collects the orphans.
         pod.spec.share_process_namespace = Some(true);
@@ -91,7 +95,7 @@ fn image(draft: &mut ProjectDraft, member: &PodMember, images: &PinnedImages, co
             && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-/:@[]".contains(&byte))
     };
     if let Some(image) = service.image.as_ref().filter(|image| !is_reference(&image.value)) {
-        draft.findings.want(image, member.key("image"), "the name of an image, such as nginx:1.27");
+        draft.diagnostics.want(image, member.key("image"), "the name of an image, such as nginx:1.27");
     }
 
     let pinned = images.get(&name).cloned();
@@ -104,7 +108,7 @@ fn image(draft: &mut ProjectDraft, member: &PodMember, images: &PinnedImages, co
             "missing" | "build" => "IfNotPresent",
             _ => {
                 let reason = "a node pulls only an image that it lacks. Use `always`, or change the tag";
-                draft.findings.without_effect(&policy.location, member.key("pull_policy"), reason);
+                draft.diagnostics.without_effect(&policy.location, member.key("pull_policy"), reason);
                 "IfNotPresent"
             }
         },
@@ -139,7 +143,7 @@ fn command(
     member: &PodMember,
     container: &mut Container,
     hidden: &mut BTreeMap<String, String>,
-    findings: &mut Diagnostics,
+    diagnostics: &mut Diagnostics,
 ) {
     let service = member.service;
     let entrypoint = service.entrypoint.as_ref().filter(|list| !list.value.iter().all(String::is_empty));
@@ -147,7 +151,7 @@ fn command(
         if entrypoint.is_some() { ("entrypoint", entrypoint) } else { ("command", service.command.as_ref()) };
     if let Some(list) = first.filter(|list| list.value.first().is_some_and(|word| is_assignment(word))) {
         let message = "no shell runs this, so NAME=VALUE at its start sets no variable: move it to `environment`";
-        findings.note(&list.location, member.key(key), message);
+        diagnostics.note(&list.location, member.key(key), message);
     }
 
     let arguments = words(service.command.as_ref(), "MINIPOD_COMMAND", hidden);
@@ -155,48 +159,48 @@ fn command(
         Some(entrypoint) if entrypoint.value.iter().all(String::is_empty) => {
             if arguments.is_empty() {
                 let message = "a pod cannot drop the image's entrypoint and keep its command: add `command`";
-                findings.refuse(&entrypoint.location, member.key("entrypoint"), message);
+                diagnostics.refuse(&entrypoint.location, member.key("entrypoint"), message);
             }
             container.command = arguments;
         }
         entrypoint => {
             if let (Some(command), None) = (service.command.as_ref().filter(|_| arguments.is_empty()), entrypoint) {
                 let reason = "the image's command stays. Set `entrypoint` to drop it";
-                findings.without_effect(&command.location, member.key("command"), reason);
+                diagnostics.without_effect(&command.location, member.key("command"), reason);
             }
             (container.command, container.args) = (words(entrypoint.as_ref(), "MINIPOD_ENTRYPOINT", hidden), arguments);
         }
     }
 }
 
-fn hooks(member: &PodMember, container: &mut Container, findings: &mut Diagnostics) {
-    if let Some(handler) = hook(&member.service.post_start, member.key("post_start"), findings) {
+fn hooks(member: &PodMember, container: &mut Container, diagnostics: &mut Diagnostics) {
+    if let Some(handler) = hook(&member.service.post_start, member.key("post_start"), diagnostics) {
         container.lifecycle.get_or_insert_default().post_start = Some(handler);
     }
-    if let Some(handler) = hook(&member.service.pre_stop, member.key("pre_stop"), findings) {
+    if let Some(handler) = hook(&member.service.pre_stop, member.key("pre_stop"), diagnostics) {
         container.lifecycle.get_or_insert_default().pre_stop = Some(handler);
     }
 }
 
-fn hook(hooks: &[Located<LifecycleHook>], key: String, findings: &mut Diagnostics) -> Option<LifecycleHandler> {
+fn hook(hooks: &[Located<LifecycleHook>], key: String, diagnostics: &mut Diagnostics) -> Option<LifecycleHandler> {
     let first = hooks.first()?;
     if let Some(second) = hooks.get(1) {
-        findings.refuse(&second.location, &key, "a container has one such hook: join the commands with sh -c");
+        diagnostics.refuse(&second.location, &key, "a container has one such hook: join the commands with sh -c");
     }
 
     if first.value.user.is_some() || first.value.working_dir.is_some() {
         let message =
             "a hook has the container's user and directory: remove `user` and `working_dir`, or use a one-off service";
-        findings.refuse(&first.location, &key, message);
+        diagnostics.refuse(&first.location, &key, message);
     }
 
     if first.from_variable {
-        findings.note(&first.location, key, health::VISIBLE_VARIABLE);
+        diagnostics.note(&first.location, key, health::VISIBLE_VARIABLE);
     }
     Some(LifecycleHandler { exec: Some(ExecAction { command: first.value.command.clone() }), ..Default::default() })
 }
 
-fn stop(member: &PodMember, container: &mut Container, pod: &mut PodDraft, findings: &mut Diagnostics) {
+fn stop(member: &PodMember, container: &mut Container, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     let grace = member.service.stop_grace_period.as_ref().map_or(DEFAULT_GRACE, |grace| grace.value);
     let longest = &mut pod.spec.termination_grace_period_seconds;
     *longest = (*longest).max(Some(health::whole_seconds(grace).into()));
@@ -206,7 +210,7 @@ fn stop(member: &PodMember, container: &mut Container, pod: &mut PodDraft, findi
     let mut known = SIGNALS.split_whitespace().zip(1_u8..);
     let found = known.find(|(name, number)| *name == written || written.parse() == Ok(*number));
     let Some(name) = found.map(|(name, _)| name).or(written.starts_with("RTM").then_some(written)) else {
-        return findings.want(signal, member.key("stop_signal"), "a signal such as SIGINT");
+        return diagnostics.want(signal, member.key("stop_signal"), "a signal such as SIGINT");
     };
 
     container.lifecycle.get_or_insert_default().stop_signal = format!("SIG{name}");

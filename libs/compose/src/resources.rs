@@ -19,7 +19,7 @@ fn quantities(amounts: &ResourceAmounts) -> impl Iterator<Item = (String, String
         .filter_map(|(name, amount)| Some((name.to_owned(), amount?.to_string())))
 }
 
-pub(crate) fn requirements(member: &PodMember, findings: &mut Diagnostics) -> Option<ResourceRequirements> {
+pub(crate) fn requirements(member: &PodMember, diagnostics: &mut Diagnostics) -> Option<ResourceRequirements> {
     let service = member.service;
     let mut resources = ResourceRequirements { limits: quantities(&service.limits).collect(), ..Default::default() };
 
@@ -31,11 +31,15 @@ pub(crate) fn requirements(member: &PodMember, findings: &mut Diagnostics) -> Op
         let key = member.key("gpus");
         let is_gpu = request.capabilities.iter().any(|capability| capability == "gpu") || request.driver.is_some();
         if !is_gpu || request.driver.as_deref().is_some_and(|driver| driver != "nvidia") {
-            findings.refuse(location, key, "only NVIDIA's GPUs can be requested here: name other devices in `devices`");
+            diagnostics.refuse(
+                location,
+                key,
+                "only NVIDIA's GPUs can be requested here: name other devices in `devices`",
+            );
             continue;
         }
         if request.count.is_none() {
-            findings.note(location, key, "the node chooses the GPUs, and `all` gives one. Use `count` for more");
+            diagnostics.note(location, key, "the node chooses the GPUs, and `all` gives one. Use `count` for more");
         }
 
         gpus =
@@ -49,7 +53,7 @@ pub(crate) fn requirements(member: &PodMember, findings: &mut Diagnostics) -> Op
 }
 
 /// Translates the keys that choose nodes.
-pub(crate) fn select_nodes(member: &PodMember, pod: &mut PodDraft, findings: &mut Diagnostics) {
+pub(crate) fn select_nodes(member: &PodMember, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     let selector = &mut pod.spec.node_selector;
     if let Some(platform) = &member.service.platform {
         let mut parts = platform.value.strip_prefix("linux/").unwrap_or(&platform.value).split('/');
@@ -57,7 +61,7 @@ pub(crate) fn select_nodes(member: &PodMember, pod: &mut PodDraft, findings: &mu
             "" | "linux" => {}
             "amd64" | "x86_64" => _ = selector.insert("kubernetes.io/arch".to_owned(), "amd64".to_owned()),
             "arm64" | "aarch64" => _ = selector.insert("kubernetes.io/arch".to_owned(), "arm64".to_owned()),
-            _ => findings.want(platform, member.key("platform"), "linux/amd64 or linux/arm64"),
+            _ => diagnostics.want(platform, member.key("platform"), "linux/amd64 or linux/arm64"),
         }
     }
 
@@ -66,7 +70,7 @@ pub(crate) fn select_nodes(member: &PodMember, pod: &mut PodDraft, findings: &mu
             Some((label, value)) => _ = selector.insert(label.to_owned(), value.trim().to_owned()),
             None => {
                 let wanted = "node.hostname == NAME or node.labels.KEY == VALUE";
-                findings.want(constraint, member.key("deploy.placement.constraints"), wanted);
+                diagnostics.want(constraint, member.key("deploy.placement.constraints"), wanted);
             }
         }
     }

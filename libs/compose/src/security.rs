@@ -23,7 +23,7 @@ pub(crate) fn context(
     member: &PodMember,
     pod_members: &[&str],
     pod: &mut PodDraft,
-    findings: &mut Diagnostics,
+    diagnostics: &mut Diagnostics,
 ) -> SecurityContext {
     let service = member.service;
     let if_on = |flag: &Option<Located<bool>>| flag.as_ref().is_some_and(|flag| flag.value).then_some(true);
@@ -35,15 +35,15 @@ pub(crate) fn context(
         ..SecurityContext::default()
     };
 
-    let add = capabilities(&service.cap_add, member.key("cap_add"), findings);
-    let mut drop = capabilities(&service.cap_drop, member.key("cap_drop"), findings);
+    let add = capabilities(&service.cap_add, member.key("cap_add"), diagnostics);
+    let mut drop = capabilities(&service.cap_drop, member.key("cap_drop"), diagnostics);
 
     // Docker keeps a capability that both lists name, and a node would drop it.
     drop.retain(|name| name == "ALL" || !add.contains(name));
     context.capabilities = (!add.is_empty() || !drop.is_empty()).then_some(Capabilities { add, drop });
-    user(member, &mut context, pod, findings);
+    user(member, &mut context, pod, diagnostics);
     for option in &service.security_opt {
-        security_option(member, option, &mut context, findings);
+        security_option(member, option, &mut context, diagnostics);
     }
     for (name, value) in &service.sysctls {
         let sysctls = &mut pod.spec.security_context.get_or_insert_default().sysctls;
@@ -51,20 +51,20 @@ pub(crate) fn context(
     }
     if let Some(first) = service.sysctls.values().next() {
         let message = "a node sets only Kubernetes' safe sysctls, and those of its agent's --allowed-unsafe-sysctls";
-        findings.note(&first.location, member.key("sysctls"), message);
+        diagnostics.note(&first.location, member.key("sysctls"), message);
     }
 
-    namespaces(member, pod_members, pod, findings);
+    namespaces(member, pod_members, pod, diagnostics);
     context
 }
 
-fn capabilities(list: &[Located<String>], key: String, findings: &mut Diagnostics) -> Vec<String> {
+fn capabilities(list: &[Located<String>], key: String, diagnostics: &mut Diagnostics) -> Vec<String> {
     let mut names = Vec::new();
     for written in list {
         let name = written.value.to_ascii_uppercase();
         match CAPABILITIES.split_whitespace().find(|known| *known == name.strip_prefix("CAP_").unwrap_or(&name)) {
             Some(known) => names.push(known.to_owned()),
-            None => findings.want(written, &key, "a capability such as NET_ADMIN"),
+            None => diagnostics.want(written, &key, "a capability such as NET_ADMIN"),
         }
     }
     names
@@ -74,11 +74,11 @@ fn number_of(id: &str) -> Option<i64> {
     if id == "root" { Some(0) } else { id.parse::<u32>().ok().map(i64::from) }
 }
 
-fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, findings: &mut Diagnostics) {
+fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     for group in &member.service.group_add {
         match number_of(&group.value) {
             Some(id) => pod.spec.security_context.get_or_insert_default().supplemental_groups.push(id),
-            None => findings.want(group, member.key("group_add"), "the group's number"),
+            None => diagnostics.want(group, member.key("group_add"), "the group's number"),
         }
     }
 
@@ -99,7 +99,7 @@ fn security_option(
     member: &PodMember,
     option: &Located<String>,
     context: &mut SecurityContext,
-    findings: &mut Diagnostics,
+    diagnostics: &mut Diagnostics,
 ) {
     let key = member.key("security_opt");
     match option.value.split_once(['=', ':']).unwrap_or((&option.value, "true")) {
@@ -107,7 +107,7 @@ fn security_option(
         ("no-new-privileges", "true") => {
             let has_admin = context.capabilities.iter().flat_map(|lists| &lists.add).any(|name| name == "SYS_ADMIN");
             if context.privileged.is_some() {
-                return findings.refuse(
+                return diagnostics.refuse(
                     &option.location,
                     key,
                     "a privileged container may always gain rights: remove one of the two",
@@ -125,12 +125,12 @@ fn security_option(
             context.app_armor_profile =
                 Some(AppArmorProfile { r#type: kind.to_owned(), localhost_profile: profile.to_owned() });
         }
-        ("label", _) => findings.without_effect(&option.location, key, "nodes set no SELinux labels"),
-        _ => findings.want(option, key, "no-new-privileges, seccomp=unconfined or apparmor=PROFILE"),
+        ("label", _) => diagnostics.without_effect(&option.location, key, "nodes set no SELinux labels"),
+        _ => diagnostics.want(option, key, "no-new-privileges, seccomp=unconfined or apparmor=PROFILE"),
     }
 }
 
-fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, findings: &mut Diagnostics) {
+fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     const WANTED: &str = "host, or service:NAME of a service whose network this one shares by network_mode";
     let is_in_pod = |mode: &str| mode.strip_prefix("service:").is_some_and(|name| pod_members.contains(&name));
     if let Some(pid) = &member.service.pid {
@@ -138,7 +138,7 @@ fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, find
             "" => {}
             "host" => pod.spec.host_pid = true,
             mode if is_in_pod(mode) => pod.spec.share_process_namespace = Some(true),
-            _ => findings.want(pid, member.key("pid"), WANTED),
+            _ => diagnostics.want(pid, member.key("pid"), WANTED),
         }
     }
 
@@ -147,7 +147,7 @@ fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, find
             "" | "private" | "shareable" => {}
             "host" => pod.spec.host_ipc = true,
             mode if is_in_pod(mode) => {}
-            _ => findings.want(ipc, member.key("ipc"), WANTED),
+            _ => diagnostics.want(ipc, member.key("ipc"), WANTED),
         }
     }
 

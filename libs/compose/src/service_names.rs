@@ -100,9 +100,9 @@ fn ports_for_stop(draft: &mut ProjectDraft, group: &ServiceGroup) -> Vec<serde_j
     let location = leader.extension.sleep.as_ref().map_or(&leader.service.location, |(after, _)| &after.location);
     if ports.is_empty() {
         let message = "the depth Stop needs the service's ports: list all in `expose`, or use Freeze";
-        draft.findings.refuse(location, leader.key("x-minipod.sleep"), message);
+        draft.diagnostics.refuse(location, leader.key("x-minipod.sleep"), message);
     } else if ports.iter().any(|(_, protocol)| *protocol != PortProtocol::Tcp) {
-        draft.findings.refuse(
+        draft.diagnostics.refuse(
             location,
             leader.key("x-minipod.sleep"),
             "only TCP wakes a service with the depth Stop: use Freeze",
@@ -135,8 +135,8 @@ fn add_alias<'a>(
     };
     let message = format!("other services cannot call this name: {obstacle}");
     match other.is_only_a_name {
-        true => draft.findings.refuse(other.location, &other.key, message),
-        false => draft.findings.note(other.location, &other.key, message),
+        true => draft.diagnostics.refuse(other.location, &other.key, message),
+        false => draft.diagnostics.note(other.location, &other.key, message),
     }
 }
 
@@ -146,7 +146,7 @@ fn host_name(draft: &mut ProjectDraft, leader: &PodMember, pod: &mut PodDraft) {
         [&service.hostname, &service.domainname].map(|name| name.as_ref().filter(|name| !name.value.is_empty()));
     if pod.spec.host_network {
         if let Some(name) = own.or(domain) {
-            draft.findings.without_effect(
+            draft.diagnostics.without_effect(
                 &name.location,
                 leader.key("hostname"),
                 "the service has the name of its node",

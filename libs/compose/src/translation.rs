@@ -47,32 +47,34 @@ pub fn translate(
     files: &dyn LocalFiles,
     images: &PinnedImages,
 ) -> Result<ComposePlan, ComposeProblems> {
-    let mut findings = Diagnostics::default();
-    let extension = ProjectExtension::read(project.minipod.as_ref(), &mut findings);
-    let groups = groups::in_order(project, &mut findings);
+    let mut diagnostics = Diagnostics::default();
+    let extension = ProjectExtension::read(project.minipod.as_ref(), &mut diagnostics);
+    let groups = groups::in_order(project, &mut diagnostics);
     let namespace = object_name(&project.name);
     let objects = ComposeObjectSet::default();
-    let mut draft = ProjectDraft { project, namespace, files, volume_defaults: extension.volumes, findings, objects };
+    let mut draft =
+        ProjectDraft { project, namespace, files, volume_defaults: extension.volumes, diagnostics, objects };
     add_namespace(&mut draft);
     for untyped in &project.untyped {
-        unsupported_keys::report_key(unsupported_keys::PROJECT_KEYS, "", untyped, &mut draft.findings);
+        unsupported_keys::report_key(unsupported_keys::PROJECT_KEYS, "", untyped, &mut draft.diagnostics);
     }
     networks::check_all(&mut draft);
     let has_gateway = groups.iter().flat_map(|group| &group.members).any(|member| !member.extension.hosts.is_empty());
-    let mut around = PodContext {
+    let mut pod_context = PodContext {
         images,
         volumes: SharedVolumes::of(&mut draft),
         contents: files::content_objects(&mut draft),
         entrances: ProjectAccessPoints { has_gateway, ..ProjectAccessPoints::default() },
         has_peers: groups.len() + project.inactive_services.len() > 1,
     };
-    let mut pods: Vec<PodDraft> = groups.iter().map(|group| pod::of_group(&mut draft, &mut around, group)).collect();
+    let mut pods: Vec<PodDraft> =
+        groups.iter().map(|group| pod::of_group(&mut draft, &mut pod_context, group)).collect();
     claims::keep_together(&mut draft, &groups, &mut pods);
     let hidden = service_names::add_all(&mut draft, &groups, &mut pods);
     let mut services = Vec::new();
     let mut earlier = BTreeMap::new();
     for ((group, pod), is_hidden) in groups.iter().zip(pods).zip(hidden) {
-        services.extend(add_workload(&mut draft, &mut around, (group, pod, is_hidden), &mut earlier));
+        services.extend(add_workload(&mut draft, &mut pod_context, (group, pod, is_hidden), &mut earlier));
     }
     if let Some((location, spec)) = extension.backup {
         add_of_project(
@@ -83,13 +85,13 @@ pub fn translate(
             json!({"spec": spec}),
         );
     }
-    let ProjectDraft { namespace, mut findings, objects, .. } = draft;
+    let ProjectDraft { namespace, mut diagnostics, objects, .. } = draft;
     // A refused key often makes an object invalid too, and a second message would only confuse.
     let (objects, external_objects) =
-        if findings.has_errors() { Default::default() } else { objects.finish(&namespace, &mut findings) };
+        if diagnostics.has_errors() { Default::default() } else { objects.finish(&namespace, &mut diagnostics) };
     let inactive_services = project.inactive_services.iter().map(|name| object_name(name)).collect();
 
-    let notes = findings.into_notes()?;
+    let notes = diagnostics.into_notes()?;
     let warnings = overlaps::warnings(project, files);
     Ok(ComposePlan { namespace, objects, services, inactive_services, external_objects, notes, warnings })
 }
@@ -111,14 +113,14 @@ fn add_namespace(draft: &mut ProjectDraft) {
             "the project's name {name:?} cannot name its namespace: want at most 63 characters, a letter or digit at \
              the end, and no kube- at the start. Set `name` or --project-name"
         );
-        draft.findings.refuse(&FileLocation::default(), "name", message);
+        draft.diagnostics.refuse(&FileLocation::default(), "name", message);
     }
     add_of_project(draft, Kind::Namespace, name, (FileLocation::default(), "name"), json!({}));
 }
 
 fn add_workload<'a>(
     draft: &mut ProjectDraft,
-    around: &mut PodContext,
+    pod_context: &mut PodContext,
     (group, mut pod, is_hidden): (&ServiceGroup<'a>, PodDraft, bool),
     earlier: &mut BTreeMap<&'a str, EarlierService>,
 ) -> Vec<PlannedService> {
@@ -139,11 +141,11 @@ fn add_workload<'a>(
             build: member.service.build.clone(),
             waits_for: waits_for.clone(),
             uploads: pod.uploads.clone(),
-            entrances: around.entrances.of_services.remove(member.name).unwrap_or_default(),
+            entrances: pod_context.entrances.of_services.remove(member.name).unwrap_or_default(),
         })
         .collect();
     let is_loaded =
-        services.iter().all(|service| service.build.is_some() || around.images.contains_key(&service.image));
+        services.iter().all(|service| service.build.is_some() || pod_context.images.contains_key(&service.image));
     let fingerprint = workload::add(draft, group, pod, is_loaded);
     for member in &group.members {
         let fingerprint = fingerprint.clone();
@@ -168,7 +170,7 @@ fn awaited(
             DependencyCondition::Healthy if other.is_one_off => DependencyCondition::CompletedSuccessfully,
             DependencyCondition::Healthy if !other.has_check => {
                 let message = format!("{name} has no healthcheck in the file, so it counts as healthy when it runs");
-                draft.findings.note(&dependency.location, member.key("depends_on"), message);
+                draft.diagnostics.note(&dependency.location, member.key("depends_on"), message);
                 DependencyCondition::Healthy
             }
             condition => condition,

@@ -94,23 +94,28 @@ pub(crate) fn key_support(table: &[(&str, KeySupport)], key: &str) -> Option<Key
 }
 
 /// `prefix` is the path of the key's owner, with a dot at its end.
-pub(crate) fn report_key(table: &[(&str, KeySupport)], prefix: &str, untyped: &UntypedKey, findings: &mut Diagnostics) {
+pub(crate) fn report_key(
+    table: &[(&str, KeySupport)],
+    prefix: &str,
+    untyped: &UntypedKey,
+    diagnostics: &mut Diagnostics,
+) {
     let location = &untyped.value.location;
     let key = format!("{prefix}{}", untyped.key);
     match key_support(table, &untyped.key).unwrap_or(Refused("remove it")) {
-        WithoutEffect(reason) => findings.without_effect(location, key, reason),
-        Refused(advice) => findings.refuse(location, key, format!("is not supported: {advice}")),
+        WithoutEffect(reason) => diagnostics.without_effect(location, key, reason),
+        Refused(advice) => diagnostics.refuse(location, key, format!("is not supported: {advice}")),
     }
 }
 
-pub(crate) fn of_service(member: &PodMember, pod: &mut PodDraft, findings: &mut Diagnostics) {
+pub(crate) fn of_service(member: &PodMember, pod: &mut PodDraft, diagnostics: &mut Diagnostics) {
     let service = member.service;
     for untyped in &service.untyped {
         let text = if let UntypedValue::Text(text) = &untyped.value.value { text.as_str() } else { "" };
         match (untyped.key.as_str(), text) {
             ("runtime", "runc" | "crun") | ("userns_mode", "host") | ("cgroup", "private") => {}
             ("runtime", "nvidia") => pod.spec.runtime_class_name = text.to_owned(),
-            _ => report_key(SERVICE_KEYS, &format!("{}.", member.key("")), untyped, findings),
+            _ => report_key(SERVICE_KEYS, &format!("{}.", member.key("")), untyped, diagnostics),
         }
     }
 
@@ -137,7 +142,7 @@ pub(crate) fn of_service(member: &PodMember, pod: &mut PodDraft, findings: &mut 
     ];
     for (key, location, reason) in typed {
         if let Some(location) = location {
-            findings.without_effect(location, member.key(key), reason);
+            diagnostics.without_effect(location, member.key(key), reason);
         }
     }
 }

@@ -53,7 +53,11 @@ pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDr
 
     let fingerprint = hex::encode(&pod.contents.clone().chain_update(template.to_string()).finalize()[..8]);
     if let Some(mode) = leader.service.deploy.mode.as_ref().filter(|mode| !mode.value.starts_with("replicated")) {
-        draft.findings.want(mode, leader.key("deploy.mode"), "replicated. For a pod on each node, write a DaemonSet");
+        draft.diagnostics.want(
+            mode,
+            leader.key("deploy.mode"),
+            "replicated. For a pod on each node, write a DaemonSet",
+        );
     }
 
     let mut fields = match group.is_one_off {
@@ -69,7 +73,7 @@ pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDr
 fn job(draft: &mut ProjectDraft, member: &PodMember, fingerprint: &str) -> Value {
     let service = member.service;
     if let Some((after, _)) = &member.extension.sleep {
-        draft.findings.refuse(
+        draft.diagnostics.refuse(
             &after.location,
             member.key("x-minipod.sleep"),
             "a one-off service cannot sleep: remove it",
@@ -84,7 +88,7 @@ fn job(draft: &mut ProjectDraft, member: &PodMember, fingerprint: &str) -> Value
 
     let always = [RestartRule::Always, RestartRule::UnlessStopped];
     if let Some(restart) = service.restart.as_ref().filter(|restart| always.contains(&restart.value)) {
-        draft.findings.note(
+        draft.diagnostics.note(
             &restart.location,
             member.key("restart"),
             "a one-off service starts again only after a failure",
@@ -110,7 +114,7 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
         if let Some(restart) = member.service.restart.as_ref().filter(|restart| may_end(restart.value)) {
             let message =
                 "the service starts again whenever it ends. If it is meant to end, add `x-minipod: {one_off: true}`";
-            draft.findings.note(&restart.location, member.key("restart"), message);
+            draft.diagnostics.note(&restart.location, member.key("restart"), message);
         }
     }
 
@@ -120,7 +124,7 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
         annotations.insert(BACK_WITH_CLAIMS, "true".to_owned());
     } else if leader.extension.rollback.is_some() && pod.claims.is_empty() {
         let reason = "a service without volumes always goes back";
-        draft.findings.without_effect(&service.location, leader.key("x-minipod.rollback"), reason);
+        draft.diagnostics.without_effect(&service.location, leader.key("x-minipod.rollback"), reason);
     }
 
     let watch =
@@ -131,7 +135,11 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
 
     if let Some((after, depth)) = &leader.extension.sleep {
         if pod.spec.host_network {
-            draft.findings.refuse(&after.location, leader.key("x-minipod.sleep"), "remove it, or `network_mode: host`");
+            draft.diagnostics.refuse(
+                &after.location,
+                leader.key("x-minipod.sleep"),
+                "remove it, or `network_mode: host`",
+            );
         }
         annotations.insert(sleep::AFTER, after.value.clone());
         annotations.extend((*depth == Depth::Stop).then(|| (sleep::DEPTH, "Stop".to_owned())));
@@ -161,10 +169,10 @@ fn strategy(draft: &mut ProjectDraft, leader: &PodMember, pod: &PodDraft) -> Val
     if pod.is_exclusive {
         const REASON: &str = "the old pods of this service end before new ones start";
         if let Some(order) = deploy.update_order.as_ref().filter(|order| order.value == "start-first") {
-            draft.findings.without_effect(&order.location, leader.key("deploy.update_config.order"), REASON);
+            draft.diagnostics.without_effect(&order.location, leader.key("deploy.update_config.order"), REASON);
         }
         if let Some(count) = &deploy.update_parallelism {
-            draft.findings.without_effect(&count.location, leader.key("deploy.update_config.parallelism"), REASON);
+            draft.diagnostics.without_effect(&count.location, leader.key("deploy.update_config.parallelism"), REASON);
         }
         return json!({"type": "Recreate"});
     }

@@ -76,8 +76,8 @@ impl Proxy {
     pub(crate) async fn connect(&self, server: Uri) -> io::Result<TcpStream> {
         let failed = |error: &dyn Error| {
             let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-            let place = self.address.authority().map_or("", |authority| authority.as_str());
-            io::Error::other(format!("the proxy at {place}: {error}{cause}"))
+            let host_port = self.address.authority().map_or("", |authority| authority.as_str());
+            io::Error::other(format!("the proxy at {host_port}: {error}{cause}"))
         };
         let stream = match self.protocol {
             Protocol::Http => {
@@ -136,11 +136,11 @@ mod tests {
             let served = std::thread::spawn(move || {
                 let (mut stream, _) = listener.accept().expect("a client");
                 stream.set_read_timeout(Some(std::time::Duration::from_secs(60))).expect("a time limit");
-                for (expected, answer) in steps {
+                for (expected, response) in steps {
                     let mut found = vec![0; expected.len()];
                     stream.read_exact(&mut found).expect("a request");
                     assert_eq!(found, *expected);
-                    stream.write_all(answer).expect("sent");
+                    stream.write_all(response).expect("sent");
                 }
             });
             proxy.connect(Uri::from_static("http://api:7")).await.expect(start);

@@ -25,27 +25,29 @@ pub const MISSING: &str = "missing: the field is required";
 /// Finds the problems of an object. Its defaults must already be applied.
 #[must_use]
 pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
-    let mut trail = ProblemCollector::default();
-    object(&mut trail, message, json);
-    trail.problems
+    let mut collector = ProblemCollector::default();
+    object(&mut collector, message, json);
+    collector.problems
 }
 
 /// Removes the fields that `message` does not define, and records each of them as a problem in `trail`.
-pub fn remove_unknown(trail: &mut ProblemCollector, message: &'static Message, json: &mut Json) {
+pub fn remove_unknown(collector: &mut ProblemCollector, message: &'static Message, json: &mut Json) {
     let Json::Object(fields) = json else { return };
     fields.retain(|name, value| {
         let Some(field) = message.field(name) else {
             return is_tolerated(message, name) || {
-                trail.field(name, |trail| unknown(trail, message, name));
+                collector.field(name, |collector| unknown(collector, message, name));
                 false
             };
         };
 
         match (field.message(), field.shape, value) {
-            (Some(inner), Shape::One, value) => trail.field(name, |trail| remove_unknown(trail, inner, value)),
-            (Some(inner), Shape::List, Json::Array(list)) => trail.field(name, |trail| {
+            (Some(inner), Shape::One, value) => {
+                collector.field(name, |collector| remove_unknown(collector, inner, value))
+            }
+            (Some(inner), Shape::List, Json::Array(list)) => collector.field(name, |collector| {
                 for (index, value) in list.iter_mut().enumerate() {
-                    trail.element(index, |trail| remove_unknown(trail, inner, value));
+                    collector.element(index, |collector| remove_unknown(collector, inner, value));
                 }
             }),
             _ => {}
@@ -55,8 +57,8 @@ pub fn remove_unknown(trail: &mut ProblemCollector, message: &'static Message, j
 }
 
 /// As [`remove_unknown`], for the metadata of any object.
-pub fn remove_unknown_metadata(trail: &mut ProblemCollector, metadata: &mut Json) {
-    Message::named(OBJECT_META).into_iter().for_each(|message| remove_unknown(trail, message, metadata));
+pub fn remove_unknown_metadata(collector: &mut ProblemCollector, metadata: &mut Json) {
+    Message::named(OBJECT_META).into_iter().for_each(|message| remove_unknown(collector, message, metadata));
 }
 
 /// Whether a field is valid although the .proto files lack it. This is true of `apiVersion` and `kind`, and of the
@@ -66,21 +68,21 @@ fn is_tolerated(message: &'static Message, name: &str) -> bool {
         || minipod_proto::schema::message(message.short_name()).is_some_and(|ours| ours.field(name).is_some())
 }
 
-fn unknown(trail: &mut ProblemCollector, message: &Message, name: &str) {
-    trail.unknown(name, message.members.iter().map(|field| field.name));
+fn unknown(collector: &mut ProblemCollector, message: &Message, name: &str) {
+    collector.unknown(name, message.members.iter().map(|field| field.name));
 }
 
-fn object(trail: &mut ProblemCollector, message: &'static Message, json: &Json) {
-    let Json::Object(fields) = json else { return trail.found(json, "a map") };
+fn object(collector: &mut ProblemCollector, message: &'static Message, json: &Json) {
+    let Json::Object(fields) = json else { return collector.found(json, "a map") };
     for (name, json) in fields {
-        trail.field(name, |trail| match message.field(name) {
+        collector.field(name, |collector| match message.field(name) {
             Some(field) => {
-                if let Err(wanted) = each_value(trail, field, json, value) {
-                    trail.found(json, wanted);
+                if let Err(wanted) = each_value(collector, field, json, value) {
+                    collector.found(json, wanted);
                 }
             }
             None if is_tolerated(message, name) => {}
-            None => unknown(trail, message, name),
+            None => unknown(collector, message, name),
         });
     }
 
@@ -88,9 +90,9 @@ fn object(trail: &mut ProblemCollector, message: &'static Message, json: &Json) 
     // never required, because protobuf cannot tell an empty one from a missing one.
     for field in message.members.iter().filter(|field| field.facts.is_required && field.shape == Shape::One) {
         let is_set = fields.get(field.name).is_some_and(|value| value != "" || MAY_BE_EMPTY.contains(&field.name));
-        trail.field(field.name, |trail| {
-            if !is_set && !trail.is_in_status() {
-                trail.problem(MISSING);
+        collector.field(field.name, |collector| {
+            if !is_set && !collector.is_in_status() {
+                collector.problem(MISSING);
             }
         });
     }
@@ -99,21 +101,21 @@ fn object(trail: &mut ProblemCollector, message: &'static Message, json: &Json) 
 /// Calls `visit` with the value of a field, or with each value of its list or map. The error names the shape that
 /// `json` should have.
 pub(crate) fn each_value(
-    trail: &mut ProblemCollector,
+    collector: &mut ProblemCollector,
     field: &Field,
     json: &Json,
     visit: fn(&mut ProblemCollector, &Field, &Json),
 ) -> Result<(), &'static str> {
     match field.shape {
-        Shape::One => visit(trail, field, json),
+        Shape::One => visit(collector, field, json),
         Shape::List => {
             for (index, item) in json.as_array().ok_or("a list")?.iter().enumerate() {
-                trail.element(index, |trail| visit(trail, field, item));
+                collector.element(index, |collector| visit(collector, field, item));
             }
         }
         Shape::Map => {
             for (key, item) in json.as_object().ok_or("a map")? {
-                trail.field(key, |trail| visit(trail, field, item));
+                collector.field(key, |collector| visit(collector, field, item));
             }
         }
     }
@@ -121,9 +123,9 @@ pub(crate) fn each_value(
     Ok(())
 }
 
-fn value(trail: &mut ProblemCollector, field: &Field, json: &Json) {
+fn value(collector: &mut ProblemCollector, field: &Field, json: &Json) {
     if let Some(message) = field.message() {
-        return object(trail, message, json);
+        return object(collector, message, json);
     }
 
     let is_text = |is_right: fn(&str) -> bool| json.as_str().is_some_and(is_right);
@@ -145,9 +147,13 @@ fn value(trail: &mut ProblemCollector, field: &Field, json: &Json) {
 
     let allowed = field.facts.allowed;
     if !is_right {
-        trail.found(json, wanted);
-    } else if !allowed.is_empty() && json != "" && !trail.is_in_status() && allowed.split(',').all(|one| json != one) {
-        trail.found(json, format_args!("one of {}", allowed.trim_start_matches(',').replace(',', ", ")));
+        collector.found(json, wanted);
+    } else if !allowed.is_empty()
+        && json != ""
+        && !collector.is_in_status()
+        && allowed.split(',').all(|one| json != one)
+    {
+        collector.found(json, format_args!("one of {}", allowed.trim_start_matches(',').replace(',', ", ")));
     }
 }
 
@@ -166,9 +172,9 @@ mod tests {
         let unknown = ["spec.tipe: unknown field, did you mean type?", "spec.ports[1].x: unknown field"];
         assert!(unknown.iter().all(|one| shown(problems(service, &json)).contains(&(*one).to_owned())));
 
-        let mut trail = ProblemCollector::default();
-        remove_unknown(&mut trail, service, &mut json);
-        assert_eq!(shown(trail.problems), unknown);
+        let mut collector = ProblemCollector::default();
+        remove_unknown(&mut collector, service, &mut json);
+        assert_eq!(shown(collector.problems), unknown);
 
         let others = [
             "spec.type: found \"Nope\": want one of ClusterIP, ExternalName, LoadBalancer, NodePort",

@@ -15,65 +15,65 @@ use crate::{
 /// because the object may be a Secret.
 #[must_use]
 pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
-    let mut trail = ProblemCollector::default();
-    object(&mut trail, message, json);
-    trail.problems
+    let mut collector = ProblemCollector::default();
+    object(&mut collector, message, json);
+    collector.problems
 }
 
 /// As [`problems`], for the metadata of any object.
 #[must_use]
 pub fn metadata_problems(json: &Json) -> Vec<Problem> {
-    let mut trail = ProblemCollector::default();
+    let mut collector = ProblemCollector::default();
     if let Some(message) = Message::named(OBJECT_META) {
-        trail.field("metadata", |trail| object(trail, message, &json["metadata"]));
+        collector.field("metadata", |collector| object(collector, message, &json["metadata"]));
     }
-    trail.problems
+    collector.problems
 }
 
 /// The nulls in the server-side apply of a custom resource where its OpenAPI schema wants a text, a number or a
 /// boolean. Other writes drop such a field, but an apply would own it.
 #[must_use]
 pub fn null_scalars(schema: &Json, json: &Json) -> Vec<Problem> {
-    let mut trail = ProblemCollector::default();
-    find_nulls(&mut trail, schema, json);
-    trail.problems
+    let mut collector = ProblemCollector::default();
+    find_nulls(&mut collector, schema, json);
+    collector.problems
 }
 
-fn find_nulls(trail: &mut ProblemCollector, schema: &Json, json: &Json) {
+fn find_nulls(collector: &mut ProblemCollector, schema: &Json, json: &Json) {
     match (json, text(&schema["type"])) {
         (Json::Object(fields), _) => {
             for (name, value) in fields {
                 let member = schema["properties"].get(name).unwrap_or(&schema["additionalProperties"]);
-                trail.field(name, |trail| find_nulls(trail, member, value));
+                collector.field(name, |collector| find_nulls(collector, member, value));
             }
         }
         (Json::Array(list), _) => {
             for (index, value) in list.iter().enumerate() {
-                trail.element(index, |trail| find_nulls(trail, &schema["items"], value));
+                collector.element(index, |collector| find_nulls(collector, &schema["items"], value));
             }
         }
         (Json::Null, wanted @ ("string" | "integer" | "number" | "boolean"))
             if schema["nullable"] != true && schema["default"].is_null() =>
         {
-            trail.problem(format!("Invalid value: \"null\": must be of type {wanted}: leave the field out"));
+            collector.problem(format!("Invalid value: \"null\": must be of type {wanted}: leave the field out"));
         }
         _ => {}
     }
 }
 
-fn object(trail: &mut ProblemCollector, message: &'static Message, json: &Json) {
-    let Json::Object(fields) = json else { return wrong_type(trail, json, "a map") };
+fn object(collector: &mut ProblemCollector, message: &'static Message, json: &Json) {
+    let Json::Object(fields) = json else { return wrong_type(collector, json, "a map") };
     for (name, json) in fields {
         let Some(field) = message.field(name) else { continue };
-        trail.field(name, |trail| {
-            if let Err(wanted) = each_value(trail, field, json, value) {
-                wrong_type(trail, json, wanted);
+        collector.field(name, |collector| {
+            if let Err(wanted) = each_value(collector, field, json, value) {
+                wrong_type(collector, json, wanted);
             }
         });
     }
 }
 
-fn value(trail: &mut ProblemCollector, field: &Field, json: &Json) {
+fn value(collector: &mut ProblemCollector, field: &Field, json: &Json) {
     let is_int32 = json.as_i64().is_some_and(|number| i32::try_from(number).is_ok());
     let wanted = match (field.value, json) {
         (Type::Message(name), _) => {
@@ -83,21 +83,21 @@ fn value(trail: &mut ProblemCollector, field: &Field, json: &Json) {
                 None => (Message::named(name), false),
             };
             if let Some(message) = name.filter(|_| json.is_object() || !has_other_types) {
-                object(trail, message, json);
+                object(collector, message, json);
             }
             return;
         }
         (Type::Time, Json::String(text)) if !is_time(text) => {
-            return trail.found(json, "a time such as 2026-01-31T12:00:00Z");
+            return collector.found(json, "a time such as 2026-01-31T12:00:00Z");
         }
         (Type::MicroTime, Json::String(text)) if !is_time(text) || decimals(text) != 6 => {
-            return trail.found(json, "a time with six decimals, such as 2026-01-31T12:00:00.000000Z");
+            return collector.found(json, "a time with six decimals, such as 2026-01-31T12:00:00.000000Z");
         }
         (Type::Quantity, Json::String(text)) if !is_quantity(text) => {
-            return trail.found(json, "a quantity such as 100m, 1.5 or 64Mi");
+            return collector.found(json, "a quantity such as 100m, 1.5 or 64Mi");
         }
         (Type::Bytes, Json::String(text)) if base64::decode(text).is_none() => {
-            return trail.problem("illegal base64 data: want base64 with padding");
+            return collector.problem("illegal base64 data: want base64 with padding");
         }
         (Type::String, Json::Bool(_) | Json::Number(_)) => "text: put it in quotes",
         (Type::String | Type::Bytes | Type::Time | Type::MicroTime, _) if !json.is_string() => "text",
@@ -110,10 +110,10 @@ fn value(trail: &mut ProblemCollector, field: &Field, json: &Json) {
         (Type::Strings, _) if !json.is_array() => "a list of texts",
         _ => return,
     };
-    wrong_type(trail, json, wanted);
+    wrong_type(collector, json, wanted);
 }
 
-fn wrong_type(trail: &mut ProblemCollector, json: &Json, wanted: &str) {
+fn wrong_type(collector: &mut ProblemCollector, json: &Json, wanted: &str) {
     let found = match json {
         // Go reads null into any type.
         Json::Null => return,
@@ -123,7 +123,7 @@ fn wrong_type(trail: &mut ProblemCollector, json: &Json, wanted: &str) {
         Json::Array(_) => "array",
         Json::Object(_) => "object",
     };
-    trail.problem(format!("cannot unmarshal {found}: want {wanted}"));
+    collector.problem(format!("cannot unmarshal {found}: want {wanted}"));
 }
 
 /// Go knows no lower case letters in a time, no space, and no leap second.

@@ -64,7 +64,7 @@ impl ProblemCollector {
     /// Records that the field at `path`, relative to the current path, has a wrong value, unless `is_right` is true.
     pub fn expect(&mut self, is_right: bool, path: &str, value: &Json, wanted: impl Display) {
         if !is_right {
-            self.field(path, |trail| trail.found(value, wanted));
+            self.field(path, |collector| collector.found(value, wanted));
         }
     }
 

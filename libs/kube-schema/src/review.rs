@@ -14,8 +14,8 @@ pub fn version(versions: &Json) -> Option<&'static str> {
 }
 
 /// Checks the field `path`, in which a webhook lists its versions.
-pub fn check_versions(trail: &mut ProblemCollector, path: &str, versions: &Json) {
-    trail.expect(version(versions).is_some(), path, versions, "a list with v1 or v1beta1");
+pub fn check_versions(collector: &mut ProblemCollector, path: &str, versions: &Json) {
+    collector.expect(version(versions).is_some(), path, versions, "a list with v1 or v1beta1");
 }
 
 #[cfg(test)]
@@ -33,9 +33,9 @@ mod tests {
             (json!(["v2"]), None),
             (json!(null), None),
         ] {
-            let mut trail = ProblemCollector::default();
-            check_versions(&mut trail, "versions", &listed);
-            assert_eq!((version(&listed), trail.problems.is_empty()), (want, want.is_some()), "{listed}");
+            let mut collector = ProblemCollector::default();
+            check_versions(&mut collector, "versions", &listed);
+            assert_eq!((version(&listed), collector.problems.is_empty()), (want, want.is_some()), "{listed}");
         }
     }
 }

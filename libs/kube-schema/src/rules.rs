@@ -136,12 +136,12 @@ pub fn example_pod(spec: &Json) -> Option<Object> {
 }
 
 /// Checks the address of a webhook.
-pub fn client_config(trail: &mut ProblemCollector, config: &Json) {
+pub fn client_config(collector: &mut ProblemCollector, config: &Json) {
     let url = &config["url"];
     if url.is_null() == config["service"].is_null() {
-        trail.problem("want either url or service");
+        collector.problem("want either url or service");
     }
     let is_plain =
         text(url).strip_prefix("https://").is_some_and(|rest| !rest.is_empty() && !rest.contains(['@', '?', '#']));
-    trail.expect(url.is_null() || is_plain, "url", url, "https://HOST/PATH, without user, query and fragment");
+    collector.expect(url.is_null() || is_plain, "url", url, "https://HOST/PATH, without user, query and fragment");
 }

@@ -18,7 +18,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
         _ => format!("minictl describe {target}"),
     };
 
-    let entrances = format!("minictl get ingresses,services -n {namespace}");
+    let addresses_command = format!("minictl get ingresses,services -n {namespace}");
     let sidecars = format!("minictl get sidecars -n {namespace}");
     let pods = part(&view.pods, "the pods", |pods| pod_table(pods));
     let content = html! {
@@ -33,7 +33,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
         div.columns id="columns" {
             div {
                 (widgets::why(&view.why, &target))
-                (optional("urls", "Addresses", &entrances, &view.addresses, addresses))
+                (optional("urls", "Addresses", &addresses_command, &view.addresses, addresses))
                 (section("pods", "Pods", &format!("minictl get pods -o wide -n {namespace}"), pods))
                 (optional("gone", "Deleted pods", &format!("minictl logs {target} --list"), &view.gone_pods, |pods| {
                     deleted_pod_table(pods, &app.namespace)
@@ -82,11 +82,11 @@ fn addresses(addresses: &[AppAddress]) -> Markup {
     html! {
         div.card {
             ul.items {
-                @for entrance in addresses.iter().take(MAX_ITEMS) {
+                @for app_address in addresses.iter().take(MAX_ITEMS) {
                     li {
-                        p.title { (address(&entrance.url)) " " small { (entrance.source) } }
-                        @if !entrance.certificate.text.is_empty() {
-                            p.certificate { span.quiet { "Certificate" } " " (state_of(&entrance.certificate)) }
+                        p.title { (address(&app_address.url)) " " small { (app_address.source) } }
+                        @if !app_address.certificate.text.is_empty() {
+                            p.certificate { span.quiet { "Certificate" } " " (state_of(&app_address.certificate)) }
                         }
                     }
                 }

@@ -23,7 +23,7 @@ pub(crate) struct DamageRecord {
     pub damaged: BTreeSet<Id>,
     /// Those of them that lack a directory, and the missing and damaged snapshot files. They may need any blob.
     #[serde(rename = "blind")]
-    pub blind: BTreeSet<Id>,
+    pub unwalkable: BTreeSet<Id>,
     /// The packs that were there when one of those was found, and the missing ones. A prune spares them, because the
     /// lost files may come back, in any order.
     pub held: BTreeSet<Id>,
@@ -40,7 +40,7 @@ impl DamageRecord {
         let mut all = DamageRecord::default();
         for record in records {
             all.damaged.extend(&record.damaged);
-            all.blind.extend(&record.blind);
+            all.unwalkable.extend(&record.unwalkable);
             all.held.extend(&record.held);
         }
         all
@@ -52,9 +52,9 @@ impl DamageRecord {
             return;
         }
         self.held = &former.held | missing;
-        if self.blind.is_empty() {
+        if self.unwalkable.is_empty() {
             self.held.retain(|id| !present.contains_key(id));
-        } else if !self.blind.is_subset(&former.blind) {
+        } else if !self.unwalkable.is_subset(&former.unwalkable) {
             self.held.extend(present.keys());
         }
     }

@@ -207,16 +207,16 @@ fn walk_all(reader: &Reader, catalog: &Catalog) -> Result<(DamageRecord, UsedBlo
     let visible: BTreeMap<_, _> = catalog.manifests.iter().map(|stored| (&stored.manifest.name, stored)).collect();
     let claims = visible.values().flat_map(|stored| &stored.manifest.claims);
     let gone = claims.filter(|claim| catalog.snapshots.top(&claim.snapshot).is_none());
-    record.blind.extend(gone.filter_map(|claim| Id::parse(&claim.snapshot)));
+    record.unwalkable.extend(gone.filter_map(|claim| Id::parse(&claim.snapshot)));
 
     for (id, snapshot) in &catalog.snapshots.0 {
         let Some(snapshot) = snapshot else {
-            record.blind.insert(*id);
+            record.unwalkable.insert(*id);
             continue;
         };
         let integrity = walk.check_tree(snapshot.tree)?;
         record.damaged.extend((integrity != TreeIntegrity::Intact).then_some(snapshot.tree));
-        record.blind.extend((integrity == TreeIntegrity::MissingDirectory).then_some(snapshot.tree));
+        record.unwalkable.extend((integrity == TreeIntegrity::MissingDirectory).then_some(snapshot.tree));
     }
 
     Ok((record, walk.used_blobs))

@@ -81,7 +81,7 @@ impl PreCopy {
 
         // The offsets of changed files with several names: each is copied once.
         let mut linked: HashMap<FileState, u64> = HashMap::new();
-        let mut tally = VolumeTotals::default();
+        let mut totals = VolumeTotals::default();
         let exclusions = Exclusions::new(&self.tree.exclude);
         let mut walker = Walker::new(&self.tree.root)?;
         let mut listed = self.states.pop::<2>().context(SCRATCH)?;
@@ -112,7 +112,7 @@ impl PreCopy {
             let Some(entry) = walker.entry()? else { continue };
             let node = self.tree.node(&entry)?;
             let data_bytes = walker.data_bytes();
-            tally.add(&node, data_bytes)?;
+            totals.add(&node, data_bytes)?;
             let mut offset = linked.get(&entry.state()).copied();
 
             if node.kind == Type::File && offset.is_none() {

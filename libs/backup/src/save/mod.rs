@@ -102,7 +102,7 @@ impl SourceVolume {
 
         let mut parent = ParentSnapshot::open(reader, parent, &self.claim)?;
         let exclusions = Exclusions::new(&self.exclude);
-        let mut tally = VolumeTotals::default();
+        let mut totals = VolumeTotals::default();
         let mut linked = HashMap::new();
         let mut walker = Walker::new(&self.root)?;
 
@@ -114,7 +114,7 @@ impl SourceVolume {
 
             let Some(entry) = walker.entry()? else { continue };
             let mut node = self.node(&entry)?;
-            tally.add(&node, walker.data_bytes())?;
+            totals.add(&node, walker.data_bytes())?;
             let old = parent.follow(depth(&entry.path), &node)?.filter(|old| node.is_unchanged_since(old));
             if node.kind == Type::Dir {
                 // The index has a directory of the parent that cannot be read, and may have more such below it.
@@ -147,28 +147,28 @@ fn depth(path: &[u8]) -> usize {
 
 /// The snapshot of a claim, while its nodes come in.
 struct NewSnapshot {
-    outline: TreeBuilder,
-    tally: VolumeTotals,
+    tree_builder: TreeBuilder,
+    totals: VolumeTotals,
 }
 
 impl NewSnapshot {
     fn new(repository: &Repository, writer: &mut Writer) -> Result<NewSnapshot, Error> {
-        let mut outline = TreeBuilder::new(repository.files.may_compress);
-        outline.add(0, Node::private(CLAIMS, Type::Dir), writer)?;
-        Ok(NewSnapshot { outline, tally: VolumeTotals::default() })
+        let mut tree_builder = TreeBuilder::new(repository.files.may_compress);
+        tree_builder.add(0, Node::private(CLAIMS, Type::Dir), writer)?;
+        Ok(NewSnapshot { tree_builder, totals: VolumeTotals::default() })
     }
 
     fn add(&mut self, path: &[u8], node: Node, data_bytes: u64, writer: &mut Writer) -> Result<(), Error> {
-        self.tally.add(&node, data_bytes)?;
-        self.outline.add(depth(path) + 1, node, writer)
+        self.totals.add(&node, data_bytes)?;
+        self.tree_builder.add(depth(path) + 1, node, writer)
     }
 
     fn finish(self, repository: &Repository, tree: &SourceVolume, mut writer: Writer) -> Result<SavedVolume, Error> {
-        let top = self.outline.finish(&mut writer)?;
+        let top = self.tree_builder.finish(&mut writer)?;
         let added_bytes = writer.finish()?;
         let snapshot = Snapshot::of_claim(top, &tree.backup, &tree.claim, &tree.host);
         let snapshot = repository.files.write_json(SNAPSHOTS, &snapshot)?.to_string();
-        let VolumeTotals { bytes, disk_bytes, files, .. } = self.tally;
+        let VolumeTotals { bytes, disk_bytes, files, .. } = self.totals;
         Ok(SavedVolume { snapshot, bytes, disk_bytes, files, added_bytes })
     }
 }

@@ -176,8 +176,8 @@ fn write_responses(
 ) -> io::Result<()> {
     let mut output = BufWriter::with_capacity(BUFFER_BYTES, output);
     for request in running {
-        let (status, answer) = match result_of(request) {
-            Ok(answer) => (SUCCESS, answer),
+        let (status, response) = match result_of(request) {
+            Ok(response) => (SUCCESS, response),
             Err(error) => {
                 let position = ERROR_KINDS.iter().position(|kind| *kind == error.kind());
                 (position.map_or(ERROR_KINDS.len(), |position| position + 1) as u8, error.to_string().into())
@@ -185,7 +185,7 @@ fn write_responses(
         };
 
         output.write_all(&[status])?;
-        write_field(&mut output, &[answer])?;
+        write_field(&mut output, &[response])?;
         output.flush()?;
     }
 
@@ -193,7 +193,7 @@ fn write_responses(
 }
 
 fn perform(storage: &dyn Storage, operation: u8, name: &str, body: Bytes) -> io::Result<Bytes> {
-    let answer = match operation {
+    let response = match operation {
         LIST => encode_list(&storage.list(name)?),
         DIRECTORIES => encode_list(&Vec::from_iter(storage.directories(name)?.into_iter().map(|name| (name, 0)))),
         READ => storage.read(name, decode_range(&body)?)?,
@@ -203,8 +203,8 @@ fn perform(storage: &dyn Storage, operation: u8, name: &str, body: Bytes) -> io:
         REMOVE => storage.remove(name).map(|()| Bytes::new())?,
         _ => return Err(invalid(format!("the operation {operation} is unknown"))),
     };
-    check_length(answer.len(), MAX_BODY_BYTES)?;
-    Ok(answer)
+    check_length(response.len(), MAX_BODY_BYTES)?;
+    Ok(response)
 }
 
 /// The storage that [`serve`] offers at the other end of a byte stream.
@@ -246,17 +246,17 @@ impl Remote {
         // A call takes the input before it frees the output, so the next answer is its own.
         let mut input = self.input.lock().unwrap_or_else(PoisonError::into_inner);
         drop(output);
-        let (status, answer) = self.with(&mut *input, |input| {
+        let (status, response) = self.with(&mut *input, |input| {
             let mut status = [0];
             input.read_exact(&mut status)?;
             Ok((status[0], read_field(input, MAX_BODY_BYTES)?))
         })?;
         if status == SUCCESS {
-            return Ok(answer);
+            return Ok(response);
         }
 
         let kind = ERROR_KINDS.get(usize::from(status) - 1).copied().unwrap_or(ErrorKind::Other);
-        Err(io::Error::new(kind, String::from_utf8_lossy(&answer)))
+        Err(io::Error::new(kind, String::from_utf8_lossy(&response)))
     }
 }
 
@@ -271,7 +271,7 @@ impl Storage for Remote {
                 ErrorKind::Unsupported,
                 format!("the node's agent cannot list the directories in {dir:?}"),
             )),
-            answer => Ok(decode_list(&answer?)?.into_iter().map(|(name, _)| name).collect()),
+            response => Ok(decode_list(&response?)?.into_iter().map(|(name, _)| name).collect()),
         }
     }
 

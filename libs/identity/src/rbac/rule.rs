@@ -80,11 +80,11 @@ impl PolicyRule {
             self.resource_names.iter().map(one).collect()
         };
 
-        let mut rights = Vec::new();
+        let mut permissions = Vec::new();
         for verb in &self.verbs {
             for group in &self.api_groups {
                 for resource in &self.resources {
-                    rights.extend(names.iter().map(|names| PolicyRule {
+                    permissions.extend(names.iter().map(|names| PolicyRule {
                         verbs: one(verb),
                         api_groups: one(group),
                         resources: one(resource),
@@ -94,14 +94,14 @@ impl PolicyRule {
                 }
             }
 
-            rights.extend(self.non_resource_urls.iter().map(|path| PolicyRule {
+            permissions.extend(self.non_resource_urls.iter().map(|path| PolicyRule {
                 verbs: one(verb),
                 non_resource_urls: one(path),
                 ..PolicyRule::default()
             }));
         }
 
-        rights
+        permissions
     }
 }
 

@@ -56,10 +56,10 @@ pub fn cluster_role_binding(old: Option<&ClusterRoleBinding>, new: &ClusterRoleB
 pub fn warnings(rules: &[PolicyRule]) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (index, rule) in rules.iter().enumerate() {
-        for (place, resource) in rule.resources.iter().enumerate() {
+        for (position, resource) in rule.resources.iter().enumerate() {
             if let Some(parent) = resource.strip_suffix("/*") {
                 let wanted = format!("matches nothing, want each subresource by its name, such as {parent}/status");
-                problems.push(Problem::found(format!("rules[{index}].resources[{place}]"), resource, wanted));
+                problems.push(Problem::found(format!("rules[{index}].resources[{position}]"), resource, wanted));
             }
         }
 

@@ -11,10 +11,10 @@ use crate::{ProblemCollector, Schema, schema::Elements};
 /// When the configuration has a list element twice, or sets a part that can only be replaced as a whole. A policy
 /// would then delete the client's values by accident.
 pub fn overlay(schema: Schema, object: &Json, configuration: &Json) -> Result<Json, String> {
-    let mut trail = ProblemCollector::default();
-    find_atomic_parts(&mut trail, schema, configuration);
-    if !trail.problems.is_empty() {
-        let paths: Vec<String> = trail.problems.iter().map(|problem| format!(".{}", problem.path)).collect();
+    let mut collector = ProblemCollector::default();
+    find_atomic_parts(&mut collector, schema, configuration);
+    if !collector.problems.is_empty() {
+        let paths: Vec<String> = collector.problems.iter().map(|problem| format!(".{}", problem.path)).collect();
         return Err(format!("may not mutate atomic arrays, maps or structs: {}: use a JSONPatch", paths.join(", ")));
     }
     match duplicate(schema, configuration) {
@@ -24,23 +24,23 @@ pub fn overlay(schema: Schema, object: &Json, configuration: &Json) -> Result<Js
 }
 
 /// As in Kubernetes, the entry of a map and a field without a schema may have any value.
-fn find_atomic_parts(trail: &mut ProblemCollector, schema: Schema, value: &Json) {
+fn find_atomic_parts(collector: &mut ProblemCollector, schema: Schema, value: &Json) {
     match value {
-        Json::Object(_) if schema.is_atomic() => trail.problem(""),
+        Json::Object(_) if schema.is_atomic() => collector.problem(""),
         Json::Object(members) => {
             for (name, value) in members {
                 if let (inner, true) = schema.member(name)
                     && !matches!(inner, Schema::Any)
                 {
-                    trail.field(name, |trail| find_atomic_parts(trail, inner, value));
+                    collector.field(name, |collector| find_atomic_parts(collector, inner, value));
                 }
             }
         }
         Json::Array(list) => match schema.elements() {
-            (Elements::Atomic, _) => trail.problem(""),
+            (Elements::Atomic, _) => collector.problem(""),
             (_, inner) => {
                 for (index, value) in list.iter().enumerate() {
-                    trail.element(index, |trail| find_atomic_parts(trail, inner, value));
+                    collector.element(index, |collector| find_atomic_parts(collector, inner, value));
                 }
             }
         },

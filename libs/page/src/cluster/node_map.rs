@@ -36,9 +36,9 @@ impl NodeWithPods<'_> {
     }
 }
 
-pub(super) fn nodes(share: &FilteredCluster) -> Markup {
-    let view = share.view;
-    let (waiting, nodes) = by_node(share);
+pub(super) fn nodes(filtered: &FilteredCluster) -> Markup {
+    let view = filtered.view;
+    let (waiting, nodes) = by_node(filtered);
     let (boxes, rest) = nodes.split_at(nodes.len().min(MAX_BOXES));
     let of_pods = boxes.iter().filter(|node| node.facts.is_some_and(|facts| facts.is_use_of_pods));
     let of_pods = Vec::from_iter(of_pods.map(|node| node.name));
@@ -49,7 +49,7 @@ pub(super) fn nodes(share: &FilteredCluster) -> Markup {
             p.absent { "The cluster has no node yet. This command prints the line that adds a machine: "
                 (command("minictl token create")) }
         } @else if view.nodes.shown().is_some() && nodes.is_empty() {
-            p.absent { @if share.node.is_some() { "The cluster has no such node." } @else { "No pod has a node." } }
+            p.absent { @if filtered.node.is_some() { "The cluster has no such node." } @else { "No pod has a node." } }
         }
         @if !matches!(view.nodes, ViewPart::NotAllowed) { (part(&view.nodes, "the nodes", |_| html! {})) }
         (part(&view.pods, "the pods", |_| html! {}))
@@ -66,7 +66,7 @@ pub(super) fn nodes(share: &FilteredCluster) -> Markup {
         @if matches!(view.nodes, ViewPart::NotAllowed) {
             p.note.absent.locked { "Your login may not read the nodes, so the boxes show only your pods." }
         }
-        @if !share.pods.is_empty() {
+        @if !filtered.pods.is_empty() {
             p.note.legend {
                 span { "A tile is a pod. Its size shows the memory that it requests or uses." }
                 @if are_all_of_pods {
@@ -81,27 +81,27 @@ pub(super) fn nodes(share: &FilteredCluster) -> Markup {
         }
     };
 
-    let same_command = match share.node {
-        _ if share.namespace.is_some() || matches!(view.nodes, ViewPart::NotAllowed) => {
-            format!("minictl get pods -o wide {}", share.namespace_flag())
+    let same_command = match filtered.node {
+        _ if filtered.namespace.is_some() || matches!(view.nodes, ViewPart::NotAllowed) => {
+            format!("minictl get pods -o wide {}", filtered.namespace_flag())
         }
         Some(node) => format!("minictl describe node {}", word(node)),
         None if are_all_of_pods => "minictl top pods -A".to_owned(),
         None => "minictl top nodes".to_owned(),
     };
-    section("nodes", if share.node.is_some() { "Pods" } else { "Nodes" }, &same_command, body)
+    section("nodes", if filtered.node.is_some() { "Pods" } else { "Nodes" }, &same_command, body)
 }
 
 /// The pods without a node, and the nodes in the order of display.
-fn by_node<'a>(share: &FilteredCluster<'a>) -> (Vec<&'a PodTile>, Vec<NodeWithPods<'a>>) {
+fn by_node<'a>(filtered: &FilteredCluster<'a>) -> (Vec<&'a PodTile>, Vec<NodeWithPods<'a>>) {
     let mut by_name = BTreeMap::<&str, NodeWithPods>::new();
-    for pod in &share.pods {
+    for pod in &filtered.pods {
         by_name.entry(&pod.node).or_default().pods.push(pod);
     }
 
     let waiting = by_name.remove("").unwrap_or_default().pods;
-    for node in share.view.nodes.shown().into_iter().flatten() {
-        if !share.is_filtered() || share.node == Some(&node.name) || by_name.contains_key(node.name.as_str()) {
+    for node in filtered.view.nodes.shown().into_iter().flatten() {
+        if !filtered.is_filtered() || filtered.node == Some(&node.name) || by_name.contains_key(node.name.as_str()) {
             by_name.entry(&node.name).or_default().facts = Some(node);
         }
     }
@@ -182,13 +182,13 @@ fn remaining_nodes(nodes: &[NodeWithPods]) -> Markup {
             }
             ul {
                 @for node in nodes.iter().take(MAX_LISTED) {
-                    @let troubled = node.pods.iter().map(|pod| pod.state.health).filter(|health| health.is_unhealthy());
+                    @let unhealthy = node.pods.iter().map(|pod| pod.state.health).filter(|health| health.is_unhealthy());
                     li data-key=(node.name) {
                         a href=(PageRoute::Node(node.name.to_owned()).href()) title=(node.name) {
                             (state(node.health(), node.name))
                             @if let Some(facts) = node.facts { span.unseen { ", " (text::cut(&facts.state.text)) } }
                             " "
-                            small { (health_counts(troubled)) (counted(node.pods.len(), "pod")) }
+                            small { (health_counts(unhealthy)) (counted(node.pods.len(), "pod")) }
                         }
                     }
                 }

@@ -112,10 +112,10 @@ impl S3Storage {
             let exchange = exchange(request(), upload_bytes);
             // `block_on` would panic when the runtime shuts down. A task is only dropped.
             self.runtime.spawn(async move { drop(sender.send(exchange.await)) });
-            let answer = receiver.recv().map_err(|_| io::Error::other("reach S3: the program is ending"))?;
-            match delays_ms.next().filter(|_| is_temporary(&answer)) {
+            let response = receiver.recv().map_err(|_| io::Error::other("reach S3: the program is ending"))?;
+            match delays_ms.next().filter(|_| is_temporary(&response)) {
                 Some(delay_ms) => std::thread::sleep(Duration::from_millis(delay_ms)),
-                None => return answer,
+                None => return response,
             }
         }
     }
@@ -189,15 +189,15 @@ impl Storage for S3Storage {
 
         // HTTP has no empty range.
         let bytes = format!("bytes={}-{}", range.start, range.end.saturating_sub(1).max(range.start));
-        let answer = self.send(0, || self.client.get(url.clone()).header(header::RANGE, &bytes))?;
-        let skipped = match answer.status {
+        let response = self.send(0, || self.client.get(url.clone()).header(header::RANGE, &bytes))?;
+        let skipped = match response.status {
             StatusCode::RANGE_NOT_SATISFIABLE => return Ok(Bytes::new()),
             StatusCode::PARTIAL_CONTENT => range.start,
             // A server may ignore the range and send the whole file.
             _ => 0,
         };
 
-        let body = answer.into_body()?;
+        let body = response.into_body()?;
         let sort_order = |offset: u64| (offset.max(range.start) - skipped).min(body.len() as u64) as usize;
         Ok(body.slice(sort_order(range.start)..sort_order(range.end)))
     }

@@ -58,10 +58,10 @@ fn unreachable(error: reqwest::Error) -> io::Error {
 pub(super) fn is_temporary(result: &io::Result<S3Response>) -> bool {
     match result {
         Err(error) => error.kind() != ErrorKind::PermissionDenied,
-        Ok(answer) => match answer.status.as_u16() {
+        Ok(response) => match response.status.as_u16() {
             501 | 507 => false,
             408 | 429 | 500.. => true,
-            _ => matches!(answer.code(), "RequestTimeout" | "BadDigest" | "IncompleteBody" | "OperationAborted"),
+            _ => matches!(response.code(), "RequestTimeout" | "BadDigest" | "IncompleteBody" | "OperationAborted"),
         },
     }
 }
@@ -122,8 +122,8 @@ impl S3Response {
             (401 | 403, _) => (PermissionDenied, "the key needs the rights to list, read, write and delete there"),
             _ => (Other, ""),
         };
-        let answer = format!("S3 answered {} {}", self.status, self.code());
-        Err(io::Error::new(kind, format!("{}: {advice}", answer.trim_end()).trim_end_matches(": ")))
+        let response = format!("S3 answered {} {}", self.status, self.code());
+        Err(io::Error::new(kind, format!("{}: {advice}", response.trim_end()).trim_end_matches(": ")))
     }
 
     /// One page of a list. The parser wants Amazon's XML namespace, but Google has another one, and some have none.
