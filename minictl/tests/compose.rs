@@ -362,6 +362,6 @@ async fn ports_close_although_up_fails() {
     fails_with(&compose(&fake, &dir, "up --wait-timeout=1s").await, "service db: is not ready");
 
     let published = fake.stored(Kind::Service, "shop/web-published").expect("a Service");
-    assert_eq!(Vec::from_iter(Service::of(&published).spec.outer_ports()), [81]);
+    assert_eq!(Vec::from_iter(Service::of(&published).spec.external_ports()), [81]);
     assert!(!has(&fake, Kind::Service, "old-node-ports") && has(&fake, Kind::Deployment, "old"));
 }

@@ -34,7 +34,7 @@ pub async fn sync_with_store(cache: Arc<Cache>, storage: Storage, shutdown: Shut
     tokio::select! {
         () = run(&cache, &storage) => {}
         () = bookmarks => {}
-        () = shutdown.asked() => {}
+        () = shutdown.requested() => {}
     }
 }
 

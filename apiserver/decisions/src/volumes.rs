@@ -97,7 +97,7 @@ pub fn get_stored_volume(view: &dyn ClusterView, name: &str) -> Option<Volume> {
 
 /// The present state of a volume that is not dormant. It is at least as new as each claim that was read before.
 pub fn volume_by_name(view: &dyn ClusterView, name: &str) -> Option<Volume> {
-    get_stored_volume(view, name).filter(|volume| !volume.is_dormant())
+    get_stored_volume(view, name).filter(|volume| !volume.is_inactive())
 }
 
 /// Whether an administrator has declared that the node's machine is off. A node that is ready disproves that.

@@ -109,7 +109,7 @@ fn of_volume(volume: &Volume) -> Vec<Member> {
     let mut members = Vec::new();
     if let Some(claim) = volume.claim_key() {
         members.push(member(StorageQuery::VolumesOfClaim, &claim));
-    } else if !volume.is_dormant() {
+    } else if !volume.is_inactive() {
         members.push(Member { rank: Some(Box::new(volume.rank())), ..member(StorageQuery::FreeVolumes, class) });
     }
 

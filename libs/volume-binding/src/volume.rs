@@ -102,7 +102,7 @@ impl Volume {
     pub fn refusal(&self, claim: &PersistentVolumeClaim) -> Option<&'static str> {
         // A claim that names its volume and no class takes a volume without a class too.
         let stated_class = claim.spec.as_ref().map_or("", |spec| spec.storage_class_name.as_str());
-        if self.is_dormant() {
+        if self.is_inactive() {
             Some("is from an earlier release, and has no effect until you write it again")
         } else if self.is_bound_to(claim) || self.is_reserved_for(claim) {
             None
@@ -121,7 +121,7 @@ impl Volume {
         let selector = claim.spec.as_ref().and_then(|spec| spec.selector.as_ref());
         self.spec.claim_ref.is_none()
             && self.spec.storage_class_name == claim.class()
-            && !self.is_dormant()
+            && !self.is_inactive()
             && self.mismatch(claim).is_none()
             && selector.is_none_or(|it| LabelSelector::from_message(it).is_ok_and(|it| it.matches(&self.meta.labels)))
     }
@@ -135,7 +135,9 @@ impl Volume {
     /// Whether a claim takes the volume because of its `claimRef`. The classes need not agree then.
     #[must_use]
     pub fn is_promised_to(&self, claim: &PersistentVolumeClaim) -> bool {
-        self.is_reserved_for(claim) && !self.is_dormant() && (self.is_bound_to(claim) || self.mismatch(claim).is_none())
+        self.is_reserved_for(claim)
+            && !self.is_inactive()
+            && (self.is_bound_to(claim) || self.mismatch(claim).is_none())
     }
 
     /// Writes the claim with its uid into `claimRef`.
@@ -153,7 +155,7 @@ impl Volume {
 
     /// Whether the volume is from an earlier release, and no client has written it since.
     #[must_use]
-    pub fn is_dormant(&self) -> bool {
+    pub fn is_inactive(&self) -> bool {
         !inactive::is_enforced(&self.meta)
     }
 

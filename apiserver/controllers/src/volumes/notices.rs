@@ -41,7 +41,7 @@ impl StorageNotice {
 
 /// Says that a volume has failed.
 pub(super) fn of_volume(volume: &Volume) -> Option<StorageNotice> {
-    let message = (volume.status.phase == PersistentVolumePhase::Failed && !volume.is_dormant())
+    let message = (volume.status.phase == PersistentVolumePhase::Failed && !volume.is_inactive())
         .then_some(&volume.status.message)?;
     Some(StorageNotice::warning(Kind::PersistentVolume, &volume.meta, "VolumeFailedDelete", message.clone()))
 }

@@ -39,7 +39,7 @@ fn holder(volume: &Volume, view: &dyn ClusterView) -> ClaimRefState {
 }
 
 pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> Option<BindingStep> {
-    let holder = if volume.is_dormant() { ClaimRefState::Nobody } else { holder(volume, view) };
+    let holder = if volume.is_inactive() { ClaimRefState::Nobody } else { holder(volume, view) };
     let mut next = volume.clone();
     let is_free = !matches!(holder, ClaimRefState::Bound | ClaimRefState::Undecided);
     if volume.meta.deletion_timestamp.is_some() && is_free {
@@ -51,7 +51,7 @@ pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> O
 
     let is_provisioned = volume.meta.annotations.contains_key(PROVISIONED_BY);
     match holder {
-        _ if volume.is_dormant() => {}
+        _ if volume.is_inactive() => {}
         ClaimRefState::Nobody => set_phase(&mut next, Phase::Available, now),
         ClaimRefState::Undecided => {}
         ClaimRefState::Bound => set_phase(&mut next, Phase::Bound, now),
