@@ -1,9 +1,9 @@
-//! Decides at startup which member of the store's raft cluster this process is, from its data directory, its
-//! configuration and the answers of the other members.
+//! Determines at startup which member of the datastore's Raft cluster this process is, based on its data directory, its
+//! configuration and its peers' responses.
 //!
-//! An *identity* is a cluster id and a member id. *The list* is the list of members in the configuration
-//! (`--initial-cluster`). The *listed* identity is computed from hashes of the list, and each member of a new cluster
-//! begins with it. A member gets a different identity when it has lost its data or is restored from a snapshot.
+//! An *identity* is a cluster id and a member id. *The list* is the member list in `--initial-cluster`. The *listed
+//! identity* is derived from hashes of that list, and each member of a new cluster starts with it. A member gets a
+//! different identity when it has lost its data or is restored from a snapshot.
 //!
 //! A *learner* is a member that receives the log but cannot vote yet.
 
@@ -63,9 +63,9 @@ pub(crate) async fn resolve_identity(config: &Config, disk: &dyn Disk) -> Result
             match found {
                 None if bootstrap.known.len() > 1 => {
                     let record = first_start::load_or_create(disk, &wal_dir, random())?;
-                    // The record has this directory's random number, and the numbers of the directories with which the
-                    // cluster began. If this directory is among them, an earlier process decided to begin the cluster
-                    // and ended before it created the log. Otherwise the other members must be asked.
+                    // The record holds this directory's random number, and the numbers of the cluster's initial
+                    // directories. If this directory is among them, an earlier process decided to bootstrap the cluster
+                    // and exited before it created the log. Otherwise the peers must be queried.
                     if record.directories().get(&bootstrap.identity.member_id) != Some(&record.number) {
                         return Ok(IdentityLookup::EmptyDirectory(bootstrap, record));
                     }
@@ -94,19 +94,19 @@ fn existing_member(identity: Identity) -> Bootstrap {
     Bootstrap { identity, boot: BootMode::Join, known: Vec::new(), listed_cluster_id: 0 }
 }
 
-/// How long another member of the list may take to answer.
+/// Timeout for a query to a peer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two attempts to join.
+/// The delay between attempts to join.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a new member waits for the other members before it logs a warning about those that do not answer. In a new
+/// How long a new member waits for the other members before it logs a warning about those that do not respond. In a new
 /// cluster, all members start at about the same time, but not exactly.
 const WARN_AFTER: Duration = Duration::from_secs(2);
 
-/// Asks the other members of the list until it is known whether their cluster is new. If the cluster is not new, this
-/// member with its empty directory has lost its data, and joins under a new id. [`first_start`] has the rules.
+/// Polls the peers in `--initial-cluster` until it is known whether their cluster is new. If the cluster is not new,
+/// this member with its empty directory has lost its data, and joins under a new id. [`first_start`] has the rules.
 ///
 /// # Errors
-/// When the disk fails, or the cluster refuses the member.
+/// When disk I/O fails, or the cluster rejects the member.
 pub(crate) async fn bootstrap_or_rejoin(
     config: &Config,
     disk: &dyn Disk,
@@ -156,7 +156,8 @@ pub(crate) async fn bootstrap_or_rejoin(
     Ok(Bootstrap { listed_cluster_id: listed.cluster_id, ..joined })
 }
 
-/// Asks all other members of the list. Returns their answers, and a reason for each member without a usable answer.
+/// Queries all peers in `--initial-cluster`. Returns their states, and an error for each peer without a usable
+/// response.
 async fn query_peers(config: &Config, bootstrap: &Bootstrap) -> (PeerStates, Vec<String>) {
     let others = bootstrap.known.iter().filter(|member| member.id != bootstrap.identity.member_id);
     let requests: Vec<_> =
@@ -174,7 +175,7 @@ async fn query_peers(config: &Config, bootstrap: &Bootstrap) -> (PeerStates, Vec
     (responses, missing)
 }
 
-/// Asks another member at each of its addresses in turn. Returns the first usable answer, or the last error.
+/// Queries a peer at each of its addresses in turn. Returns the first usable response, or the last error.
 async fn query_peer(config: &Config, listed: Identity, member: &Member) -> Result<PeerState, String> {
     let mut last_error = "it has no address".to_owned();
     for url in &member.peer_urls {
@@ -192,7 +193,7 @@ async fn query_peer(config: &Config, listed: Identity, member: &Member) -> Resul
     Err(last_error)
 }
 
-/// Checks and reads the answer of `peer`. `listed` is this member's own listed identity.
+/// Checks and reads the response of `peer`. `listed` is this member's own listed identity.
 fn check_response(cluster_info: &ClusterInfo, listed: Identity, peer: &Member) -> Result<PeerState, String> {
     if ![cluster_info.cluster_id, cluster_info.listed_cluster_id].contains(&listed.cluster_id) {
         return Err(format!(
@@ -208,9 +209,9 @@ fn check_response(cluster_info: &ClusterInfo, listed: Identity, peer: &Member) -
         });
     }
 
-    // `initial` names the data directories with which the cluster began. It is ignored if the cluster was restored from
-    // a snapshot (and so began with other directories), or if the cluster has removed this member. In both cases this
-    // member then joins under a new id.
+    // `initial` lists the cluster's initial data directories. It is ignored if the cluster was restored from a snapshot
+    // (and so started with other directories), or has removed this member. In both cases this member joins under a new
+    // id.
     let initial_is_valid = cluster_info.cluster_id == listed.cluster_id
         && cluster_info.members.iter().any(|member| member.id == listed.member_id);
     Ok(PeerState::Running(if initial_is_valid { cluster_info.initial.clone() } else { Directories::new() }))
@@ -220,7 +221,7 @@ fn check_response(cluster_info: &ClusterInfo, listed: Identity, peer: &Member) -
 ///
 /// A member that joined the cluster but stopped before it received the log does not know the membership. The list does
 /// not help if the member joined under a new id. So a member that is still a learner asks the others who belongs to the
-/// cluster. Otherwise it would wait for a leader for ever.
+/// cluster. Otherwise it would wait for a leader forever.
 async fn continue_listed_member(
     config: &Config,
     bootstrap: Bootstrap,
@@ -326,15 +327,15 @@ fn identity_in_new_cluster(
 
 /// Asks the cluster which member this is. If this member was added before, the cluster recognizes it by its addresses.
 /// Otherwise the cluster adds it as a learner. If the member has lost its data, the cluster first removes the member's
-/// old identity, as soon as there is a leader and the old process has been silent for a while.
+/// old identity, as soon as there is a leader and the old process has been unreachable for a while.
 ///
 /// `stored_identity` is the identity in the data directory, if the directory has a log. `listed` is the listed identity
-/// of a member that has lost its data. If no member answers, the result depends on these two. With `stored_identity`,
-/// the member starts from its own directory. With `listed`, this function keeps asking until the cluster has a leader.
-/// With neither, it fails.
+/// of a member that has lost its data. If no member responds, the result depends on these two. With `stored_identity`,
+/// the member starts from its own directory. With `listed`, this function retries until the cluster has a leader. With
+/// neither, it fails.
 ///
 /// # Errors
-/// When no member answers, or when the member runs elsewhere with its data.
+/// When no member responds, or when the member runs elsewhere with its data.
 async fn join(
     config: &Config,
     peer_urls: &[String],
@@ -342,7 +343,8 @@ async fn join(
     stored_identity: Option<Identity>,
     listed: Option<Identity>,
 ) -> Result<Bootstrap, StoreError> {
-    // The leader removes a member only after two election timeouts of silence, and it may have to be elected first.
+    // The leader removes a member only after two election timeouts without contact, and it may have to be elected
+    // first.
     let election = config.timing.tick * u32::try_from(config.timing.election_ticks).unwrap_or(10);
     let timeout = Duration::from_secs(5).max(election * 6);
     let started_at = Instant::now();
@@ -365,7 +367,7 @@ async fn join(
         }
 
         match (&error, stored_identity) {
-            // A member with a log needs no answer: it knows the others from its own directory.
+            // A member with a log needs no response: it knows the others from its own directory.
             (StoreError::Join { .. }, Some(identity)) => return Ok(existing_member(identity)),
             (StoreError::Join { last, .. }, None) if listed.is_some() => {
                 if started_at.elapsed() >= timeout && *last != logged {
@@ -433,8 +435,8 @@ async fn try_to_join(
             }
             (None, Some(mine)) => mine.id,
             (None, None) => {
-                // Write the marker file first. If the answer is lost or the process ends, the cluster may already have
-                // the new learner, and after a restart the member must still ask to become a voter.
+                // Write the marker file first. If the response is lost or the process exits, the cluster may already
+                // have the new learner, and after a restart the member must still request its promotion to voter.
                 write_small_file(&config.data_dir, PROMOTION_PENDING_FILE, "")?;
                 match request_join(url, tls, &cluster_info, own_urls).await {
                     Ok(id) => id,
@@ -452,7 +454,7 @@ async fn try_to_join(
     Err(StoreError::Join { tried: peer_urls.join(", "), last })
 }
 
-/// Whether the member has added itself as a learner, and still has to ask to become a voter.
+/// Whether the member has added itself as a learner and still has to request its promotion to voter.
 pub(crate) fn is_promotion_pending(data_dir: &Path) -> bool {
     data_dir.join(PROMOTION_PENDING_FILE).exists()
 }
@@ -460,7 +462,7 @@ pub(crate) fn is_promotion_pending(data_dir: &Path) -> bool {
 /// Records that the member has become a voter.
 pub(crate) fn clear_promotion_pending(data_dir: &Path) {
     if let Err(error) = std::fs::remove_file(data_dir.join(PROMOTION_PENDING_FILE)) {
-        // If the file stays, the member asks again to become a voter after its next restart, which does no harm.
+        // If the file remains, the member requests its promotion again after the next restart, which is harmless.
         tracing::debug!(%error, "forget that this member wants a vote");
     }
 }
@@ -473,7 +475,7 @@ fn listed_identity(data_dir: &Path) -> Option<Identity> {
     Some(Identity { cluster_id: number(cluster)?, member_id: number(member)? })
 }
 
-/// Saves this identity for [`listed_identity`]. Call this before the log is created: without the file, `find` refuses a
+/// Saves this identity for [`listed_identity`]. Call this before the log is created: without the file, `find` rejects a
 /// log whose identity differs from the listed identity.
 fn save_listed_identity(data_dir: &Path, listed: Identity) -> Result<(), DiskError> {
     write_small_file(data_dir, LISTED_IDENTITY_FILE, &format!("{:x} {:x}\n", listed.cluster_id, listed.member_id))

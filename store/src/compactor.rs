@@ -21,14 +21,14 @@ pub enum Retention {
     Time(Duration),
 }
 
-/// The longest time between two checks. etcd checks less often in its revision mode, but with frequent checks each
-/// compaction is smaller.
+/// The maximum check interval. etcd checks less often in its revision mode, but with frequent checks each compaction is
+/// smaller.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// With [`Retention::Time`], the number of checks within the retention time. The interval still stays between 100 ms
 /// and `CHECK_INTERVAL`. Each check records the current revision.
 const SAMPLES: u32 = 10;
 
-/// Decides on compactions.
+/// Decides when to compact, and up to which revision.
 #[derive(Debug)]
 pub struct Compactor {
     retention: Retention,
@@ -46,7 +46,7 @@ impl Compactor {
         Self { retention, samples: VecDeque::new(), target: 0 }
     }
 
-    /// The time between two checks.
+    /// The check interval.
     #[must_use]
     pub fn interval(&self) -> Duration {
         match self.retention {

@@ -1,8 +1,8 @@
-//! Executes transactions for code in the store's own process.
+//! In-process transactions for an API server that embeds the datastore.
 //!
 //! An etcd client copies its input into messages, encodes them and decodes the response. For an API server in the
-//! store's process, this costs more than the store's own work. Here a transaction is encoded only once, directly from
-//! the caller's keys and values, into the form that the log uses.
+//! datastore's process, this costs more than the datastore's own work. Here a transaction is encoded only once,
+//! directly from the caller's keys and values, into the form that the log uses.
 //!
 //! The field numbers in this file are those of etcd's rpc.proto.
 

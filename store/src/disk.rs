@@ -1,5 +1,5 @@
-//! The file operations that the log and the snapshots need, behind a trait. Tests use a simulated disk instead of the
-//! real one, so that they can lose, tear and refuse writes.
+//! The file operations that the write-ahead log and the snapshots need, behind a trait. Tests use a simulated disk
+//! instead of the real one, so that they can inject lost, torn and failed writes.
 //!
 //! The trait guarantees only what the kernel does. Written bytes are durable after [`DiskFile::sync`] of the file, and
 //! a file's name is durable after [`Disk::sync_dir`] of its directory. Before that, a crash may keep or lose each
@@ -45,13 +45,13 @@ pub trait DiskFile: Send + Debug {
     /// The length in bytes.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn len(&self) -> Result<u64>;
 
     /// Whether the file has no bytes.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn is_empty(&self) -> Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -59,20 +59,20 @@ pub trait DiskFile: Send + Debug {
     /// Writes all of `bytes` at `offset`. They are durable only after [`Self::sync`].
     ///
     /// # Errors
-    /// When the system fails. Some of the bytes may be written then.
+    /// On an I/O error. Some of the bytes may be written then.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<()>;
 
     /// Reads at `offset` until `buffer` is full or the file ends; returns how many bytes were read.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize>;
 
-    /// Makes all written bytes durable (fdatasync). After an error the caller has to stop: nobody knows then which
-    /// writes are durable, and a second call may report success for pages that the kernel has dropped.
+    /// Makes all written bytes durable (fdatasync). After an error the caller has to stop: it is unknown which writes
+    /// are durable, and a second call may report success for pages that the kernel has dropped.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn sync(&self) -> Result<()>;
 }
 
@@ -81,50 +81,50 @@ pub trait Disk: Send + Sync + Debug {
     /// Creates a directory and its parents, if they do not exist.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn create_dir(&self, dir: &Path) -> Result<()>;
 
     /// The names of the files in a directory, sorted.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn list(&self, dir: &Path) -> Result<Vec<String>>;
 
     /// Creates a file and preallocates `len` bytes, which read as zeros. Replaces an existing file.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn create(&self, path: &Path, len: u64) -> Result<Box<dyn DiskFile>>;
 
     /// Opens a file for reading and writing.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn open(&self, path: &Path) -> Result<Box<dyn DiskFile>>;
 
     /// Renames a file. Replaces an existing file with the new name.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn rename(&self, from: &Path, to: &Path) -> Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn remove(&self, path: &Path) -> Result<()>;
 
     /// Syncs a directory (fsync), which makes the creation, renaming and removal of its files durable.
     ///
     /// # Errors
-    /// When the system fails.
+    /// On an I/O error.
     fn sync_dir(&self, dir: &Path) -> Result<()>;
 }
 
 /// Reads a whole file.
 ///
 /// # Errors
-/// When the system fails.
+/// On an I/O error.
 pub fn read_all(file: &dyn DiskFile, path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     read_into(file, path, &mut bytes)?;
@@ -134,7 +134,7 @@ pub fn read_all(file: &dyn DiskFile, path: &Path) -> Result<Vec<u8>> {
 /// As [`read_all`], but replaces the content of `bytes`. Reusing the memory for many large files saves page faults.
 ///
 /// # Errors
-/// When the disk fails.
+/// When disk I/O fails.
 pub fn read_into(file: &dyn DiskFile, path: &Path, bytes: &mut Vec<u8>) -> Result<()> {
     let len = usize::try_from(file.len()?)
         .map_err(|_| DiskError::new("read", path, io::Error::from(io::ErrorKind::FileTooLarge)))?;
@@ -161,7 +161,7 @@ struct RealFile {
 const ZEROS: usize = 16 << 10;
 /// A large file is synced after this many bytes. One sync of 64 MiB makes the syncs of the log wait for about 90 ms.
 pub(crate) const SYNC_EVERY_BYTES: u64 = 1 << 20;
-/// Another thread frees a removed file of this size, so that the log need not wait for that.
+/// Removed files of at least this size are freed on a background thread, so that WAL writes are not delayed.
 const SLOW_TO_FREE_BYTES: u64 = 32 << 20;
 
 impl RealDisk {
@@ -231,7 +231,7 @@ impl Disk for RealDisk {
         let large = File::open(path).ok().filter(|file| file.metadata().is_ok_and(|it| it.len() >= SLOW_TO_FREE_BYTES));
         std::fs::remove_file(path).map_err(|source| DiskError::new("remove", path, source))?;
         if let Some(file) = large {
-            // Without a thread, this one closes the file.
+            // If the thread cannot be spawned, the file is closed on the current thread.
             let _ = std::thread::Builder::new().name("store-free".to_owned()).spawn(move || drop(file));
         }
         Ok(())

@@ -1,12 +1,12 @@
-//! The reasons for which the state machine, or a check before it, refuses a request: etcd's own error table.
+//! etcd's errors, returned when validation or the state machine rejects a request.
 //!
-//! Clients compare the text, so code and text are exactly those of etcd (`api/v3/v3rpc/rpctypes/error.go`).
+//! Clients match on the message, so codes and messages are exactly those of etcd (`api/v3/v3rpc/rpctypes/error.go`).
 
 use tonic::{Code, Status};
 
 macro_rules! table {
     ($($(#[$doc:meta])* $name:ident = $code:ident, $text:literal;)*) => {
-        /// One line of etcd's error table.
+        /// One of etcd's errors.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
         pub enum EtcdError {
             $($(#[$doc])* #[error($text)] $name,)*
@@ -16,7 +16,7 @@ macro_rules! table {
             pub fn code(self) -> Code {
                 match self { $(Self::$name => Code::$code,)* }
             }
-            /// Every line of the table.
+            /// All variants.
             pub const ALL: &[EtcdError] = &[$(EtcdError::$name,)*];
         }
     };
@@ -42,7 +42,7 @@ table! {
     Compacted = OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     /// The revision does not exist yet.
     FutureRevision = OutOfRange, "etcdserver: mvcc: required revision is a future revision";
-    /// The quota is used up, and the alarm is raised.
+    /// The quota is exceeded, and the NOSPACE alarm is active.
     NoSpace = ResourceExhausted, "etcdserver: mvcc: database space exceeded";
     /// The lease does not exist.
     LeaseNotFound = NotFound, "etcdserver: requested lease not found";
@@ -62,7 +62,7 @@ table! {
     MemberNotFound = NotFound, "etcdserver: member not found";
     /// Only a learner can be promoted.
     MemberNotLearner = FailedPrecondition, "etcdserver: can only promote a learner member";
-    /// The learner does not have enough of the log yet.
+    /// The learner has not caught up with the leader yet.
     LearnerNotReady = FailedPrecondition, "etcdserver: can only promote a learner member which is in sync with leader";
     /// The cluster already has a learner.
     TooManyLearners = FailedPrecondition, "etcdserver: too many learner members in cluster";
@@ -70,7 +70,7 @@ table! {
     NotSupportedForLearner = Unavailable, "etcdserver: rpc not supported for learner";
     /// The request is larger than the limit.
     RequestTooLarge = InvalidArgument, "etcdserver: request is too large";
-    /// Too many requests wait already.
+    /// Too many requests are already queued.
     TooManyRequests = ResourceExhausted, "etcdserver: too many requests";
     /// There is no leader.
     NoLeader = Unavailable, "etcdserver: no leader";
@@ -82,14 +82,14 @@ table! {
     BadLeaderTransferee = FailedPrecondition, "etcdserver: bad leader transferee";
     /// The server is shutting down.
     Stopped = Unavailable, "etcdserver: server stopped";
-    /// There was no answer in time. The request may still take effect.
+    /// The request timed out. It may still take effect.
     Timeout = Unavailable, "etcdserver: request timed out";
-    /// There was no answer in time, because the leader failed.
+    /// The request timed out because the leader failed.
     TimeoutLeaderFailed = Unavailable, "etcdserver: request timed out, possibly due to previous leader failure";
     /// There is no quorum.
     Unhealthy = Unavailable, "etcdserver: unhealthy cluster";
-    /// A client wants to log in, but there are no users. etcd clients continue without a login when they get this
-    /// error.
+    /// A client tried to authenticate, but there are no users. On this error, etcd clients continue without
+    /// credentials.
     AuthNotEnabled = FailedPrecondition, "etcdserver: authentication is not enabled";
     /// The members' states differ, or a command in the log cannot be read.
     Corrupt = DataLoss, "etcdserver: corrupt cluster";

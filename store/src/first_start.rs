@@ -1,19 +1,19 @@
-//! Decides, at the first start of a member with an empty data directory, whether its cluster is new or the member has
+//! Decides, when a datastore member starts with an empty data directory, whether its cluster is new or the member has
 //! lost its data.
 //!
 //! The member cannot know this by itself. If it has lost its data, it may have acknowledged entries and cast votes that
 //! it no longer remembers, and a second vote under the old id can lose acknowledged writes. So a member with an empty
-//! directory does not take part in raft until the other members have answered:
+//! directory does not take part in Raft until the other members have responded:
 //!
 //! - Each data directory gets a random number when it is created.
-//! - Of the members in the configuration, the one with the smallest id waits until all others say, in two rounds, that
-//!   their directories are empty too. The second round shows that no disk was lost during the first. Then this member
-//!   records the directory number of each member, and begins the cluster.
-//! - Each other member begins when it finds its own directory number in that record.
+//! - Of the members in the configuration, the one with the smallest id waits until all others report, in two rounds,
+//!   that their directories are empty too. The second round shows that no disk was lost during the first. Then this
+//!   member records the directory number of each member, and bootstraps the cluster.
+//! - Each other member starts when it finds its own directory number in that record.
 //! - If the cluster is running and a directory is not in the record, that directory replaces a lost directory. Its
 //!   member joins under a new id.
 //!
-//! [`decide`] implements these rules. `bootstrap` asks the other members and carries out the decision.
+//! [`decide`] implements these rules. `bootstrap` queries the other members and carries out the decision.
 
 use crate::disk::{Disk, DiskError, read_all};
 use crate::records::{DirectoryRecord, InitialDirectory};
@@ -24,32 +24,32 @@ use std::path::Path;
 /// The random number of each member's data directory, by member id.
 pub type Directories = BTreeMap<u64, u64>;
 
-/// The answer of another member in the configuration's list.
+/// The state reported by a peer from `--initial-cluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerState {
-    /// The member's data directory, which has this number, is empty, and the member waits too.
+    /// The peer is also waiting with an empty data directory, which has this number.
     Waiting(u64),
-    /// The member's cluster has begun with these directories. The map is empty if the member does not know them: the
-    /// member joined later, or an earlier release of the store began the cluster.
+    /// The peer's cluster was bootstrapped with these directories. The map is empty if the peer does not know them,
+    /// because it joined later or an earlier release bootstrapped the cluster.
     Running(Directories),
 }
 
-/// The answers of one round, by the members' ids. Members without an answer are missing.
+/// The responses of one polling round, by member id. Peers that did not respond are absent.
 pub type PeerStates = BTreeMap<u64, PeerState>;
 
 /// The next step of a member with an empty data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FirstStartDecision {
-    /// Ask the others again.
+    /// Poll the peers again.
     Wait,
-    /// Write these directory numbers to this member's disk, and then begin the cluster.
+    /// Persist these directory numbers, then bootstrap the cluster.
     Bootstrap(Directories),
     /// Join the cluster under a new id, because this directory replaces one that was lost.
     Replace,
 }
 
 /// Decides for the member `me`, whose data directory is empty and has the number `directory`. `listed` has the ids of
-/// all members in the configuration. `before` and `now` are their answers in the last two rounds of questions.
+/// all members in the configuration. `before` and `now` are their responses in the last two polling rounds.
 #[must_use]
 pub fn decide(
     me: u64,
@@ -92,7 +92,7 @@ const FILE: &str = "directory";
 /// Reads the record from the log's directory `dir`; `None` if the record is missing or invalid.
 ///
 /// # Errors
-/// When the disk fails.
+/// When disk I/O fails.
 pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<DirectoryRecord>, DiskError> {
     if !disk.list(dir)?.iter().any(|name| name == FILE) {
         return Ok(None);
@@ -106,7 +106,7 @@ pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<DirectoryRecord>, Disk
 /// Writes the record to `dir`, durably.
 ///
 /// # Errors
-/// When the disk fails. The file then has either the old record or the new one, never a partial record.
+/// When disk I/O fails. The file then has either the old record or the new one, never a partial record.
 pub fn save(disk: &dyn Disk, dir: &Path, record: &DirectoryRecord) -> Result<(), DiskError> {
     let temporary = dir.join(format!("{FILE}.tmp"));
     let file = disk.create(&temporary, 0)?;
@@ -120,7 +120,7 @@ pub fn save(disk: &dyn Disk, dir: &Path, record: &DirectoryRecord) -> Result<(),
 /// `new`. The new record is durable before this function returns, and so before other members can learn the number.
 ///
 /// # Errors
-/// When the disk fails.
+/// When disk I/O fails.
 pub fn load_or_create(disk: &dyn Disk, dir: &Path, new: u64) -> Result<DirectoryRecord, DiskError> {
     if let Some(record) = load(disk, dir)? {
         return Ok(record);
@@ -131,13 +131,13 @@ pub fn load_or_create(disk: &dyn Disk, dir: &Path, new: u64) -> Result<Directory
 }
 
 impl DirectoryRecord {
-    /// The directories with which the cluster began; empty when they are not known.
+    /// The cluster's initial directories; empty when they are not known.
     #[must_use]
     pub fn directories(&self) -> Directories {
         self.initial.iter().map(|initial| (initial.member_id, initial.number)).collect()
     }
 
-    /// A copy of this record that also lists the directories with which the cluster begins.
+    /// A copy of this record that also lists the cluster's initial directories.
     #[must_use]
     pub fn with_initial_directories(&self, directories: &Directories) -> Self {
         let initial = |(member_id, number): (&u64, &u64)| InitialDirectory { member_id: *member_id, number: *number };

@@ -19,7 +19,7 @@ pub fn disk() -> Arc<dyn Disk> {
     }
 }
 
-/// The deliberate bug that `MINIPOD_STORE_BUG` names: `stale-read` or `ack-before-sync`.
+/// The deliberate bug that `MINIPOD_STORE_BUG` selects: `stale-read` or `ack-before-sync`.
 #[must_use]
 pub fn bug() -> Option<InjectedBug> {
     match std::env::var("MINIPOD_STORE_BUG").as_deref() {
@@ -32,8 +32,8 @@ pub fn bug() -> Option<InjectedBug> {
 /// The writes to one file since its last sync, in order. Each has its offset and its bytes.
 type Pending = Arc<Mutex<Vec<(u64, Vec<u8>)>>>;
 
-/// A disk that passes written bytes to the kernel only at a sync. It creates, renames and removes files at once, so it
-/// cannot lose changes to directories. `tests/simulation.rs` tests the loss of such changes.
+/// A disk that passes written bytes to the kernel only at a sync. It creates, renames and removes files immediately, so
+/// it cannot lose changes to directories. `tests/simulation.rs` tests the loss of such changes.
 #[derive(Debug, Default)]
 struct VolatileDisk(Mutex<BTreeMap<PathBuf, Pending>>);
 

@@ -1,14 +1,14 @@
-//! Leases. A lease has a time to live, and the store removes the keys of a lease that no client renews in time.
-//! [`Leases`] is part of the replicated state and has no clock. [`LeaseTimers`] decides when leases expire, and every member
-//! has its own.
+//! etcd leases. A lease has a time to live (TTL), and the datastore removes the keys of a lease that no client renews
+//! in time. [`Leases`] is part of the replicated state and has no clock. [`LeaseTimers`] decides when leases expire,
+//! and every member has its own.
 //!
 //! Grants, renewals and revocations are entries of the log, so every member knows them. A member starts its own
-//! countdown when it applies a grant or a renewal. Only the leader acts when a countdown ends: it proposes to remove
-//! the lease. The proposal names the lease's *epoch*, a number that changes with every renewal. A renewal that is
-//! applied first gives the lease a new epoch, and the proposal then does nothing.
+//! countdown when it applies a grant or a renewal. Only the leader acts when a countdown reaches zero: it proposes to
+//! remove the lease. The proposal carries the lease's *epoch*, a number that changes with every renewal. A renewal that
+//! is applied first gives the lease a new epoch, and the proposal then does nothing.
 //!
-//! A *checkpoint* is a log entry with the remaining time of a lease. A new leader counts down from that time. The
-//! entry names the last epoch that the leader knew, so it does not shorten a lease that was renewed in the meantime.
+//! A *checkpoint* is a log entry with the remaining time of a lease. A new leader counts down from that time. The entry
+//! carries the last epoch that the leader knew, so it does not shorten a lease that was renewed in the meantime.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -68,7 +68,7 @@ impl Leases {
         self.leases.is_empty()
     }
 
-    /// The highest epoch that any lease has had. It is part of the replicated state, because proposals name epochs.
+    /// The highest epoch that any lease has had. It is part of the replicated state, because proposals refer to epochs.
     pub fn last_epoch(&self) -> u64 {
         self.last_epoch
     }
@@ -102,10 +102,10 @@ impl Leases {
         Some(lease.ttl)
     }
 
-    /// Applies the pairs of [`DueLeases::checkpoint_numbers`]. It records the remaining seconds of each lease, so that the
-    /// lease does not get its full time again after a restart or a change of the leader.
+    /// Applies the pairs of [`DueLeases::checkpoint_numbers`]. It records the remaining seconds of each lease, so that
+    /// the lease does not get its full time again after a restart or a change of the leader.
     pub fn checkpoint(&mut self, pairs: impl IntoIterator<Item = [i64; 2]>) {
-        // Entries of versions before 0.1.2 name no epoch.
+        // Entries written by versions before 0.1.2 carry no epoch.
         let mut known_epoch = u64::MAX;
         for [id, number] in pairs {
             if id == NO_LEASE {
@@ -135,11 +135,11 @@ impl Leases {
     }
 }
 
-/// The countdowns of one member. The caller passes the time.
+/// One member's lease expiry timers. The caller supplies the current time.
 #[derive(Debug, Default)]
 pub struct LeaseTimers {
     countdowns: HashMap<i64, Countdown>,
-    /// The raft term in which this member leads; `None` if it does not lead. A new term restarts all countdowns.
+    /// The Raft term in which this member leads; `None` if it does not lead. A new term restarts all countdowns.
     term: Option<u64>,
 }
 
@@ -149,7 +149,7 @@ struct Countdown {
     end: Instant,
 }
 
-/// The proposals that the leader should make.
+/// The lease expiries and checkpoints that the leader should propose.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DueLeases {
     /// The ids of expired leases, each with the epoch that has expired.
@@ -161,8 +161,8 @@ pub struct DueLeases {
 }
 
 impl DueLeases {
-    /// The numbers of the log entry for the checkpoints; none if no checkpoint is due. The first pair has the last
-    /// epoch at the time of the decision, under an id that no lease has. So older members skip that pair.
+    /// The payload of the checkpoint log entry; empty if no checkpoint is due. The first pair carries the last epoch at
+    /// the time of the decision under an unused lease id, so that members on older versions skip it.
     #[must_use]
     pub fn checkpoint_numbers(&self) -> Vec<[i64; 2]> {
         if self.checkpoints.is_empty() {
@@ -173,8 +173,8 @@ impl DueLeases {
     }
 }
 
-/// The time between two checkpoints of a lease. A lease with a shorter time to live gets no checkpoints. Without
-/// checkpoints, each change of the leader would give a long lease its full time again.
+/// The lease checkpoint interval. A lease with a shorter time to live gets no checkpoints. Without checkpoints, each
+/// change of the leader would give a long lease its full time again.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
 
 /// Maximum number of leases in a proposal. It limits the size of the log entry, and the number of keys that one
@@ -232,7 +232,7 @@ impl LeaseTimers {
         due
     }
 
-    /// Notes that this member is not the leader any more.
+    /// Records that this member is not the leader any more.
     pub fn step_down(&mut self) {
         self.term = None;
     }

@@ -1,49 +1,59 @@
-//! minipod's store: a server for the etcd v3 API, replicated with raft. It runs inside an API server or as a process of
-//! its own.
+//! minipod's datastore: an etcd v3 API server replicated with Raft. It runs embedded in an API server, or standalone as
+//! `minipod-store`.
 //!
-//! Consensus decides the order of all commands. The `store-replica` thread applies them to a [`machine::Machine`],
-//! which has the state. The etcd API proposes commands through a [`machine::Replicator`] and reads the state directly.
+//! Raft decides the order of all commands, and the `store-replica` thread applies them to a state machine
+//! ([`machine::Machine`]). The etcd API proposes writes through a [`machine::Replicator`] and reads the state directly.
 //!
-//! ```text
-//! program         the command line of `minipod-store`
-//! service         the whole store: opens a directory, serves clients and members, gives a client for this process
-//! bootstrap       decides which member this is, and how it starts
-//! first_start     decides whether an empty data directory belongs to a new cluster or replaces a lost one
+//! # Modules
 //!
-//! etcdapi         the gRPC services KV, Watch, Lease, Cluster and Maintenance
-//! wire, refused   the frequent messages of etcd, and its error table
-//! direct          transactions of code in this process, without an etcd client
+//! Startup:
+//! - `program`: the `minipod-store` command line.
+//! - `service`: the entry point. Opens a data directory, serves clients and peers, and provides an in-process client.
+//! - `bootstrap`: determines this member's identity, and whether it creates or joins a cluster.
+//! - `first_start`: decides whether an empty data directory belongs to a new cluster or replaces a lost one.
+//! - `members`: parses member lists such as `--initial-cluster`.
 //!
-//! machine         the interface between consensus and the state
-//! state           the state machine: applies commands
-//! mvcc            the keys with their history
-//! lease, watch    leases, and the events for clients
+//! Client API:
+//! - `etcdapi`: the gRPC services KV, Watch, Lease, Cluster and Maintenance.
+//! - `wire`: zero-copy protobuf encoding of etcd's most frequent messages.
+//! - `etcd_error`: etcd's error codes and messages.
+//! - `direct`: in-process transactions that bypass the etcd client.
 //!
-//! replica         raft: `core` is one member without threads, `run` its thread, `inbox` the thread's queue
-//! peer            the connections to the other members
-//! records         the replica's own data in log entries and snapshots
-//! wal             the write-ahead log
-//! snapshot        the snapshots on disk
-//! disk, overlay   file operations behind a trait, and an implementation that writes only to memory
+//! State:
+//! - `machine`: the traits between Raft and the state machine.
+//! - `state`: the state machine, which applies commands.
+//! - `mvcc`: the keys and their revision history.
+//! - `lease`, `watch`: leases, and delivery of watch events.
 //!
-//! compactor       automatic compaction
-//! space           clears the alarm of the quota when there is room again
-//! metrics         the store's part of /metrics
-//! members         lists of members on the command line
-//! admin           for operators: check and restore data directories, ask running members, make certificates
-//! report          members and their status as messages of minipod's API
-//! injected_bugs   deliberate bugs for the tests to find, with the feature `injected-bugs` only
-//! ```
+//! Replication and persistence:
+//! - `replica`: the Raft node and the thread that drives it.
+//! - `peer`: the transport between members.
+//! - `records`: replication metadata stored in log entries and snapshots.
+//! - `wal`, `snapshot`: the write-ahead log (WAL) and snapshot files.
+//! - `disk`, `overlay`: a file system trait, and an implementation that keeps writes in memory.
 //!
-//! Threads: `store-replica` owns raft, the log and the state machine, and gets all its work from the inbox.
-//! `store-snapshot` writes one snapshot at a time. `wal-spare` preallocates the next file of the log. `watch-hub`
-//! delivers events and compresses old versions. Everything else runs in tokio tasks: one for each link, stream and
-//! call.
+//! Maintenance and testing:
+//! - `compactor`: automatic compaction.
+//! - `quota_alarm`: clears etcd's NOSPACE alarm when space is available again.
+//! - `metrics`: the datastore's part of `/metrics`.
+//! - `admin`: verifies and restores data directories, queries running members, and generates certificates.
+//! - `report`: converts member status to minipod API messages.
+//! - `injected_bugs`: deliberate bugs that the tests must detect (feature `injected-bugs` only).
 //!
-//! These rules always hold:
-//! - A write is acknowledged only after it is durable on a quorum and applied on the answering member.
-//! - A proposal takes effect at most once, however often it is proposed.
-//! - If a write to the log fails, the replica writes nothing more and ends.
+//! # Threads
+//!
+//! - `store-replica` owns the Raft node, the WAL and the state machine, and gets all its work from one input queue.
+//! - `store-snapshot` writes one snapshot at a time.
+//! - `wal-spare` preallocates the next WAL segment.
+//! - `watch-hub` delivers watch events and compresses old versions.
+//!
+//! Everything else runs in tokio tasks: one for each peer connection, stream and call.
+//!
+//! # Invariants
+//!
+//! - A write is acknowledged only after it is durable on a quorum and applied on the responding member.
+//! - A proposal takes effect at most once, however often it is retried.
+//! - If a WAL write fails, the replica stops without writing anything else.
 
 pub mod admin;
 mod bootstrap;
@@ -74,5 +84,5 @@ pub mod wal;
 pub mod watch;
 pub mod wire;
 
-// minictl and the API server import these modules under these names.
+// Re-exported for minictl and the API server.
 pub use admin::{certs, remote};

@@ -1,5 +1,5 @@
-//! The interface between consensus and the state. A replica drives a [`Machine`], and the etcd API uses a
-//! [`Replicator`].
+//! The interface between the datastore's Raft layer and its state machine. A replica drives a [`Machine`], and the etcd
+//! API uses a [`Replicator`].
 
 use crate::etcd_error::EtcdError;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ pub trait Machine: Send + 'static {
     ///
     /// An empty command changes only `applied`. The replica passes one for each entry that has nothing for the state:
     /// the first entry of a new leader, a membership change, or a duplicate proposal. If this version cannot read a
-    /// command, the result is [`Rejected::Corrupt`], the same on every member.
+    /// command, the result is [`EtcdError::Corrupt`], the same on every member.
     fn apply(&mut self, index: u64, command: &[u8]) -> CommandOutcome;
 
     /// Called once after each series of `apply` calls, before their outcomes are handed out, so that watchers wake only
@@ -60,12 +60,12 @@ pub enum RestoreError {
     Malformed {
         /// The chunk's number, from 0.
         chunk: u64,
-        /// The problem, and what would be right.
+        /// What is invalid, and what was expected.
         problem: String,
     },
 }
 
-/// The functions of consensus that the etcd API needs. Clones share one replica.
+/// The Raft operations that the etcd API needs. Clones share one replica.
 pub trait Replicator: Clone + Send + Sync + 'static {
     /// Proposes `command`. Returns its outcome when it is committed and applied on this member. A follower forwards the
     /// command to the leader.
@@ -75,14 +75,14 @@ pub trait Replicator: Clone + Send + Sync + 'static {
     /// index.
     fn read_index(&self) -> impl Future<Output = Result<u64, ProposeError>> + Send;
 
-    /// Replaces this member's log and snapshot files, so that deleted and compacted values also leave the disk. Each
-    /// new snapshot needs a new log entry. To get these entries, the replica proposes `_no_op`, a command that must
-    /// have no effect.
+    /// Rewrites this member's log and snapshot files, so that deleted and compacted values are also erased from disk.
+    /// Each new snapshot needs a new log entry. To get these entries, the replica proposes `_no_op`, a command that
+    /// must have no effect.
     fn rewrite_files(&self, _no_op: Bytes) -> impl Future<Output = Result<(), ProposeError>> + Send {
         std::future::ready(Ok(()))
     }
 
-    /// The replica's present status.
+    /// The replica's current status.
     fn status(&self) -> ReplicaStatus;
 
     /// The members as of the last applied change, sorted by id.
@@ -113,7 +113,7 @@ pub struct ReplicaStatus {
     pub commit_index: u64,
     /// The last index that this member has applied.
     pub applied_index: u64,
-    /// Whether this member has no vote.
+    /// Whether this member is a non-voting learner.
     pub is_learner: bool,
     /// Size of the log on disk, in bytes.
     pub wal_bytes: u64,
@@ -132,7 +132,7 @@ pub struct Member {
     pub peer_urls: Vec<String>,
     /// The addresses for clients; empty until the member has started.
     pub client_urls: Vec<String>,
-    /// Whether the member has no vote.
+    /// Whether the member is a non-voting learner.
     pub is_learner: bool,
 }
 
@@ -143,7 +143,7 @@ pub enum MemberChange {
     Add {
         /// The addresses at which the other members reach this member.
         peer_urls: Vec<String>,
-        /// Whether the member has no vote at first.
+        /// Whether the member is a non-voting learner at first.
         is_learner: bool,
     },
     /// Removes a member. Its id is never reused.
@@ -158,14 +158,14 @@ pub enum MemberChange {
         /// The complete new list.
         peer_urls: Vec<String>,
     },
-    /// Gives a learner its vote.
+    /// Promotes a learner to voter.
     Promote {
         /// The learner's id.
         id: u64,
     },
 }
 
-/// Why a proposal or a read has no result.
+/// Why a proposal or a read failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// There is no leader. Nothing was proposed.
@@ -174,13 +174,13 @@ pub enum ProposeError {
     /// The leader has changed. The proposal may still take effect.
     #[error("leader changed")]
     LeaderChanged,
-    /// Too many requests wait. Nothing was proposed.
+    /// Too many requests are queued. Nothing was proposed.
     #[error("too many proposals wait")]
     Busy,
     /// The command is too large for the log. Nothing was proposed.
     #[error("command is too large for the log")]
     TooLarge,
-    /// There was no answer in time. The proposal may still take effect.
+    /// The request timed out. The proposal may still take effect.
     #[error("timed out")]
     Timeout,
     /// The replica has stopped. The proposal may still take effect.
@@ -207,7 +207,7 @@ pub enum MemberError {
     /// The request is not allowed with the current membership. The reason comes from etcd's error table.
     #[error(transparent)]
     Rejected(#[from] EtcdError),
-    /// The request could not be proposed, or there was no answer.
+    /// The request could not be proposed, or there was no response.
     #[error("change the membership")]
     Propose(#[from] ProposeError),
 }

@@ -1,4 +1,4 @@
-//! Reads lists of members from the command line: `a=https://host:port,b=https://host:port`.
+//! Parses datastore member lists from the command line: `a=https://host:port,b=https://host:port`.
 
 use std::collections::BTreeMap;
 

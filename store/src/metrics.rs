@@ -1,5 +1,5 @@
-//! The store's part of `/metrics`. The gauges are read on every request for `/metrics`. Durations are measured where
-//! the work happens.
+//! The datastore's part of `/metrics`. Gauges are sampled on every scrape. Durations are recorded where the work
+//! happens.
 
 use crate::machine::Replicator;
 use crate::quota_alarm::NO_SPACE;
@@ -10,10 +10,10 @@ use crate::watch::Watches;
 use minipod_component_base::metrics::{Counter, Gauge, Histogram, Registry};
 use std::sync::Arc;
 
-/// Metrics that are updated while the store works.
+/// Histograms and counters, which are updated as the work happens rather than on each scrape.
 #[derive(Debug, Clone, Default)]
 pub struct StoreMetrics {
-    /// How long the log's syncs took.
+    /// Duration of WAL syncs.
     pub wal_sync: Arc<Histogram>,
     /// How long snapshots took, from their start until they were durable.
     pub snapshot: Arc<Histogram>,
@@ -50,7 +50,7 @@ type GaugeRow = (&'static str, &'static str, Read);
 /// Reads a gauge's value.
 type Read = fn(&Values) -> i64;
 
-/// The values of all gauges, read for one request.
+/// The values of all gauges, sampled for one scrape.
 struct Values {
     status: crate::machine::ReplicaStatus,
     members: usize,
@@ -117,7 +117,7 @@ const GAUGES: &[GaugeRow] = &[
 ];
 
 fn read_values(replica: &Replica, shared: &SharedState, watches: &Watches, quota_bytes: u64) -> Values {
-    // `watchers` locks the watches, so it must come before `shared.read()` locks the state. The thread of the watches
+    // `watchers` locks the watches, so it must come before `shared.read()` locks the state. The `watch-hub` thread
     // takes the two locks in this order, and the other order could deadlock.
     let (watchers, slow_watchers) = watches.watchers();
     let members = replica.members().len();

@@ -1,5 +1,5 @@
-//! The program `minipod-store`. It runs the store as a separate process: an etcd v3 server, alone or as one of several
-//! replicas. Its subcommands check and restore data directories and create certificates.
+//! The `minipod-store` command line. It runs the datastore as a standalone etcd v3 server, either as a single member or
+//! as part of a cluster. Its subcommands verify and restore data directories and generate certificates.
 
 use crate::admin;
 use crate::admin::certs;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// An etcd v3 server on raft, alone or as one of several replicas.
+/// An etcd v3 compatible datastore, run as a single member or replicated with Raft.
 #[derive(Debug, Parser)]
 #[command(name = "minipod-store", version = minipod_component_base::version::full(), args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -34,39 +34,39 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Check a data directory or a saved snapshot: read every record and snapshot, restore the state in memory and
-    /// print its hash. This changes nothing.
+    /// Verify a data directory or a snapshot file: read every record and snapshot, restore the state in memory and
+    /// print its hash. Nothing is modified.
     Verify {
         /// The data directory.
         #[arg(long, default_value = "minipod-store.data")]
         data_dir: PathBuf,
-        /// Check this saved snapshot instead of a data directory.
+        /// Verify this snapshot file instead of a data directory.
         #[arg(conflicts_with = "data_dir")]
         snapshot: Option<PathBuf>,
     },
-    /// Print every record of the log, one on each line.
+    /// Print the records of the write-ahead log, one per line.
     Dump {
         /// The data directory.
         #[arg(long, default_value = "minipod-store.data")]
         data_dir: PathBuf,
     },
-    /// Create an authority, and a certificate for every member, for --peer-cert-file, --peer-key-file and
-    /// --peer-trusted-ca-file. If the directory already has an authority, it issues the new certificates. Move
-    /// NAME.pem, NAME-key.pem and ca.pem to the member's machine, and ca-key.pem to a safe place. The directory
-    /// cluster gets the files for --ca-cert, --ca-key, --secrets-key and --token-key of the API servers.
+    /// Generate a certificate authority (CA) and a certificate forevery member, for --peer-cert-file, --peer-key-file
+    /// and --peer-trusted-ca-file. An existing CA in the directory is reused. Move NAME.pem, NAME-key.pem and ca.pem to
+    /// the member's machine, and store ca-key.pem securely. The API servers' files for --ca-cert, --ca-key,
+    /// --secrets-key and --token-key are written to the subdirectory cluster/.
     Certs {
-        /// The directory for the files.
+        /// The output directory.
         dir: PathBuf,
         /// The members: name=https://host:port,… A certificate is valid for the hosts of its member's addresses.
         #[arg(long, value_parser = parse_members)]
         members: Members,
-        /// How many days the certificates are valid.
+        /// Certificate lifetime, in days.
         #[arg(long, default_value_t = 3_650, value_parser = clap::value_parser!(u32).range(1..=36_000))]
         days: u32,
     },
-    /// Create a data directory from a saved snapshot. It comes from etcdctl snapshot save, with this store or a real
-    /// etcd, or is a file from a data directory's snap/. With --initial-cluster, do this for every member, with the
-    /// same snapshot.
+    /// Restore a data directory from a snapshot: either the output of etcdctl snapshot save (from minipod-store or
+    /// etcd), or a file from a data directory's snap/. With --initial-cluster, restore every member from the same
+    /// snapshot.
     Restore {
         /// The saved snapshot.
         snapshot: PathBuf,
@@ -109,15 +109,15 @@ struct Serve {
     /// The address on which to serve clients: host:port.
     #[arg(long, default_value = "127.0.0.1:2379")]
     listen_client: SocketAddr,
-    /// The server's PEM certificate for clients. Clients then also need a certificate, of the authority in
-    /// --trusted-ca-file. Without --cert-file, --key-file and --trusted-ca-file, everybody who can reach
-    /// --listen-client can read and write everything.
+    /// The PEM server certificate presented to clients. Clients must then present a certificate signed by the CA in
+    /// --trusted-ca-file. Without --cert-file, --key-file and --trusted-ca-file, anyone who can reach --listen-client
+    /// has full read and write access.
     #[arg(long)]
     cert_file: Option<PathBuf>,
     /// The PEM key of --cert-file.
     #[arg(long)]
     key_file: Option<PathBuf>,
-    /// The PEM certificate of the authority that issues the clients' certificates.
+    /// The PEM certificate of the CA that issues the clients' certificates.
     #[arg(long)]
     trusted_ca_file: Option<PathBuf>,
     /// The addresses at which clients can reach this member: http://host:port. Default: --listen-client, with https://
@@ -128,43 +128,43 @@ struct Serve {
     #[arg(long)]
     listen_peer: Option<SocketAddr>,
     /// Join an existing cluster: the peer addresses of some of its members. Unless this member was added before
-    /// (etcdctl member add), it joins as a learner and becomes a voter once it has the log.
+    /// (etcdctl member add), it joins as a learner and becomes a voter once it has caught up.
     #[arg(long, value_delimiter = ',', value_parser = parse_url, conflicts_with = "initial_cluster")]
     join: Vec<String>,
     /// This member's PEM certificate for the other members. Without --peer-cert-file, --peer-key-file and
-    /// --peer-trusted-ca-file, members use plain HTTP.
+    /// --peer-trusted-ca-file, members use unencrypted HTTP.
     #[arg(long)]
     peer_cert_file: Option<PathBuf>,
     /// The PEM key of --peer-cert-file.
     #[arg(long)]
     peer_key_file: Option<PathBuf>,
-    /// The PEM certificate of the authority that issues the other members' certificates.
+    /// The PEM certificate of the CA that issues the other members' certificates.
     #[arg(long)]
     peer_trusted_ca_file: Option<PathBuf>,
-    /// How many entries come between two snapshots.
+    /// Number of log entries between snapshots.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     snapshot_count: u64,
-    /// The quota for the state, in bytes. A store that has reached it raises an alarm, and nothing can be added. 0 for
-    /// no limit.
+    /// Storage quota, in bytes; 0 for no limit. At the quota, the datastore raises the NOSPACE alarm and rejects writes
+    /// that add data.
     #[arg(long, default_value_t = 2 << 30)]
     quota_bytes: u64,
-    /// The largest request, in bytes.
+    /// Maximum request size, in bytes.
     #[arg(long, default_value_t = 3 << 19)]
     max_request_bytes: usize,
-    /// The most operations in a transaction.
+    /// Maximum number of operations in a transaction.
     #[arg(long, default_value_t = 128)]
     max_txn_ops: usize,
-    /// How --auto-compaction-retention is given: periodic (a time) or revision (a number of revisions).
+    /// How to interpret --auto-compaction-retention: periodic (a duration) or revision (a number of revisions).
     #[arg(long, default_value = "periodic", value_parser = ["periodic", "revision"])]
     auto_compaction_mode: String,
-    /// How often a quiet watch gets a progress response if its client wants them, such as 5s or 10m.
+    /// Interval of progress notifications on idle watches that request them, such as 5s or 10m.
     #[arg(long, alias = "experimental-watch-progress-notify-interval", default_value = "10m", value_parser = parse_interval)]
     watch_progress_notify_interval: Duration,
-    /// How much history to keep: a time such as 10m or 1h (a number without a unit means hours), or a number of
+    /// How much history to keep: a duration such as 10m or 1h (a number without a unit means hours), or a number of
     /// revisions. 0 keeps everything.
     #[arg(long, default_value = "0")]
     auto_compaction_retention: String,
-    /// The time between two heartbeats, in milliseconds.
+    /// Raft heartbeat interval, in milliseconds.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(5..=10_000))]
     heartbeat_interval: u64,
     /// The time without a heartbeat after which a member starts an election, in milliseconds. It must be at least five
@@ -194,7 +194,7 @@ fn parse_retention(mode: &str, text: &str) -> Result<Retention, String> {
     time.map(Retention::Time).map_err(|_| invalid("a time, such as 10m or 1h"))
 }
 
-/// Reads a time of at least one second. As in etcd, it may begin with `+`.
+/// Parses a duration of at least one second. As in etcd, it may begin with `+`.
 fn parse_interval(text: &str) -> Result<Duration, String> {
     minipod_proto::duration::parse(text.strip_prefix('+').unwrap_or(text))
         .ok()
@@ -302,7 +302,7 @@ pub fn command() -> clap::Command {
     <Cli as clap::CommandFactory>::command()
 }
 
-/// Runs the program with this command line.
+/// Runs `minipod-store` with these arguments.
 #[must_use]
 pub fn main(argv: Vec<OsString>) -> ExitCode {
     let cli = Cli::parse_from(argv);
@@ -352,8 +352,8 @@ async fn serve(args: &Serve) -> Result<(), String> {
     let client_tls = args.client_tls()?;
     let shutdown = Shutdown::on_signals().map_err(|error| format!("signal handlers: {error}"))?;
 
-    // The addresses are bound first, so that an unusable address is reported at once. Clients get no answer before the
-    // state is ready.
+    // The addresses are bound first, so that an unusable address is reported immediately. Clients get no response
+    // before the state is ready.
     let clients = bind("--listen-client", args.listen_client).await?;
     let peers = match args.listen_peer {
         Some(address) => Some(bind("--listen-peer", address).await?),

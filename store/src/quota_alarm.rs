@@ -1,20 +1,20 @@
-//! Clears the "no space" alarm. A member raises it when the state reaches the quota, and the store then refuses to add
-//! data. The alarm is cleared when the state is far enough below the quota again, or when the member that raised it was
-//! removed. [`to_clear`] chooses the alarms, and [`run_alarm_clearing_loop`] clears them. (In etcd an operator has to run
-//! `alarm disarm`, which works here too.)
+//! Clears etcd's NOSPACE alarm automatically. A member raises it when the state reaches the quota, and the datastore
+//! then refuses to add data. The alarm is cleared when the state is far enough below the quota again, or when the
+//! member that raised it was removed. [`to_clear`] chooses the alarms, and [`run_alarm_clearing_loop`] clears them. (In
+//! etcd an operator has to run `alarm disarm`, which works here too.)
 
 use crate::machine::{ProposeError, Replicator};
 use crate::state::{CommandKind, SharedState, number_command};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The kind of alarm for a used-up quota.
+/// etcd's alarm type NOSPACE: the quota is exceeded.
 pub const NO_SPACE: i32 = 1;
 
-/// The time between two checks of the alarms.
+/// How often to check the alarms.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A member's alarm is cleared when 1/20 of the quota is free again. Without this margin, the alarm could come and go
-/// with every write.
+/// A member's alarm is cleared when 1/20 of the quota is free again. Without this margin, the alarm could flap with
+/// every write.
 const FREE_QUOTA_DIVISOR: u64 = 20;
 
 /// The input of [`to_clear`].
@@ -22,11 +22,11 @@ const FREE_QUOTA_DIVISOR: u64 = 20;
 pub struct SpaceState<'a> {
     /// This member's id.
     pub me: u64,
-    /// Whether this member leads.
+    /// Whether this member is the leader.
     pub is_leader: bool,
     /// The ids of all members.
     pub members: &'a [u64],
-    /// The raised alarms, each as a member's id and a kind.
+    /// The active alarms, each as a member's id and a kind.
     pub alarms: &'a [(u64, i32)],
     /// The size of the state, in bytes.
     pub bytes: u64,

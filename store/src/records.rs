@@ -1,10 +1,9 @@
-//! The replica's own data on disk, mostly as protobuf messages: members and their changes, ids and sessions of
-//! proposals, the head of a snapshot, and the numbers of data directories.
+//! Replication metadata that the datastore persists, mostly as protobuf messages: members and membership changes,
+//! proposal ids and sessions, snapshot headers, and the random numbers that identify data directories.
 //!
-//! A *proposal* is a command or membership change that a member wants in the raft log. A member repeats a proposal that
-//! may be lost, so the log can have it twice. The member's *session* records which of its proposals were applied, so
-//! that the second copy is skipped. A proposal is *settled* when its member has answered the caller or has given up on
-//! the proposal.
+//! A *proposal* is a command or membership change submitted to the Raft log. A member retries a proposal that may have
+//! been lost, so the log can contain it twice. The member's *session* records which of its proposals were applied, so
+//! that the duplicate is skipped. A proposal is *settled* once its member has responded to the caller or abandoned it.
 
 use crate::machine;
 use prost::Message as _;
@@ -54,13 +53,13 @@ pub struct ConfRecord {
     /// Members without a vote.
     #[prost(uint64, repeated, tag = "2")]
     pub learners: Vec<u64>,
-    /// The voters of the previous configuration, while raft is replacing it.
+    /// The voters of the previous configuration, while Raft is replacing it.
     #[prost(uint64, repeated, tag = "3")]
     pub voters_outgoing: Vec<u64>,
     /// Voters that become learners when the replacement is complete.
     #[prost(uint64, repeated, tag = "4")]
     pub learners_next: Vec<u64>,
-    /// Whether raft leaves this transition (joint consensus) by itself, as soon as possible.
+    /// Whether Raft leaves this transition (joint consensus) by itself, as soon as possible.
     #[prost(bool, tag = "5")]
     pub auto_leave: bool,
 }
@@ -85,18 +84,18 @@ pub struct SessionRecord {
     /// The member.
     #[prost(uint64, tag = "1")]
     pub member_id: u64,
-    /// How often the member has started. After each start, the member numbers its proposals from 1 again.
+    /// The member's start count. Proposal numbers restart from 1 in each epoch.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
     /// All proposals before this number are settled.
     #[prost(uint64, tag = "3")]
     pub low_watermark: u64,
-    /// The numbers of the applied proposals from `floor` on.
+    /// The numbers of the applied proposals, starting at `low_watermark`.
     #[prost(uint64, repeated, tag = "4")]
     pub applied: Vec<u64>,
 }
 
-/// The head of a snapshot.
+/// The header of a snapshot.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotMeta {
     /// The cluster whose state it is.
@@ -122,7 +121,7 @@ pub struct SnapshotMeta {
     pub sessions: Vec<SessionRecord>,
 }
 
-/// The number of a data directory, and the directories with which its cluster began.
+/// The random number that identifies a data directory, and the cluster's initial directories.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DirectoryRecord {
     /// The directory's random number. It is never 0.
@@ -133,7 +132,7 @@ pub struct DirectoryRecord {
     pub initial: Vec<InitialDirectory>,
 }
 
-/// The data directory with which a member began.
+/// The data directory that a member had when the cluster was bootstrapped.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct InitialDirectory {
     /// The member.
@@ -159,7 +158,7 @@ pub struct ChangeRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum ChangeKind {
-    /// The kind is not set. Such a change is refused.
+    /// The kind is not set. Such a change is rejected.
     Unset = 0,
     /// A new member.
     Add = 1,
@@ -167,7 +166,7 @@ pub enum ChangeKind {
     Remove = 2,
     /// A member gets new peer addresses.
     Update = 3,
-    /// A learner gets its vote.
+    /// A learner is promoted to voter.
     Promote = 4,
     /// A started member announces its name and its addresses for clients.
     Publish = 5,
@@ -178,11 +177,11 @@ pub enum ChangeKind {
 pub struct ProposalId {
     /// The member that has proposed it.
     pub member_id: u64,
-    /// How often that member has started.
+    /// That member's start count.
     pub epoch: u64,
     /// The number of the proposal since that start, from 1.
     pub number: u64,
-    /// All proposals before this number are settled: answered or given up.
+    /// All proposals before this number are settled: completed or abandoned.
     pub low_watermark: u64,
 }
 
@@ -213,7 +212,7 @@ impl ProposalId {
         bytes
     }
 
-    /// Reads an entry's context; `None` for raft's own entries.
+    /// Reads an entry's context; `None` for Raft's own entries.
     #[must_use]
     pub fn decode(context: &[u8]) -> Option<(Payload, Self)> {
         let (kind, numbers) = context.split_first()?;
@@ -239,14 +238,14 @@ pub struct Sessions {
 struct Session {
     epoch: u64,
     low_watermark: u64,
-    /// Applied proposals from `floor` on. There are few, because `floor` rises to the member's oldest unsettled
-    /// proposal.
+    /// Applied proposals from `low_watermark` on. There are few, because `low_watermark` rises to the member's oldest
+    /// unsettled proposal.
     applied: BTreeSet<u64>,
 }
 
 impl Sessions {
-    /// Notes that a proposal is applied now. Returns false if it must not be applied: it was applied before, its member
-    /// has given it up, or a proposal from a later start of its member was applied.
+    /// Records that a proposal is applied now. Returns false if it must not be applied: it was applied before, its
+    /// member has abandoned it, or a proposal from a later start of its member was applied.
     pub fn admit(&mut self, id: &ProposalId) -> bool {
         let session = self.by_member.entry(id.member_id).or_default();
         if id.epoch < session.epoch {
@@ -266,8 +265,8 @@ impl Sessions {
         true
     }
 
-    /// Whether the proposal may have been applied. Within the session's epoch this is true for every number below
-    /// `floor`, because the session keeps no details about those proposals.
+    /// Whether the proposal may have been applied. Within the session's epoch this is true forevery number below
+    /// `low_watermark`, because the session keeps no details about those proposals.
     #[must_use]
     pub fn was_admitted(&self, member_id: u64, epoch: u64, number: u64) -> bool {
         self.by_member.get(&member_id).is_some_and(|session| {

@@ -1,5 +1,5 @@
-//! Members and their status as messages of minipod's API. The API server sends these messages to `minictl store`, and
-//! minictl creates the same messages itself when it asks members directly.
+//! Converts datastore members and their status to minipod API messages. The API server sends them to `minictl store`,
+//! and minictl builds the same messages itself when it queries members directly.
 
 use crate::remote::{MemberInfo, MemberStatus};
 use minipod_proto::v1::{StoreAlarm, StoreMember, StoreMemberStatus};

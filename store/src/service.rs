@@ -1,7 +1,7 @@
-//! The whole store: opens a data directory, and serves clients over TCP or within this process.
+//! The datastore's entry point: opens a data directory, and serves clients over TCP or within this process.
 //!
 //! ```text
-//! client / clients  ─▶ etcdapi ─▶ Replica ─▶ inbox ─▶ thread: raft, log, machine ─▶ Shared ─▶ reads, watches
+//! client / clients  ─▶ etcdapi ─▶ Replica ─▶ inbox ─▶ thread: raft, log, machine ─▶ SharedState ─▶ reads, watches
 //!                                    ▲                    │
 //!                        peer server ┘                    └▶ Links ─▶ other members
 //! ```
@@ -48,7 +48,7 @@ use tonic::transport::server::TcpIncoming;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
-/// The cluster that a member begins or joins if its data directory is empty. Later starts read the members from the
+/// The cluster that a member bootstraps or joins if its data directory is empty. Later starts read the members from the
 /// directory.
 #[derive(Debug, Clone)]
 pub enum Cluster {
@@ -80,13 +80,13 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// This member's name.
     pub name: String,
-    /// The cluster to begin or join.
+    /// The cluster to bootstrap or join.
     pub cluster: Cluster,
-    /// TLS between members; `None` for plain HTTP.
+    /// TLS between members; `None` for unencrypted HTTP.
     pub peer_tls: Option<PeerTls>,
     /// The addresses for clients.
     pub client_urls: Vec<String>,
-    /// Heartbeats and elections.
+    /// The heartbeat interval and election timeout.
     pub timing: RaftTiming,
     /// A snapshot is due after this many entries.
     pub snapshot_entries: u64,
@@ -94,12 +94,12 @@ pub struct Config {
     pub retention: Retention,
     /// The limits of the etcd API.
     pub etcd_api: EtcdApiConfig,
-    /// Measures syncs and snapshots.
+    /// Metrics for WAL syncs and snapshots.
     pub metrics: StoreMetrics,
 }
 
 impl Config {
-    /// A cluster of one, as an API server embeds it.
+    /// A single-member cluster, as embedded in an API server.
     #[must_use]
     pub fn single_member(data_dir: PathBuf) -> Self {
         Self {
@@ -126,7 +126,7 @@ pub enum StoreError {
     /// A thread could not be started.
     #[error("start the store's threads")]
     Thread(#[source] std::io::Error),
-    /// The configuration names a cluster without this member.
+    /// The configured member list does not include this member.
     #[error(
         "initial cluster: it has no member {name:?}, only {known}; give this member one of these names, or add it to the list"
     )]
@@ -136,7 +136,7 @@ pub enum StoreError {
         /// The names in the list.
         known: String,
     },
-    /// No member of the cluster has answered.
+    /// No member of the cluster has responded.
     #[error("join: none of {tried} answered; the last answer was: {last}")]
     Join {
         /// The addresses.
@@ -200,17 +200,17 @@ impl From<DiskError> for StoreError {
     }
 }
 
-/// An open store. It runs until it is shut down or its replica ends.
+/// An open store. It runs until it is shut down or its replica stops.
 #[derive(Debug)]
 pub struct Store {
     replica: Replica,
     shared: Arc<SharedState>,
     api: Arc<EtcdApi<Replica>>,
     peer_tls: Option<PeerTls>,
-    /// This member's phase (waiting or running). The peer server needs it to answer the other members.
+    /// This member's phase (waiting or running). The peer server needs it to respond to the other members.
     member_state: watch::Receiver<MemberState>,
     quota_bytes: u64,
-    /// Ends the servers.
+    /// Shuts down the servers.
     trigger: Trigger,
     shutdown: Shutdown,
     tasks: JoinSet<()>,
@@ -253,11 +253,11 @@ impl Store {
     /// Opens the store. If its directory is empty, a new store starts there. Must be called within a tokio runtime.
     ///
     /// If the configuration lists several members and the directory is empty, the replica starts later, in the
-    /// background: first the answers of the other members have to show whether the cluster is new. Until then the store
-    /// has no leader.
+    /// background: first the responses of the other members have to show whether the cluster is new. Until then the
+    /// store has no leader.
     ///
     /// # Errors
-    /// When the directory is damaged or belongs to another cluster, or when the cluster to join does not answer.
+    /// When the directory is corrupt or belongs to another cluster, or when the cluster to join does not respond.
     pub async fn open(config: Config) -> Result<Self, StoreError> {
         #[cfg(not(feature = "injected-bugs"))]
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
@@ -317,7 +317,7 @@ impl Store {
     /// For a small write, a connection with HTTP/2 would cost more than the store's own work.
     ///
     /// # Errors
-    /// When the client cannot be made.
+    /// When the client cannot be created.
     pub fn client(
         &self,
         options: Option<etcd_client::ConnectOptions>,
@@ -361,13 +361,13 @@ impl Store {
         Arc::clone(self.api.watches())
     }
 
-    /// Adds this store's gauges to a registry. [`Config::metrics`] has the other metrics.
+    /// Adds this datastore's gauges to a registry. [`Config::metrics`] has the other metrics.
     pub fn register_gauges(&self, registry: &Registry) {
         metrics::register_gauges(self, registry, self.quota_bytes);
     }
 
-    /// Starts a task that serves clients on a listener until the store ends. With `tls`, clients must present a
-    /// certificate of the authority that `tls` trusts.
+    /// Starts a task that serves clients on a listener until the store stops. With `tls`, clients must present a
+    /// certificate signed by the CA that `tls` trusts.
     pub fn serve_clients(&mut self, listener: TcpListener, tls: Option<&PeerTls>) {
         let shutdown = self.shutdown.clone();
         let tls = tls.cloned();
@@ -388,7 +388,7 @@ impl Store {
         });
     }
 
-    /// Starts a task that serves the other members on a listener until the store ends.
+    /// Starts a task that serves the other members on a listener until the store stops.
     pub fn serve_peers(&mut self, listener: TcpListener) {
         self.serve_peers_with(listener, Routes::default());
     }
@@ -407,17 +407,16 @@ impl Store {
         PeerServer { replica, member_state, tls: self.peer_tls.clone(), shutdown: self.shutdown.clone() }
     }
 
-    /// Returns when the replica has ended, on request or by itself.
+    /// Returns when the replica has stopped, on request or by itself.
     pub async fn ended(&self) -> ReplicaExit {
         self.replica.ended().await
     }
 
-    /// Ends the store. A leader transfers its leadership, calls in progress get their answers, and then the servers
-    /// close.
+    /// Shuts down gracefully: a leader transfers its leadership, in-flight calls complete, and then the servers close.
     pub async fn shutdown(mut self) -> ReplicaExit {
         self.replica.stop();
         let ended = self.replica.ended().await;
-        // Watches are long calls that do not end by themselves.
+        // Watch streams never finish on their own.
         self.api.close_streams();
         self.trigger.end();
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -436,7 +435,7 @@ pub struct PeerServer {
 }
 
 impl PeerServer {
-    /// Serves the other members and the services `others` on a listener, until the store ends.
+    /// Serves the other members and the services `others` on a listener, until the store stops.
     pub fn serve(self, listener: TcpListener, others: Routes) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let Self { replica, member_state, tls, shutdown } = self;
@@ -456,13 +455,13 @@ impl PeerServer {
 
 fn server() -> Server {
     Server::builder()
-        // If a client has disappeared, its connection and its watches have to end.
+        // Closes the connection and watches of a client that has disappeared.
         .http2_keepalive_interval(Some(Duration::from_secs(30)))
         .http2_keepalive_timeout(Some(Duration::from_secs(20)))
         // Many small calls share a connection. With the default window of 64 KiB they would wait for each other.
         .initial_stream_window_size(1 << 20)
         // API servers relay users' streams over the connections between members. With a large window, a stalled stream
-        // does not block raft's messages.
+        // does not block Raft's messages.
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
 
@@ -561,8 +560,8 @@ async fn announce(replica: Replica, config: Config) {
     }
 }
 
-/// Makes this member, which has added itself as a learner, a voter once it has the log. Returns false if the replica
-/// ends before that.
+/// Promotes this member, which has added itself as a learner, to voter once it has caught up. Returns false if the
+/// replica stops first.
 async fn become_voter(replica: &Replica) -> bool {
     let id = replica.identity().member_id;
     loop {

@@ -1,6 +1,6 @@
-//! Snapshots on disk. A snapshot is the store's state as of one entry of the raft log, and is named after that entry's
-//! index and term. Its *head* has the replica's own data ([`SnapshotMeta`]), such as the members. The *chunks* after
-//! the head have the state machine's data.
+//! Snapshots on disk. A snapshot is the datastore's state as of one entry of the Raft log, and is named after that
+//! entry's index and term. Its *header* has the replica's own data ([`SnapshotMeta`]), such as the members. The
+//! *chunks* after the header have the state machine's data.
 //!
 //! ```text
 //! file   "MPODSNAP" version:u32 meta_len:u32 meta crc:u32 · chunk* · end
@@ -22,10 +22,10 @@ use std::sync::Arc;
 /// The version of the format that this code writes and reads.
 pub const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"MPODSNAP";
-/// The state machine makes chunks of 1 MiB, or a longer one for a single large value. A chunk that claims more bytes
-/// than this limit is damaged.
+/// The state machine produces chunks of 1 MiB, or a longer one for a single large value. A chunk that claims more bytes
+/// than this limit is corrupt.
 const MAX_CHUNK: usize = 16 << 20;
-/// Maximum length of the encoded [`SnapshotMeta`], in bytes. A head that claims more is damaged.
+/// Maximum length of the encoded [`SnapshotMeta`], in bytes. A header that claims more is corrupt.
 const MAX_META: usize = 64 << 20;
 /// Writes are combined until they have this many bytes.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
@@ -36,7 +36,7 @@ pub enum SnapshotError {
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The file is damaged.
+    /// The file is corrupt.
     #[error("snapshot {} is damaged at offset {offset}: {what}", file.display())]
     Damaged {
         /// The file.
@@ -46,7 +46,7 @@ pub enum SnapshotError {
         /// The problem there.
         what: &'static str,
     },
-    /// The file has a format version that this program does not know.
+    /// The file has a format version that this binary does not know.
     #[error("snapshot {} has format version {found}, and this program reads version {VERSION} only: use the program that wrote it", file.display())]
     Version {
         /// The file.
@@ -92,7 +92,7 @@ impl Snapshots {
     /// The snapshots of a cluster in `dir`. Creates the directory if it does not exist.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, cluster_id: u64) -> Result<Self, SnapshotError> {
         disk.create_dir(dir)?;
         Ok(Self { disk, dir: dir.to_owned(), cluster_id })
@@ -101,7 +101,7 @@ impl Snapshots {
     /// Writes a snapshot, durably. Returns the size of its file in bytes.
     ///
     /// # Errors
-    /// When the disk fails. No incomplete snapshot is left behind.
+    /// When disk I/O fails. No incomplete snapshot is left behind.
     pub fn write(&self, meta: &SnapshotMeta, chunks: &mut dyn Iterator<Item = Bytes>) -> Result<u64, SnapshotError> {
         let name = file_name(meta.index, meta.term);
         let temporary = self.dir.join(format!("{name}.tmp"));
@@ -156,11 +156,11 @@ impl Snapshots {
         out.finish()
     }
 
-    /// Opens a snapshot and checks its head. The chunks are checked when they are read.
+    /// Opens a snapshot and checks its header. The chunks are checked when they are read.
     ///
     /// # Errors
-    /// When the disk fails, or when the head is damaged, has another format version, or belongs to another snapshot or
-    /// cluster.
+    /// When disk I/O fails, or when the header is corrupt, has another format version, or belongs to another snapshot
+    /// or cluster.
     pub fn open(&self, index: u64, term: u64) -> Result<Reader, SnapshotError> {
         let reader = self.open_path(&self.dir.join(file_name(index, term)))?;
         if (reader.meta.index, reader.meta.term) != (index, term) {
@@ -184,7 +184,7 @@ impl Snapshots {
     /// Reads a whole snapshot and checks it.
     ///
     /// # Errors
-    /// Like [`Self::open`], and when a chunk is damaged.
+    /// Like [`Self::open`], and when a chunk is corrupt.
     pub fn verify(&self, index: u64, term: u64) -> Result<SnapshotMeta, SnapshotError> {
         self.open(index, term)?.verify()
     }
@@ -192,7 +192,7 @@ impl Snapshots {
     /// A snapshot's file and its length, to send the file unchanged.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn raw(&self, index: u64, term: u64) -> Result<(Box<dyn DiskFile>, u64), SnapshotError> {
         let file = self.disk.open(&self.dir.join(file_name(index, term)))?;
         let len = file.len()?;
@@ -202,7 +202,7 @@ impl Snapshots {
     /// Starts to receive a snapshot's file. `tag` distinguishes files that arrive at the same time.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn receive(&self, tag: u64) -> Result<IncomingSnapshot, SnapshotError> {
         let path = self.dir.join(format!("incoming-{tag:016x}.tmp"));
         let file = self.disk.create(&path, 0)?;
@@ -213,7 +213,7 @@ impl Snapshots {
     /// Index and term of each snapshot, oldest first.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn list(&self) -> Result<Vec<(u64, u64)>, SnapshotError> {
         Ok(self.disk.list(&self.dir)?.iter().filter_map(|name| parse_name(name)).collect())
     }
@@ -222,7 +222,7 @@ impl Snapshots {
     /// they may just have arrived from the leader.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn remove_old(&self, keep: &[SnapshotMarker]) -> Result<(), SnapshotError> {
         let newest = keep.iter().map(|marker| marker.index).max().unwrap_or(0);
         for (index, term) in self.list()? {
@@ -236,7 +236,7 @@ impl Snapshots {
     /// Removes the incomplete files that a crash has left. Call this only at startup, before anything is written.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn remove_temporary(&self) -> Result<(), SnapshotError> {
         for name in self.disk.list(&self.dir)? {
             if name.ends_with(".tmp") {
@@ -316,7 +316,7 @@ impl IncomingSnapshot {
     /// Adds the next bytes of the file.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn put(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         Ok(self.out.put(bytes)?)
     }
@@ -331,7 +331,7 @@ impl IncomingSnapshot {
     /// Checks the whole file and makes it a snapshot of this member, durably.
     ///
     /// # Errors
-    /// When the disk fails, or when the file is damaged or belongs to another cluster. The file is removed then.
+    /// When disk I/O fails, or when the file is corrupt or belongs to another cluster. The file is removed then.
     pub fn finish(self) -> Result<SnapshotMeta, SnapshotError> {
         let Self { snapshots, path, out } = self;
         let result = out.finish().and_then(|_| {
@@ -364,7 +364,7 @@ impl Reader {
     /// Opens a snapshot file of any cluster.
     ///
     /// # Errors
-    /// When the disk fails, or when the head is damaged or has another format version.
+    /// When disk I/O fails, or when the header is corrupt or has another format version.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self, SnapshotError> {
         let file = disk.open(path)?;
         let mut reader = Self {
@@ -407,7 +407,7 @@ impl Reader {
         Ok(reader)
     }
 
-    /// The snapshot's head.
+    /// The snapshot's header.
     #[must_use]
     pub const fn meta(&self) -> &SnapshotMeta {
         &self.meta
@@ -453,10 +453,10 @@ impl Reader {
         Ok(Some(Bytes::from(data)))
     }
 
-    /// Reads all chunks and returns the head.
+    /// Reads all chunks and returns the header.
     ///
     /// # Errors
-    /// When the disk fails or a chunk is damaged.
+    /// When disk I/O fails or a chunk is corrupt.
     pub fn verify(mut self) -> Result<SnapshotMeta, SnapshotError> {
         while self.next_chunk()?.is_some() {}
         Ok(self.meta)

@@ -1,5 +1,5 @@
-//! The state machine, which applies the commands of the raft log to the keys and leases, and [`SharedState`], through which
-//! other threads read them. One of those threads is the *watch hub*, which sends changes to watching clients.
+//! The state machine, which applies the commands of the Raft log to the keys and leases, and [`SharedState`], through
+//! which other threads read them. One of those threads is the *watch hub*, which sends changes to watching clients.
 
 use crate::etcd_error::EtcdError;
 use crate::lease::{Lease, MAX_TTL_S, MIN_TTL_S};
@@ -33,17 +33,17 @@ pub enum CommandKind {
     LeaseRevoke = 6,
     /// A lease's id.
     LeaseRenew = 7,
-    /// Ids of expired leases, each with its epoch. A renewal changes the epoch, so the command spares a lease that was
+    /// Ids of expired leases, each with its epoch. A renewal changes the epoch, so the command skips a lease that was
     /// renewed in the meantime.
     LeaseExpire = 8,
     /// Ids of leases, each with its remaining seconds. For the first pair, see
-    /// [`crate::lease::Due::checkpoint_numbers`].
+    /// [`crate::lease::DueLeases::checkpoint_numbers`].
     LeaseCheckpoint = 9,
     /// Three numbers: 1 to raise the alarm or 0 to clear it, the member's id, and the kind of alarm.
     Alarm = 10,
 }
 
-/// Makes a command from the bytes of a request.
+/// Encodes a command whose body is a client request.
 pub fn request_command(kind: CommandKind, request: &[u8]) -> Bytes {
     let mut command = BytesMut::with_capacity(request.len() + 1);
     command.put_u8(kind as u8);
@@ -51,7 +51,7 @@ pub fn request_command(kind: CommandKind, request: &[u8]) -> Bytes {
     command.freeze()
 }
 
-/// Makes a command from numbers.
+/// Encodes a command whose body is a list of integers.
 pub fn number_command(kind: CommandKind, numbers: impl IntoIterator<Item = i64>) -> Bytes {
     let mut command = BytesMut::new();
     command.put_u8(kind as u8);
@@ -70,13 +70,13 @@ fn numbers<const N: usize>(body: &[u8]) -> Result<impl Iterator<Item = [i64; N]>
     Ok(groups.iter().map(|group| group.map(i64::from_be_bytes)))
 }
 
-/// The state as its readers use it.
+/// The MVCC store behind a lock, shared between the state machine and reader threads.
 #[derive(Debug, Default)]
 pub struct SharedState {
     store: RwLock<Store>,
     /// The watch hub's thread. The state machine wakes it after each group of applied commands.
     hub: OnceLock<Thread>,
-    /// How often a snapshot has replaced the state.
+    /// How many times a snapshot has replaced the state.
     restores: AtomicU64,
     /// The size of the state, for callers that must not wait for a lock.
     bytes: AtomicU64,
@@ -117,7 +117,7 @@ impl SharedState {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// How often a snapshot has replaced the state.
+    /// How many times a snapshot has replaced the state.
     pub fn restores(&self) -> u64 {
         self.restores.load(Ordering::Acquire)
     }
@@ -176,7 +176,7 @@ impl StateMachine {
         Self::default()
     }
 
-    /// Activates a deliberate bug: leases that were renewed in time expire all the same.
+    /// Activates a deliberate bug: leases that were renewed in time expire anyway.
     #[cfg(feature = "injected-bugs")]
     pub fn expire_early(&mut self) {
         self.shared.write().expires_early = true;
@@ -224,8 +224,8 @@ impl Machine for StateMachine {
         let old = std::mem::replace(&mut *state, store);
         self.shared.update_size(&state);
 
-        // The counter rises while the lock is still held. Otherwise the watch hub could mistake the new state for a
-        // continuation of the old state.
+        // The counter is incremented while the lock is still held. Otherwise the watch hub could mistake the new state
+        // for a continuation of the old state.
         self.shared.restores.fetch_add(1, Ordering::Release);
         drop(state);
         self.shared.wake();
@@ -248,8 +248,8 @@ fn apply(store: &mut Store, command: &[u8], out: &mut Vec<u8>) -> Result<(), Etc
     }
 }
 
-/// `kind` is the number of a [`CommandKind`]. The outer error means that the command is unreadable. The inner error means that
-/// the request is refused.
+/// `kind` is the number of a [`CommandKind`]. The outer error means that the command is unreadable. The inner error
+/// means that the request is rejected.
 fn apply_kind(
     store: &mut Store,
     kind: u8,

@@ -116,7 +116,7 @@ impl<'a> Value<'a> {
 pub struct Range<'a> {
     /// The first key.
     pub key: &'a [u8],
-    /// The first key after the range. Empty for only one key; `\0` for every key from `key` on.
+    /// The first key after the range. Empty for only one key; `\0` forevery key from `key` on.
     pub range_end: &'a [u8],
     /// Maximum number of keys to return; 0 for all.
     pub limit: i64,
@@ -126,7 +126,7 @@ pub struct Range<'a> {
     pub sort_order: i64,
     /// The field to sort by: 0 key, 1 version, 2 create revision, 3 mod revision, 4 value.
     pub sort_target: i64,
-    /// Whether the member may answer from its own state, which can be older than the leader's.
+    /// Whether the member may respond from its own state, which can be older than the leader's.
     pub serializable: bool,
     /// Whether to leave out the values.
     pub keys_only: bool,
@@ -148,9 +148,9 @@ pub struct Put<'a> {
     pub lease: i64,
     /// Whether to return the previous version of the key.
     pub prev_kv: bool,
-    /// Whether to keep the present value.
+    /// Whether to keep the current value.
     pub ignore_value: bool,
-    /// Whether to keep the present lease.
+    /// Whether to keep the current lease.
     pub ignore_lease: bool,
 }
 
@@ -195,7 +195,7 @@ pub struct Compare<'a> {
 /// `RequestOp`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op<'a> {
-    /// No operation is set. etcd refuses this.
+    /// No operation is set. etcd rejects this.
     None,
     /// A read.
     Range(Range<'a>),
@@ -223,12 +223,12 @@ pub struct Txn<'a> {
 pub struct Compaction {
     /// The oldest revision that stays readable.
     pub revision: i64,
-    /// Whether to answer only after the space is free.
+    /// Whether to respond only after the space is free.
     pub physical: bool,
 }
 
 impl<'a> Range<'a> {
-    /// Reads the message.
+    /// Decodes the message.
     ///
     /// # Errors
     /// When the bytes are not a valid message.
@@ -259,7 +259,7 @@ impl<'a> Range<'a> {
 }
 
 impl<'a> Put<'a> {
-    /// Reads the message.
+    /// Decodes the message.
     ///
     /// # Errors
     /// When the bytes are not a valid message.
@@ -283,7 +283,7 @@ impl<'a> Put<'a> {
 }
 
 impl<'a> DeleteRange<'a> {
-    /// Reads the message.
+    /// Decodes the message.
     ///
     /// # Errors
     /// When the bytes are not a valid message.
@@ -342,7 +342,7 @@ impl<'a> Op<'a> {
 }
 
 impl<'a> Txn<'a> {
-    /// Reads the message.
+    /// Decodes the message.
     ///
     /// # Errors
     /// When the bytes are not a valid message, or transactions are nested deeper than [`MAX_TXN_DEPTH`].
@@ -378,8 +378,8 @@ impl<'a> Txn<'a> {
         })
     }
 
-    /// Whether the member may answer from its own state, which can be stale. All operations must be reads with the flag
-    /// `serializable`. A transaction that only compares needs the latest state.
+    /// Whether the member may respond from its own state, which can be stale. All operations must be reads with the
+    /// flag `serializable`. A transaction that only compares needs the latest state.
     pub fn is_serializable(&self) -> bool {
         let mut ops = self.success.iter().chain(&self.failure).peekable();
         ops.peek().is_some() && ops.all(|op| matches!(op, Op::Range(range) if range.serializable))
@@ -396,7 +396,7 @@ impl<'a> Txn<'a> {
 }
 
 impl Compaction {
-    /// Reads the message.
+    /// Decodes the message.
     ///
     /// # Errors
     /// When the bytes are not a valid message.
@@ -452,7 +452,7 @@ pub enum WatchRequest<'a> {
 }
 
 impl<'a> WatchRequest<'a> {
-    /// Reads the message.
+    /// Decodes the message.
     ///
     /// # Errors
     /// When the bytes are not a valid message.
@@ -546,7 +546,7 @@ impl fmt::Debug for KeyValue<'_> {
 }
 
 impl<'a> KeyValue<'a> {
-    /// Reads the message.
+    /// Decodes the message.
     ///
     /// # Errors
     /// When the bytes are not a valid message.

@@ -1,4 +1,4 @@
-//! Tests TLS between members, with real processes that have valid and invalid certificates.
+//! Tests mutual TLS between datastore members, with real processes that have valid and invalid certificates.
 
 use crate::server::{Server, until};
 use minipod_store::admin::certs;
@@ -9,7 +9,7 @@ fn members(list: &str) -> Members {
     parse_members(list).expect("members")
 }
 
-/// Configures TLS for the server, with the certificate `name` from `dir` and the authority from `ca`.
+/// Configures TLS for the server, with the certificate `name` from `dir` and the CA from `ca`.
 fn with_certificate(server: &mut Server, dir: &Path, name: &str, ca: &Path) {
     for (flag, file) in [
         ("--peer-cert-file", dir.join(format!("{name}.pem"))),
@@ -48,10 +48,10 @@ async fn members_use_tls_and_reject_untrusted_peers() {
     let mut other = servers[1].client().await;
     assert_eq!(other.get("k", None).await.expect("get").kvs().len(), 1);
 
-    // Four processes ("strangers") try to join and must fail. They have, in this order: a certificate of another
-    // authority, trust in another authority, an expired certificate, and (`plain`) no certificate.
+    // Four processes from outside the cluster try to join and must fail. They have, in this order: a certificate signed
+    // by another CA, trust in another CA, an expired certificate, and (`plain`) no certificate.
     //
-    // The error is specific only if the stranger refuses the server's certificate. A refusal by the server may appear
+    // The error is specific only if the outsider rejects the server's certificate. A rejection by the server may appear
     // as a mere "transport error", because in TLS 1.3 a client sends data before the server has checked its certificate
     // (RFC 8446, 4.4.2.4).
     certs::generate(&theirs, &members("x=https://127.0.0.1:1"), 1).expect("certs");
@@ -60,7 +60,7 @@ async fn members_use_tls_and_reject_untrusted_peers() {
     let peer_address = servers[0].peer;
     for (index, (dir, name, ca, words)) in [
         (&theirs, "x", &ours, &["transport error"][..]),
-        // Both authorities have the same name, so only the signature shows the difference.
+        // Both CAs have the same name, so only the signature shows the difference.
         (&ours, "d", &theirs, &["UnknownIssuer", "BadSignature"]),
         (&ours, "old", &ours, &["transport error"]),
     ]
@@ -86,7 +86,7 @@ async fn members_use_tls_and_reject_untrusted_peers() {
     known.sort();
     assert_eq!(known, ["a", "b", "c"], "no stranger has become a member");
 
-    // A member with a certificate that the same authority has issued later can join.
+    // A member with a certificate that the same CA has issued later can join.
     let mut late = Server::new(root.path(), "d");
     late.args = vec!["--join".to_owned(), format!("https://{peer_address}")];
     with_certificate(&mut late, &ours, "d", &ours);
@@ -138,7 +138,7 @@ async fn members_use_replaced_certificates_without_a_restart() {
     })
     .await;
 
-    // The new files have another authority too.
+    // The new files have another CA too.
     certs::generate(&renewed, &both, 1).expect("certificates");
     std::fs::remove_dir_all(&used).expect("removed");
     std::fs::rename(&renewed, &used).expect("renamed");
@@ -154,7 +154,7 @@ fn files_and_addresses_are_checked_before_anything_is_begun() {
     // Existing certificates are not replaced, and a member's name cannot lead to another directory.
     assert!(certs::generate(&dir, &members("a=https://127.0.0.1:1"), 1).is_err());
 
-    // A call that fails at its second member leaves nothing of the first.
+    // A call that fails on its second member leaves no files of the first behind.
     assert!(certs::generate(&dir, &members("0=https://127.0.0.1:1,a=https://127.0.0.1:2"), 1).is_err());
     certs::generate(&dir, &members("0=https://127.0.0.1:1"), 1).expect("the call is repeated without the old member");
     for name in ["../a", "ca", ".", "a b"] {

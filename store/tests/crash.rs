@@ -1,5 +1,5 @@
-//! Real processes that are killed, or that start with a damaged or a wrong directory. `MINIPOD_CRASH_ROUNDS=n` changes
-//! the number of kills from the default of 20.
+//! Crash recovery tests: real `minipod-store` processes are killed, or started with a corrupt or mismatched data
+//! directory. `MINIPOD_CRASH_ROUNDS=n` sets the number of kills (default 20).
 
 use crate::server::Server;
 use crate::support::rng::Rng;
@@ -60,7 +60,7 @@ async fn every_acknowledged_write_survives_kill_9() {
                 "round {round}: {key} is {value}, {acknowledged} was acknowledged, {sent} sent; {}",
                 server.log()
             );
-            // The value that exists now must stay.
+            // The value that was just read must survive later crashes.
             *acknowledged = value;
             written = written.max(value);
         }
@@ -77,7 +77,7 @@ async fn every_acknowledged_write_survives_kill_9() {
             .map(|number| tokio::spawn(write(client.clone(), format!("k/{number}"), Arc::clone(&progress))))
             .collect();
 
-        // The time until the kill begins when the writes flow, however slow the machine is.
+        // Start the kill timer only once writes succeed, however slow the machine is.
         while acknowledged() < before + 2 && !writers[0].is_finished() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -152,7 +152,7 @@ async fn a_wrong_directory_is_refused() {
     assert!(stderr.contains("no member \"only\", only other"), "{stderr}");
 
     server.args = vec!["--join".to_owned(), "http://127.0.0.1:1".to_owned()];
-    // The directory already has a member's log, so it starts without an answer from the address.
+    // The directory already has a member's log, so it starts without a response from the address.
     server.start();
     server.client().await;
     let mut second = Server::new(root.path(), "only");

@@ -1,4 +1,5 @@
-//! Sends the same random operations to this store and to Debian's etcd 3.4. Answers, errors and events must be equal.
+//! Sends the same random operations to this datastore and to Debian's etcd 3.4. Responses, errors and events must be
+//! equal.
 //!
 //! One test uses the etcd API with a replica in memory, and another one the whole store on a disk. `MINIPOD_DIFF_OPS`
 //! (default 3,000) is the number of operations, and `MINIPOD_DIFF_SEED` determines them. A failure prints both.
@@ -8,9 +9,9 @@
 //!   one response is not specified.
 //! - The order of keys with equal values in a sort of more than 12 keys. Go's sort is not stable there, ours is.
 //! - A watch that starts at exactly the compacted revision. etcd 3.4.23 loses a delete of that very revision (fixed in
-//!   3.4.34 and 3.5.16), this store keeps it.
-//! - Progress on request. etcd 3.4.23 answers at once, possibly before the events (fixed in 3.4.31 and 3.5.13). This
-//!   store waits for them.
+//!   3.4.34 and 3.5.16), this datastore keeps it.
+//! - Progress on request. etcd 3.4.23 responds immediately, possibly before the events (fixed in 3.4.31 and 3.5.13).
+//!   This datastore waits for them.
 //! - The order of lease ids and of a lease's keys. etcd lists leases by their expiry, and keys in no order.
 //! - The remaining time of a lease, by up to two seconds.
 //! - Hashes, because they depend on the storage format.
@@ -153,7 +154,7 @@ struct Pair {
 struct Run {
     generator: Requests,
     ours: RawClient,
-    /// The number of this store's watches that lag.
+    /// The number of this datastore's watches that lag.
     lagging: Box<dyn Fn() -> usize>,
     etcd: Etcd,
     pairs: Vec<Pair>,
@@ -166,7 +167,7 @@ struct Run {
 const SENTINEL_KEY: &[u8] = b"~mark";
 const SENTINEL_WATCH_ID: i64 = 1_000;
 
-/// Sends a request to both servers and compares the answers, after `$clean` has removed the known differences.
+/// Sends a request to both servers and compares the responses, after `$clean` has removed the known differences.
 /// Evaluates to whether the request succeeded.
 macro_rules! both {
     ($run:ident, $method:ident, $request:expr, $clean:expr) => {{

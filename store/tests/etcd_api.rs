@@ -1,6 +1,6 @@
-//! Tests of the store's etcd API: expiring leases, progress of watches, limits, alarms, slow watchers and snapshots.
-//! `differential.rs` tests the rest by comparing the store with etcd 3.4. For the cases here, such a comparison is
-//! impossible or too slow.
+//! Tests of the datastore's etcd API: expiring leases, progress of watches, limits, alarms, slow watchers and
+//! snapshots. `differential.rs` tests the rest by comparing the datastore with etcd 3.4. For the cases here, such a
+//! comparison is impossible or too slow.
 
 use crate::common;
 use crate::common::{EtcdApiServer, RawClient, TEST_TIMEOUT, WatchCreate, watch_progress};

@@ -1,4 +1,4 @@
-//! Debian's etcdctl (API 3) with this store's etcd API, and snapshots from this store to a real etcd and back.
+//! Runs Debian's etcdctl (API 3) against an in-process datastore, and restores snapshots into a real etcd and back.
 
 use crate::common;
 use crate::common::{Etcd, EtcdApiServer, TEST_TIMEOUT, free_port};

@@ -1,4 +1,4 @@
-//! Debian's etcdctl (API 3) with real processes: one replica and three replicas.
+//! Runs Debian's etcdctl (API 3) against real `minipod-store` processes, in clusters of one and three members.
 
 use crate::server::{Server, cluster, until};
 use etcd_client::{Client, TxnOp};
@@ -223,7 +223,7 @@ async fn etcdctl_drives_three_processes() {
     assert!(added.contains("added to cluster"), "{added}");
 
     output_of(&servers, &["member", "update", id, "--peer-urls=http://127.0.0.1:2"]);
-    // As in etcd 3.4, a member answers with the list that it knows, which may be old.
+    // As in etcd 3.4, a member returns its local member list, which may be stale.
     until("the new address is known", async || {
         let list = output_of(&servers, &["member", "list"]);
         if list.contains("http://127.0.0.1:2") { Ok(()) } else { Err(list) }

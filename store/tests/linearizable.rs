@@ -1,8 +1,9 @@
-//! Tests three real processes under faults that a seed repeats. Each process has a network namespace on a bridge, and a
-//! small disk that loses unsynced data. The answers to clients and watchers must be those of one correct store.
+//! Tests the linearizability of three real datastore processes under seeded random faults. Each process has a network
+//! namespace on a bridge, and a small disk that loses unsynced data. The responses to clients and watchers must be
+//! those of one correct store.
 //!
-//! `MINIPOD_LINEARIZABLE_MINUTES=n` runs the test for longer, and `MINIPOD_LINEARIZABLE_SEED=s` repeats the faults of
-//! one seed. Needs root.
+//! `MINIPOD_LINEARIZABLE_MINUTES=n` runs the test for longer, and `MINIPOD_LINEARIZABLE_SEED=s` reproduces the faults
+//! of one seed. Needs root.
 
 use crate::faults::clients::{History, Worker};
 use crate::faults::net;
@@ -29,13 +30,13 @@ enum Fault {
     Freeze(usize),
     /// The member and the others cannot reach each other. Clients can still reach it.
     Isolate(usize),
-    /// Isolates the present leader.
+    /// Isolates the current leader.
     IsolateLeader,
-    /// Freezes the present leader.
+    /// Freezes the current leader.
     FreezeLeader,
-    /// The first member gets no packets from the second.
+    /// A one-way partition: the first member gets no packets from the second.
     Deafen(usize, usize),
-    /// Two members cannot reach each other, but both can reach the third.
+    /// A partial partition: two members cannot reach each other, but both can reach the third.
     Bridge(usize, usize),
     /// The member's disk is full.
     Fill(usize),
@@ -128,7 +129,7 @@ impl Cluster {
         }
     }
 
-    /// Ends a fault, and starts the members that have died of one.
+    /// Reverts a fault, and restarts any members that have crashed.
     fn heal(&mut self, fault: Fault) {
         if let Fault::Freeze(one) = fault {
             self.servers[one].signal(Signal::SIGCONT);
@@ -162,7 +163,7 @@ async fn clients(cluster: &Cluster) -> Vec<Client> {
     clients
 }
 
-/// The index of the leader, from the first member that answers.
+/// The index of the leader, from the first member that responds.
 async fn leader(clients: &[Client]) -> usize {
     for client in clients {
         let mut client = client.clone();
@@ -181,7 +182,7 @@ async fn leader(clients: &[Client]) -> usize {
     0
 }
 
-/// Causes one fault after the other until the plan's time is over. Returns how often each kind came.
+/// Injects faults one at a time for the plan's duration. Returns the count of each kind.
 async fn inject_faults(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -> BTreeMap<String, u32> {
     let mut rng = Rng::new(plan.seed);
     let mut fault_counts = BTreeMap::new();
@@ -278,7 +279,7 @@ fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
     let mut checked = 0;
     let reached = history.reached();
     for (key, mut calls) in history.calls {
-        // Resolves the writes without an answer. If the value is not in `truth`, the write never happened and is
+        // Resolves the writes without a response. If the value is not in `truth`, the write never happened and is
         // dropped. Otherwise it had happened when a client first saw its revision or a later one, so that time becomes
         // its end.
         calls.retain_mut(|call| match call.op {
@@ -342,7 +343,7 @@ async fn run(plan: &Plan) -> Result<String, String> {
         worker.await.map_err(|error| error.to_string())?;
     }
 
-    // Proposals are given up after seven seconds. So after this wait, no old write can take effect any more.
+    // Proposals time out after seven seconds. So after this wait, no old write can take effect any more.
     let mut fresh = clients(&cluster).await;
     tokio::time::sleep(Duration::from_secs(8)).await;
     let last = fresh[0].get("k/", None).await.map_err(|error| error.to_string())?;
@@ -379,7 +380,7 @@ async fn run(plan: &Plan) -> Result<String, String> {
     Ok(summary)
 }
 
-/// Runs the plan in separate namespaces, which end with its threads.
+/// Runs the plan in separate namespaces, which are destroyed with its threads.
 fn start(plan: Plan) -> Result<String, String> {
     let thread = std::thread::spawn(move || {
         net::enter_test_namespaces();
@@ -422,8 +423,8 @@ fn a_stale_read_is_detected() {
 #[test]
 fn an_acknowledgement_before_the_sync_is_found() {
     let problem = detect_bug("ack-before-sync", 4, |_| Fault::PowerCut);
-    // The timing decides which check finds the bug first. It must be a check of the history, and not a cluster without
-    // answers.
+    // The timing decides which check finds the bug first. It must be a check of the history, and not an unresponsive
+    // cluster.
     let checks = ["was acknowledged at revision", "reliable:", "ordered:", "bookmarkable:", "resumable:", "a read of "];
     assert!(checks.iter().any(|check| problem.contains(check)), "{problem}");
 }

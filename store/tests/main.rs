@@ -1,4 +1,4 @@
-//! The integration tests of the store. They are modules of one program, because each program takes long to link.
+//! The datastore's integration tests. They are modules of one test binary, because linking each binary is slow.
 
 // Helpers.
 mod common;

@@ -1,4 +1,4 @@
-//! Checks that old versions of keys take little memory, because the store compresses them.
+//! Checks that old versions of keys take little memory, because the datastore compresses them.
 
 use etcd_client::proto::{PbDeleteRequest, PbPutRequest};
 use minipod_store::machine::Machine;
@@ -36,7 +36,7 @@ fn old_versions_take_little_memory() {
         };
         machine.apply(revision, &command).result.expect("applied");
 
-        // In a real store, the thread of the watches does this in the background.
+        // In a real store, the `watch-hub` thread does this in the background.
         shared.compress(16 << 10);
     }
 

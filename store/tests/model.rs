@@ -1,9 +1,9 @@
-//! Compares the state machine and the watch hub with a model that keeps a complete map for every revision. The requests
-//! are random. The *hub* distributes events to watchers. It puts responses (*frames*) into each client's queue
-//! (*outbox*).
+//! Compares the state machine and the watch hub with a model that keeps a complete map forevery revision. The requests
+//! are random. The *hub* distributes events to watchers. It puts responses (*frames*) into each client's response
+//! queue.
 //!
-//! `MINIPOD_MODEL_SEEDS` (default 60) is the number of runs. A failure prints its seed, and `MINIPOD_MODEL_SEED`
-//! repeats only that one.
+//! `MINIPOD_MODEL_SEEDS` (default 60) is the number of runs. A failure prints its seed, and `MINIPOD_MODEL_SEED` reruns
+//! only that one.
 
 use crate::common;
 use crate::common::env_number;
@@ -92,7 +92,7 @@ impl MachineAndModel {
                 self.generator.compacted = self.model.compacted;
             }
             _ => {
-                // Entries of raft itself change nothing.
+                // Entries of Raft itself change nothing.
                 self.apply(&[]);
             }
         }
@@ -632,7 +632,7 @@ impl HubRun {
             self.step();
         }
 
-        // At the end every watcher must have all its events, or an answer that they are compacted.
+        // At the end every watcher must have all its events, or a response that they are compacted.
         for _ in 0..2_000 {
             let shared = self.pair.machine.shared();
             let batch = self.hub.next_batch(&shared.read(), self.restores);

@@ -1,4 +1,4 @@
-//! How often a leader sends the same entries to a follower that has to catch up.
+//! Tests the rate limit on Raft probes: how often a leader resends the same entries to a follower that is catching up.
 
 use crate::sim::machine::HashChain;
 use crate::support::disk::SimDisk;

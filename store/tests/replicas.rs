@@ -1,4 +1,4 @@
-//! Three real processes: a leader that dies, and members that join, leave and come back.
+//! Tests a cluster of three real datastore processes: leader failure, and members that join, leave and rejoin.
 
 use crate::common::TEST_TIMEOUT;
 use crate::server::{Server, cluster, unstarted_cluster, until};
@@ -69,7 +69,7 @@ async fn a_leader_dies_and_comes_back() {
     let mut client = servers[others[0]].client().await;
     put(&mut client, "k/0", "without the first leader").await;
 
-    // With a snapshot every 100 entries, the others write snapshots while the first leader is away.
+    // With a snapshot every 100 entries, the others write snapshots while the first leader is down.
     for number in 0..300 {
         put(&mut client, &format!("m/{number}"), "while it was away").await;
     }
@@ -80,7 +80,7 @@ async fn a_leader_dies_and_comes_back() {
     assert_eq!(found.kvs()[0].value_str().expect("text"), "without the first leader");
 
     wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
-    // A leader that ends normally transfers its leadership, so the others need not wait for an election.
+    // A leader that shuts down gracefully transfers its leadership, so the others need not wait for an election.
     let second = leader(&servers.iter().collect::<Vec<_>>()).await;
     let took = servers[second].terminate();
     assert!(took < Duration::from_secs(10), "the orderly end took {took:?}");
@@ -138,7 +138,7 @@ async fn members_join_and_leave() {
     put(&mut at_second, "k/through", "a follower").await;
     wait_for_same_state(&[&only, &joined[0], &joined[1]]).await;
 
-    // Removes the first member, which leads. It ends, and the others continue.
+    // Removes the first member, which is the leader. It exits, and the others continue.
     let members = client.member_list().await.expect("members");
     let first = members.members().iter().find(|member| member.name() == "only").expect("the first").id();
     at_second.member_remove(first).await.expect("remove");
@@ -253,7 +253,7 @@ async fn the_last_member_with_its_data_has_the_last_write() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = cluster(root.path());
 
-    // The test needs a follower. If a leader ended normally, its successor's first entry would tell it the commit
+    // The test needs a follower. If a leader shut down gracefully, its successor's first entry would tell it the commit
     // index.
     let last = (leader(&servers.iter().collect::<Vec<_>>()).await + 1) % 3;
     let mut client = servers[last].client().await;
@@ -261,7 +261,7 @@ async fn the_last_member_with_its_data_has_the_last_write() {
     put(&mut client, "k", "last").await;
     wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
 
-    // This member ends normally and is then the only one. The other two are lost.
+    // This member shuts down gracefully and is the only survivor. The other two are lost.
     servers[last].terminate();
     servers.iter_mut().for_each(Server::kill);
     servers[last].start();
@@ -384,7 +384,7 @@ async fn another_cluster_is_refused_by_its_peers() {
     let servers = cluster(root.path());
     leader(&servers.iter().collect::<Vec<_>>()).await;
 
-    // Another list of members makes another cluster.
+    // A different member list yields a different cluster id.
     let mut outsider = Server::new(root.path(), "a");
     outsider.dir = root.path().join("stranger");
     let members = format!("a=http://{},b=http://{}", outsider.peer, servers[1].peer);

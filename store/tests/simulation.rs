@@ -1,5 +1,5 @@
-//! Runs simulated clusters through random faults. A seed repeats them exactly. `MINIPOD_SIM_SEEDS=n` runs more seeds,
-//! and `MINIPOD_SIM_SEED=s` runs only this one.
+//! Runs simulated clusters through random faults. A seed reproduces them exactly. `MINIPOD_SIM_SEEDS=n` runs more
+//! seeds, and `MINIPOD_SIM_SEED=s` runs only this one.
 
 use crate::sim::world::{SimStats, run};
 use minipod_store::replica::InjectedBug;
@@ -10,7 +10,7 @@ fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().unwrap_or_else(|_| panic!("{name}: {value:?} is no number")))
 }
 
-/// Runs one seed. A failed assertion in raft counts as a violation too.
+/// Runs one seed. A failed assertion in Raft counts as a violation too.
 fn run_seed(seed: u64, injected_bug: Option<InjectedBug>, lying_disks: bool) -> Result<SimStats, String> {
     catch_unwind(AssertUnwindSafe(|| run(seed, injected_bug, lying_disks))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -74,7 +74,7 @@ fn invariants_hold_under_random_faults() {
 
 /// The first of `seeds` seeds that finds the bug.
 fn first_failing_seed(injected_bug: Option<InjectedBug>, lying_disks: bool, seeds: u64) -> Option<(u64, String)> {
-    // Panics in raft are expected here.
+    // Panics in Raft are expected here.
     (0..seeds).find_map(|seed| run_seed(seed, injected_bug, lying_disks).err().map(|violated| (seed, violated)))
 }
 

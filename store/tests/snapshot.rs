@@ -1,4 +1,4 @@
-//! Damaged snapshots, and how a replica starts with them.
+//! Tests snapshot files: corruption, failed writes, and how a replica recovers from them.
 
 use crate::sim::machine::HashChain;
 use crate::support::disk::{Fault, SimDisk};
@@ -169,7 +169,7 @@ fn no_snapshot_comes_before_a_damaged_one() {
     let (files, _) = store(&disk);
     damage(&disk, &files[1]);
     let mut core = open_only(&disk).expect("open with a damaged snapshot");
-    // Asks for a snapshot, as raft does for a follower that needs entries from before the log.
+    // Asks for a snapshot, as Raft does for a follower that needs entries from before the log.
     assert!(core.raft().store().snapshot(0, 2).is_err());
     assert!(core.snapshot_job().is_none(), "the log after it may be gone already");
     core.advance(&mut CountingSink::default()).expect("advance");
@@ -204,7 +204,7 @@ fn a_follower_waits_a_while_for_a_snapshot_that_could_not_be_written() {
     let disk = SimDisk::default();
     let mut core = open(&disk).expect("open");
 
-    // Asks for a snapshot, as raft does for a follower that needs entries from before the log.
+    // Asks for a snapshot, as Raft does for a follower that needs entries from before the log.
     assert!(core.raft().store().snapshot(0, 2).is_err());
     disk.fault_after(0, Fault::Full);
     let job = core.snapshot_job().expect("it is wanted");

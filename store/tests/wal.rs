@@ -1,4 +1,4 @@
-//! Tests the write-ahead log on a disk that loses, tears and refuses writes. A *segment* is one file of the log, and a
+//! Tests the write-ahead log on a disk that loses, tears and fails writes. A *segment* is one file of the log, and a
 //! *marker* records in the log that a snapshot is durable.
 
 use crate::support::disk::{Fault, SimDisk};

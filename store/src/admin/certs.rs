@@ -1,8 +1,8 @@
-//! Creates the files for TLS between the members of a store: a certificate authority, and a certificate and a key for
-//! each member. Also creates the keys that API servers share.
+//! Generates the files for mutual TLS between datastore members: a certificate authority (CA), and a certificate and
+//! key for each member. Also generates the keys that API servers share.
 //!
-//! The members' authority is separate from the authority that issues the certificates of nodes. The store accepts every
-//! certificate that its authority has issued. So with a shared authority, every node could read and write the store.
+//! The members' CA is separate from the CA that issues node certificates. The datastore accepts every certificate
+//! signed by its CA, so a shared CA would give every node read and write access.
 
 use crate::members::{Members, host_and_port};
 use minipod_identity::{cluster_keys, tls::TlsError};
@@ -16,13 +16,13 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// The directory with the keys of the API servers, inside the directory of the certificates.
+/// The subdirectory of the certificate directory that holds the API servers' shared keys.
 pub const CLUSTER_KEYS: &str = "cluster";
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// The authority's name. This name and the key are enough to issue more certificates later.
+/// The CA's name. This name and the key are enough to issue more certificates later.
 const CA_NAME: &str = "minipod store members";
-/// Validity of the authority's certificate, in days (100 years), so that it outlasts the members' certificates.
+/// Validity of the CA's certificate, in days (100 years), so that it outlasts the members' certificates.
 const CA_VALIDITY_DAYS: u32 = 36_500;
 
 /// Why certificates could not be created.
@@ -42,13 +42,13 @@ pub enum CertsError {
     /// A key or a name cannot be used for a certificate.
     #[error("make a certificate for {subject}")]
     Generate {
-        /// The member, or the authority.
+        /// The member, or the CA.
         subject: String,
         /// The cause.
         #[source]
         source: rcgen::Error,
     },
-    /// The keys of the API servers cannot be made.
+    /// The API servers' keys cannot be generated.
     #[error(transparent)]
     Keys(#[from] TlsError),
     /// A member's name cannot be used for its files.
@@ -61,14 +61,14 @@ pub enum CertsError {
     },
 }
 
-/// Creates `ca.pem`, `ca-key.pem` and, for every member, `NAME.pem` and `NAME-key.pem` in `dir`. A member's certificate
-/// is valid for the hosts of its addresses, and expires after `days`. If `dir` already has an authority, the existing
-/// authority issues the certificates, so that members can be added later. Together with a new authority, this function
-/// creates the API servers' keys in the subdirectory [`CLUSTER_KEYS`].
+/// Creates `ca.pem`, `ca-key.pem` and, forevery member, `NAME.pem` and `NAME-key.pem` in `dir`. A member's certificate
+/// is valid for the hosts of its addresses, and expires after `days`. If `dir` already has a CA, the existing CA issues
+/// the certificates, so that members can be added later. Together with a new CA, this function creates the API servers'
+/// keys in the subdirectory [`CLUSTER_KEYS`].
 ///
 /// # Errors
-/// When a file already exists or cannot be written, or when a name cannot be used. No new file stays then, so the call
-/// can be repeated.
+/// When a file already exists or cannot be written, or when a name cannot be used. No new file is left behind, so the
+/// call can be retried.
 pub fn generate(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> {
     for name in members.keys() {
         let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter));
@@ -109,7 +109,7 @@ struct NewFile {
     mode: u32,
 }
 
-/// Loads the authority from a directory. If the directory has none, creates one and adds its files to `files`.
+/// Loads the CA from a directory. If the directory has none, creates one and adds its files to `files`.
 fn load_or_create_ca(dir: &Path, files: &mut Vec<NewFile>) -> Result<Issuer<'static, KeyPair>, CertsError> {
     let failed = |source| CertsError::Generate { subject: "the authority".to_owned(), source };
     let mut params = CertificateParams::default();
@@ -125,7 +125,7 @@ fn load_or_create_ca(dir: &Path, files: &mut Vec<NewFile>) -> Result<Issuer<'sta
             let key = KeyPair::generate().map_err(failed)?;
             let certificate = params.self_signed(&key).map_err(failed)?;
             files.extend(new_cluster_keys(&dir.join(CLUSTER_KEYS))?);
-            // The key comes last: if it exists, the next run assumes that the authority is complete.
+            // The key comes last: if it exists, the next run assumes that the CA is complete.
             files.push(NewFile { path: dir.join("ca.pem"), text: certificate.pem(), mode: 0o644 });
             files.push(NewFile { path: key_file, text: key.serialize_pem(), mode: 0o600 });
             Ok(Issuer::new(params, key))
@@ -134,7 +134,7 @@ fn load_or_create_ca(dir: &Path, files: &mut Vec<NewFile>) -> Result<Issuer<'sta
     }
 }
 
-/// The files with new keys that API servers share; none if the directory has such keys.
+/// Generates the key files that API servers share. Returns none if the directory already has them.
 fn new_cluster_keys(dir: &Path) -> Result<Vec<NewFile>, CertsError> {
     if dir.join(cluster_keys::CA_CERTIFICATE).exists() {
         return Ok(Vec::new());
@@ -151,8 +151,8 @@ fn distinguished_name(name: &str) -> DistinguishedName {
     distinguished
 }
 
-/// Sets the validity period. It starts in 1970, because a clock may be wrong, and ends `days` from now. With `days` 0,
-/// it ended yesterday.
+/// Sets the validity period. It starts in 1970 to tolerate clock skew, and ends `days` from now. If `days` is 0, the
+/// certificate expired yesterday.
 fn set_validity(params: &mut CertificateParams, days: u32) {
     let now = minipod_clock::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let epoch = rcgen::date_time_ymd(1970, 1, 1);

@@ -1,5 +1,5 @@
-//! Saves a snapshot (a backup of the whole store) to a file. A running store server sends the snapshot in pieces, and
-//! the last bytes are a checksum.
+//! Downloads a snapshot (a backup of the whole datastore) to a file. A running member streams the snapshot in chunks,
+//! followed by a checksum.
 
 use super::remote::RemoteError;
 use sha2::{Digest, Sha256};
@@ -49,10 +49,10 @@ impl SnapshotDownload {
         Ok(Self { temporary, file: file.to_owned(), out, check: DigestCheck::default(), bytes: 0 })
     }
 
-    /// Appends the next piece of the snapshot to the temporary file.
+    /// Appends the next chunk of the snapshot to the temporary file.
     ///
     /// # Errors
-    /// When the piece cannot be written.
+    /// When the chunk cannot be written.
     pub fn write_chunk(&mut self, chunk: &[u8]) -> Result<(), RemoteError> {
         self.out.write_all(chunk).map_err(file_error("write", &self.temporary))?;
         self.check.update(chunk);
@@ -64,7 +64,7 @@ impl SnapshotDownload {
     /// that the snapshot came from, for error messages.
     ///
     /// # Errors
-    /// When the snapshot is damaged or cannot be written. No new file is left then, unless only the final sync of the
+    /// When the snapshot is corrupt or cannot be written. No new file is left then, unless only the final sync of the
     /// directory has failed.
     pub fn finish(mut self, endpoint: &str) -> Result<SavedSnapshot, RemoteError> {
         if !std::mem::take(&mut self.check).digest_matches() {

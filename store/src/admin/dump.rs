@@ -11,8 +11,8 @@ use std::path::Path;
 /// Passes every record of the log to `show`, each as one line. A last line has the ids of the cluster and the member.
 ///
 /// # Errors
-/// When the directory has no log, or the log is damaged. In the second case, `show` has already received the records of
-/// the segments before the damaged segment.
+/// When the directory has no log, or the log is corrupt. In the second case, `show` has already received the records of
+/// the segments before the corrupt segment.
 pub fn dump(data_dir: &Path, show: &mut dyn FnMut(&str)) -> Result<(), AdminError> {
     let dir = wal_dir(data_dir);
     if !dir.is_dir() {

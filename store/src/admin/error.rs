@@ -1,4 +1,4 @@
-//! The errors of the operator's tools, which check, print and restore data directories and saved snapshots.
+//! Errors of the admin commands, which verify, dump and restore data directories and snapshot files.
 
 use crate::disk::DiskError;
 use crate::machine::RestoreError;
@@ -10,13 +10,13 @@ use crate::wal::WalError;
 use std::io;
 use std::path::PathBuf;
 
-/// Why a tool failed.
+/// Why an admin command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     /// The replica cannot be opened.
     #[error(transparent)]
     Replica(#[from] ReplicaError),
-    /// The configuration is wrong, or another process uses the directory.
+    /// The configuration is invalid, or another process uses the directory.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The directory has no store.
@@ -40,7 +40,7 @@ pub enum AdminError {
         #[source]
         source: io::Error,
     },
-    /// The file is damaged or is not a snapshot.
+    /// The file is corrupt or is not a snapshot.
     #[error("{} is no snapshot of etcd or of this store", file.display())]
     InvalidSnapshot {
         /// The file.
@@ -63,7 +63,7 @@ pub enum AdminError {
         /// The state from the newer snapshot.
         newer: ReplayedState,
     },
-    /// The state machine refuses the snapshot.
+    /// The state machine rejects the snapshot.
     #[error("restore {}", file.display())]
     Restore {
         /// The file.

@@ -1,7 +1,8 @@
-//! Tools for operators: they check and restore data directories, query running members, and create certificates.
+//! Admin commands for the datastore: verify and restore data directories, query running members, and generate
+//! certificates.
 //!
-//! `verify`, `dump` and `saved` work on files. [`verify`](verify()) and [`restore`] refuse a directory that a running
-//! store uses. [`remote`] is a client for a running member, and `download` saves that member's snapshot.
+//! `verify`, `dump` and `snapshot_file` work offline. [`verify`](verify()) and [`restore`] reject a directory that is
+//! in use. [`remote`] is a client for a running member, and `download` saves that member's snapshot.
 
 pub mod certs;
 mod download;

@@ -1,5 +1,5 @@
-//! A client for a running member of this store or of an etcd. It uses the etcd API to read the member's status and
-//! hash, to save a snapshot, to defragment, and to list, add and remove members.
+//! An admin client for one running member of minipod's datastore or of an etcd cluster. It uses the etcd API to read
+//! the member's status and hash, save a snapshot, defragment, and list, add and remove members.
 
 use crate::peer::tls::{PeerTls, TlsError};
 use etcd_client::{Client, SnapshotStreaming};
@@ -15,10 +15,10 @@ pub use super::download::{SavedSnapshot, SnapshotDownload};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a call.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for calls that read all keys. Such calls take a few seconds for each gigabyte before they answer.
+/// Timeout for calls that read all keys. Such calls take a few seconds for each gigabyte before they respond.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a call to a member failed, or why its answer cannot be used.
+/// Why a call to a member failed, or why its response cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoteError {
     /// The address is invalid.
@@ -34,7 +34,7 @@ pub enum RemoteError {
     /// The certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// Nobody answers at the address, or not with this protocol.
+    /// The address is unreachable, or the server there uses another protocol.
     #[error("{operation}: {endpoint} does not answer")]
     Connect {
         /// The failed operation.
@@ -45,7 +45,7 @@ pub enum RemoteError {
         #[source]
         source: tonic::transport::Error,
     },
-    /// The member answers with an error.
+    /// The member returned an error.
     #[error("{operation} at {endpoint}")]
     Call {
         /// The failed operation.
@@ -56,7 +56,7 @@ pub enum RemoteError {
         #[source]
         source: Box<etcd_client::Error>,
     },
-    /// The member does not answer in time.
+    /// The member does not respond in time.
     #[error("{operation} at {endpoint}: no answer within {seconds} s")]
     Timeout {
         /// The failed operation.
@@ -114,7 +114,7 @@ impl From<&etcd_client::Member> for MemberInfo {
     }
 }
 
-/// A raised alarm.
+/// An active etcd alarm, as shown by `etcdctl alarm list`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Alarm {
     /// The id of the member that has raised it.
@@ -138,20 +138,20 @@ pub struct MemberStatus {
     pub applied_index: u64,
     /// The store's revision.
     pub revision: i64,
-    /// The size of the member's database, in bytes. For this store it is the size of the state in memory.
+    /// The size of the member's database, in bytes. For this datastore it is the size of the state in memory.
     pub size_bytes: u64,
     /// The used part of `size_bytes`.
     pub used_bytes: u64,
-    /// The quota, in bytes; 0 if there is no limit, or if the member does not report it (an etcd before 3.6).
+    /// The quota, in bytes; 0 if there is no limit, or if the member does not report it (etcd before 3.6).
     pub quota_bytes: u64,
-    /// The raised alarms of the cluster.
+    /// The active alarms of the cluster.
     pub alarms: Vec<Alarm>,
     /// Other problems, such as a missing leader.
     pub problems: Vec<String>,
 }
 
 impl MemberStatus {
-    /// Whether the member runs this store, and not an etcd.
+    /// Whether the member runs minipod's datastore rather than etcd.
     #[must_use]
     pub fn is_minipod_store(&self) -> bool {
         self.version.ends_with("+minipod")
@@ -161,7 +161,7 @@ impl MemberStatus {
 /// The hash of a member's keys and their history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateHash {
-    /// The hash. An etcd and this store compute it differently.
+    /// The hash. etcd and this datastore compute it differently.
     pub hash: u32,
     /// The oldest revision that the member can still read. Two hashes are comparable only if they have the same value
     /// here.
@@ -204,8 +204,8 @@ fn address_of(endpoint: &str, has_tls: bool) -> Result<String, RemoteError> {
     Ok(format!("{scheme}://{rest}"))
 }
 
-/// Parses an alarm such as `memberID:5 alarm:NOSPACE `; `None` for other texts. A member's status lists alarms in this
-/// form, among its other errors.
+/// Parses an alarm such as `memberID:5 alarm:NOSPACE `; `None` for other strings. A member's status lists alarms in
+/// this form, among its other errors.
 fn parse_alarm(text: &str) -> Option<Alarm> {
     let (member, kind) = text.trim().strip_prefix("memberID:")?.split_once(" alarm:")?;
     Some(Alarm { member_id: member.trim().parse().ok()?, kind: kind.trim().to_owned() })
@@ -215,7 +215,7 @@ impl MemberClient {
     /// Connects to the member at `endpoint`, which is `host:port` or a URL with a host and a port.
     ///
     /// # Errors
-    /// When the address is invalid or nobody answers there.
+    /// When the address is invalid or unreachable.
     pub fn new<'a>(endpoint: &'a str, tls: Option<&'a PeerTls>) -> BoxFuture<'a, Result<Self, RemoteError>> {
         Box::pin(async move {
             let address = address_of(endpoint, tls.is_some())?;
@@ -230,8 +230,8 @@ impl MemberClient {
                 None => dialled,
             };
 
-            // Connect right away. With a lazy channel the failure would only show in the first call, whose error hides the
-            // cause.
+            // Connect right away. With a lazy channel the failure would only show in the first call, whose error hides
+            // the cause.
             let channel = dialled.connect().await.map_err(|source| RemoteError::Connect {
                 operation: "connect",
                 endpoint: address.clone(),
@@ -242,8 +242,7 @@ impl MemberClient {
         })
     }
 
-    /// Waits for the future `client`, with which the caller makes its own connection. `endpoint` names the member in
-    /// errors.
+    /// Awaits `client`, a connection attempt set up by the caller. `endpoint` identifies the member in errors.
     ///
     /// # Errors
     /// When the connection fails or takes too long.
@@ -295,7 +294,7 @@ impl MemberClient {
     /// Makes the member rewrite its files, so that values which a compaction has removed are also erased from the disk.
     ///
     /// # Errors
-    /// When the member does not answer within five minutes, which is enough for some gigabytes.
+    /// When the member does not respond within five minutes, which is enough for some gigabytes.
     pub async fn defragment(&self) -> Result<(), RemoteError> {
         let mut client = self.client.maintenance_client();
         self.call_with_timeout(Duration::from_secs(300), "defragment", client.defragment()).await.map(drop)
@@ -304,7 +303,7 @@ impl MemberClient {
     /// Lists the members of the cluster, as the connected member knows them. Works without a leader too.
     ///
     /// # Errors
-    /// When the member does not answer.
+    /// When the member does not respond.
     pub async fn members(&self) -> Result<Vec<MemberInfo>, RemoteError> {
         let mut client = self.client.cluster_client();
         let list = self.call("list the members", client.member_list()).await?;
@@ -314,7 +313,7 @@ impl MemberClient {
     /// Adds a voting member. Returns all members.
     ///
     /// # Errors
-    /// When the cluster refuses, or when there is no answer. Without an answer, the member may have been added.
+    /// When the cluster refuses, or when there is no response. Without a response, the member may have been added.
     pub async fn add_member(&self, peer_urls: Vec<String>) -> Result<Vec<MemberInfo>, RemoteError> {
         let mut client = self.client.cluster_client();
         let changed = self.call("add a member", client.member_add(peer_urls, None)).await?;
@@ -324,7 +323,7 @@ impl MemberClient {
     /// Removes a member. Returns the remaining members.
     ///
     /// # Errors
-    /// When the cluster refuses, or when there is no answer. Without an answer, the member may have been removed.
+    /// When the cluster refuses, or when there is no response. Without a response, the member may have been removed.
     pub async fn remove_member(&self, id: u64) -> Result<Vec<MemberInfo>, RemoteError> {
         let mut client = self.client.cluster_client();
         let changed = self.call("remove a member", client.member_remove(id)).await?;
@@ -334,7 +333,7 @@ impl MemberClient {
     /// The member's status. Works without a leader too.
     ///
     /// # Errors
-    /// When the member does not answer.
+    /// When the member does not respond.
     pub async fn status(&self) -> Result<MemberStatus, RemoteError> {
         let mut client = self.client.maintenance_client();
         let response = self.call("ask for the status", client.status()).await?;
@@ -360,17 +359,17 @@ impl MemberClient {
     /// The hash of all keys and their history up to `revision`. 0 stands for the current revision.
     ///
     /// # Errors
-    /// When the member does not answer, or when the revision is compacted or does not exist yet.
+    /// When the member does not respond, or when the revision is compacted or does not exist yet.
     pub async fn hash(&self, revision: i64) -> Result<StateHash, RemoteError> {
         let mut client = self.client.maintenance_client();
         let response = self.call_with_timeout(LONG_TIMEOUT, "hash the keys", client.hash_kv(revision)).await?;
         Ok(StateHash { hash: response.hash(), compacted: response.compact_version() })
     }
 
-    /// Starts to read the member's whole state, as a snapshot file in pieces.
+    /// Starts to read the member's whole state, as a snapshot file in chunks.
     ///
     /// # Errors
-    /// When the member does not answer.
+    /// When the member does not respond.
     pub async fn snapshot(&self) -> Result<SnapshotStreaming, RemoteError> {
         let mut client = self.client.maintenance_client();
         self.call_with_timeout(LONG_TIMEOUT, "read a snapshot", client.snapshot()).await
@@ -379,7 +378,7 @@ impl MemberClient {
     /// Saves the member's whole state to a file, see [`SnapshotDownload`].
     ///
     /// # Errors
-    /// When the member does not answer, when the file cannot be written, or when the snapshot arrives damaged.
+    /// When the member does not respond, when the file cannot be written, or when the snapshot arrives corrupt.
     pub async fn save(&self, file: &Path) -> Result<SavedSnapshot, RemoteError> {
         let mut chunks = self.snapshot().await?;
         let mut download = SnapshotDownload::create(file)?;

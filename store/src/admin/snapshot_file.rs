@@ -1,4 +1,4 @@
-//! Checks a saved snapshot, or creates a data directory from one.
+//! Verifies a snapshot file (a backup of the datastore), or restores a data directory from one.
 
 use super::error::AdminError;
 use crate::bootstrap;
@@ -15,13 +15,13 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The content of a saved snapshot.
+/// A summary of a verified snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotReport {
-    /// Whether the file has this store's own format, like the files in a data directory's `snap/`. Otherwise it has
+    /// Whether the file has this datastore's own format, like the files in a data directory's `snap/`. Otherwise it has
     /// etcd's format.
     pub is_own: bool,
-    /// Whether a checksum covers the file's content. A plain copy of an etcd's database file has no checksum.
+    /// Whether a checksum covers the file's content. A plain copy of an etcd database file has no checksum.
     pub is_checked: bool,
     /// The file's length, in bytes.
     pub bytes: u64,
@@ -31,8 +31,8 @@ pub struct SnapshotReport {
     pub compacted: i64,
     /// The number of keys that exist at the revision.
     pub keys: usize,
-    /// The hash of all keys and their history, as `etcdctl endpoint hashkv` shows it for this store. An etcd computes a
-    /// different hash for the same data.
+    /// The hash of all keys and their history, as `etcdctl endpoint hashkv` shows it for this datastore. etcd computes
+    /// a different hash for the same data.
     pub hash: u32,
 }
 
@@ -49,7 +49,7 @@ impl std::fmt::Display for SnapshotReport {
 /// Loads a saved snapshot into memory, as a restore would, and returns a description of its content. Changes no file.
 ///
 /// # Errors
-/// When the file cannot be read or is damaged. The error describes the damage and its position.
+/// When the file cannot be read or is corrupt. The error describes the corruption and its position.
 pub fn verify_snapshot(file: &Path) -> Result<SnapshotReport, AdminError> {
     let failed = |source| AdminError::Read { file: file.to_owned(), source };
     let bytes = std::fs::metadata(file).map_err(failed)?.len();
@@ -70,11 +70,11 @@ pub fn verify_snapshot(file: &Path) -> Result<SnapshotReport, AdminError> {
 }
 
 /// Creates a data directory for a member of a new cluster from a saved snapshot. The snapshot is either the output of
-/// `etcdctl snapshot save` (from this store or from a real etcd), or a file from a data directory's `snap/`. Returns
-/// the revision of the restored store.
+/// `etcdctl snapshot save` (from this datastore or from a real etcd), or a file from a data directory's `snap/`.
+/// Returns the revision of the restored store.
 ///
 /// Members that are restored from the same snapshot with the same list of members form one cluster. That cluster has a
-/// new id, so it refuses a member that still has its old directory.
+/// new id, so it rejects a member that still has its old directory.
 ///
 /// Clients may have seen revisions after the snapshot, which are lost now. So this function raises the revision by
 /// `bump_revision` and compacts all history before the new revision. Such clients then get the error "compacted" and
@@ -82,7 +82,7 @@ pub fn verify_snapshot(file: &Path) -> Result<SnapshotReport, AdminError> {
 /// revision and the history stay as they are.
 ///
 /// # Errors
-/// When the directory already has a store, or when the snapshot is damaged.
+/// When the directory already has a store, or when the snapshot is corrupt.
 pub fn restore(
     saved: &Path,
     data_dir: &Path,
@@ -122,7 +122,7 @@ enum SnapshotFormat {
     Native,
     /// The output of `snapshot save`, with its digest.
     EtcdSnapshot,
-    /// A copy of an etcd's database.
+    /// A copy of an etcd database.
     BareDatabase,
 }
 

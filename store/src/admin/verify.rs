@@ -13,14 +13,14 @@ use raft::eraftpb::Message;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The content of a data directory.
+/// A summary of a verified data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataDirReport {
     /// The cluster and the member.
     pub identity: Identity,
     /// The number of records in the log.
     pub records: u64,
-    /// Index and term of each snapshot. All these snapshots passed the check for damage.
+    /// Index and term of each snapshot. All these snapshots passed the check for corruption.
     pub snapshots: Vec<(u64, u64)>,
     /// The index of the last log entry that this directory knows to be committed.
     pub applied: u64,
@@ -55,7 +55,7 @@ impl std::fmt::Display for DataDirReport {
     }
 }
 
-/// Drops the messages and answers of the replica: a check has no other members and no clients.
+/// Discards the replica's output, because offline verification has no peers and no clients.
 struct NullSink;
 
 impl OutputSink<()> for NullSink {
@@ -68,7 +68,7 @@ impl OutputSink<()> for NullSink {
 /// that snapshot, and both states must be equal.
 ///
 /// # Errors
-/// When the directory has no store, is in use, or is damaged, or when two snapshots lead to different states.
+/// When the directory has no store, is in use, or is corrupt, or when two snapshots lead to different states.
 pub fn verify(data_dir: &Path) -> Result<DataDirReport, AdminError> {
     let overlay = Overlay::default();
     let disk: Arc<dyn Disk> = Arc::new(overlay);
@@ -92,7 +92,7 @@ pub fn verify(data_dir: &Path) -> Result<DataDirReport, AdminError> {
     }
 
     let newest = restore_in_memory(&disk, data_dir, identity)?;
-    // Recovery at startup uses the older snapshot if the newer snapshot is damaged. So the older snapshot and the log
+    // Recovery at startup uses the older snapshot if the newer snapshot is corrupt. So the older snapshot and the log
     // after it must lead to the same state.
     let is_on_disk = |index: &&u64| snapshots.iter().any(|(on_disk, _)| on_disk == *index);
     let older = newest.usable_snapshots.iter().rev().filter(is_on_disk).find(|index| **index < newest.snapshot_index);

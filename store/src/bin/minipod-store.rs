@@ -1,4 +1,4 @@
-//! The stand-alone program `minipod-store`. The all-in-one program `minipod` runs the same code.
+//! The standalone `minipod-store` binary. The multi-call binary `minipod` runs the same code.
 #![forbid(unsafe_code)]
 
 #[global_allocator]

@@ -1,4 +1,4 @@
-//! The checks of a request that do not need the store's state.
+//! Stateless validation of etcd API requests.
 //!
 //! A transaction has two *branches*: the operations for the case that all its comparisons are true (`success`), and
 //! those for the other case (`failure`).
@@ -15,11 +15,11 @@ pub fn key(key: &[u8]) -> Result<(), EtcdError> {
     if key.is_empty() { Err(EtcdError::EmptyKey) } else { Ok(()) }
 }
 
-/// Checks the key and the sort options of a range request. Like etcd since version 3.6, it refuses an unknown sort
+/// Checks the key and the sort options of a range request. Like etcd since version 3.6, it rejects an unknown sort
 /// order or sort target. Older versions of etcd ignore them.
 ///
 /// # Errors
-/// The first problem.
+/// The first validation error.
 pub fn range(range: &Range<'_>) -> Result<(), EtcdError> {
     key(range.key)?;
     let is_known = (0..=2).contains(&range.sort_order) && (0..=4).contains(&range.sort_target);
@@ -29,7 +29,7 @@ pub fn range(range: &Range<'_>) -> Result<(), EtcdError> {
 /// Checks a put: the key must not be empty, and `ignore_value` and `ignore_lease` exclude a value and a lease.
 ///
 /// # Errors
-/// The first problem.
+/// The first validation error.
 pub fn put(put: &Put<'_>) -> Result<(), EtcdError> {
     key(put.key)?;
     if put.ignore_value && !put.value.is_empty() {
@@ -44,7 +44,7 @@ pub fn put(put: &Put<'_>) -> Result<(), EtcdError> {
 /// Checks a transaction and everything that is nested in it.
 ///
 /// # Errors
-/// The first problem.
+/// The first validation error.
 pub fn txn(txn: &Txn<'_>, max_ops: usize) -> Result<(), EtcdError> {
     txn_ops(txn, max_ops)?;
     changes(&txn.success)?;
@@ -105,7 +105,7 @@ impl<'a> Intervals<'a> {
     }
 }
 
-/// Returns the keys that a branch changes. Refuses a branch that puts a key twice, or that puts and deletes the same
+/// Returns the keys that a branch changes. Rejects a branch that puts a key twice, or that puts and deletes the same
 /// key. The two branches of a nested transaction may change the same key, because only one of them is executed.
 ///
 /// As in etcd, a delete without an upper bound (`range_end` is a zero byte) is not checked against the puts. The

@@ -11,10 +11,10 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic::{Code, Status};
 
-/// An encoded response in pieces.
+/// An encoded response, kept in parts to avoid copying.
 #[derive(Debug, Default)]
 pub struct EncodedResponse {
-    /// The start of the response, which differs for every response. It has the header, and in a watch response also the
+    /// The start of the response, which differs forevery response. It has the header, and in a watch response also the
     /// watch's id and flags.
     pub head: Vec<u8>,
     /// The fields after the header.
@@ -105,7 +105,8 @@ where
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         self.0.call(request).map_ok(|response| {
-            // Only a call that fails at once has its status in the headers. Other responses have it in the trailers.
+            // Only a call that fails immediately has its status in the headers. Other responses have it in the
+            // trailers.
             if !response.headers().contains_key("grpc-status") {
                 return response;
             }

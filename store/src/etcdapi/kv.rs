@@ -1,5 +1,5 @@
-//! Three gRPC services of the store's etcd API: KV (reads and writes of keys), the health service, and Auth, which only
-//! answers that authentication is off.
+//! Three gRPC services of the datastore's etcd API: KV (reads and writes), the health service, and a stub Auth service
+//! that reports authentication as disabled.
 
 use super::codec::{EncodedResponse, RawCodec};
 use super::{EtcdApi, REQUEST_OVERHEAD_BYTES, check};
@@ -153,7 +153,7 @@ impl<R: Replicator> EtcdApi<R> {
         let range = Range::decode(body).map_err(malformed)?;
         if range.serializable {
             // A serializable read may return stale data. So, as in etcd, even a learner (a member without a vote)
-            // answers it. This branch skips `admit`, which refuses all calls on a learner.
+            // serves it. This branch skips `admit`, which rejects all calls on a learner.
             self.check_leader(metadata)?;
             check::range(&range)?;
         } else {
@@ -256,8 +256,7 @@ impl<R: Replicator> EtcdApi<R> {
         Ok((outcome.revision, outcome.result?))
     }
 
-    /// Answers that authentication is off. The revision of the authentication settings is 1, because nobody has ever
-    /// changed them.
+    /// Reports that authentication is disabled. The auth revision is always 1, because the settings never change.
     fn auth_status(&self, metadata: &MetadataMap) -> Result<EncodedResponse, Status> {
         self.check_leader(metadata)?;
         let mut body = Vec::new();
@@ -273,7 +272,7 @@ struct HealthCheck {
     service: String,
 }
 
-/// Answers SERVING (1) as long as the process runs, as in etcd. The answer ignores a missing leader, because a failed
+/// Returns SERVING (1) as long as the process runs, as in etcd. The response ignores a missing leader, because a failed
 /// check could cause a restart, which would only make things worse. `/readyz` and the metrics report a missing leader.
 fn health(body: &Bytes) -> Result<EncodedResponse, Status> {
     let check = HealthCheck::decode(body.as_ref())

@@ -1,9 +1,9 @@
 //! The etcd API: gRPC services on top of a replica and its state.
 //!
-//! KV and Watch have most of the traffic, so they read and write the encoded messages themselves (`kv`, `watch`, with
+//! KV and Watch carry most of the traffic, so they read and write the encoded messages themselves (`kv`, `watch`, with
 //! `codec`). Lease, Cluster and Maintenance implement the traits that etcd-client generates (`services`). Auth only
-//! answers that authentication is off. Lock and Election do not exist, so tonic answers UNIMPLEMENTED. `probes` answers
-//! health checks over plain HTTP.
+//! reports that authentication is disabled. Lock and Election do not exist, so tonic returns UNIMPLEMENTED. `probes`
+//! serves health checks over plain HTTP.
 //!
 //! Each store runs one task, [`EtcdApi::run_lease_loop`]. While this member is the leader, the task proposes to expire
 //! leases and to checkpoint them (to store their remaining time).
@@ -29,14 +29,13 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 
-/// The version in Status responses. It begins with the version of etcd that this store behaves like, because clients
-/// use it to detect features.
+/// The version in Status responses. It begins with the version of etcd that this datastore behaves like, because
+/// clients use it to detect features.
 pub const VERSION: &str = "3.5.13+minipod";
 
-/// The time between two searches for expired leases. So the leader notices an expiry at most this late.
+/// How often to scan for expired leases, and thus the longest delay before the leader notices an expiry.
 const LEASE_TICK: Duration = Duration::from_millis(250);
-/// The time between two searches while the store has no lease. A new lease lasts longer, see
-/// [`crate::lease::MIN_TTL_S`].
+/// The scan interval while there are no leases. It is shorter than any lease's TTL, see [`crate::lease::MIN_TTL_S`].
 const TICK_WITHOUT_LEASES: Duration = Duration::from_secs(1);
 
 /// Number of bytes by which a received message may be larger than `max_request_bytes`, as in etcd.
@@ -49,8 +48,8 @@ pub struct EtcdApiConfig {
     pub max_request_bytes: usize,
     /// Maximum number of operations in a transaction (etcd: 128).
     pub max_txn_ops: usize,
-    /// The quota: the maximum size of the state, in bytes. A request that would exceed it raises an alarm, and from
-    /// then on the store refuses to add data. 0 means no limit.
+    /// The quota: the maximum size of the state, in bytes. A request that would exceed it raises etcd's NOSPACE alarm,
+    /// and from then on the store refuses to add data. 0 means no limit.
     pub quota_bytes: u64,
     /// Settings of the watches.
     pub watch: WatchConfig,
@@ -76,10 +75,10 @@ pub struct EtcdApi<R> {
     replicator: R,
     shared: Arc<SharedState>,
     watches: Arc<Watches>,
-    /// The countdowns to the expiry of the leases, as this member measures them.
+    /// This member's lease expiry timers.
     clock: Mutex<LeaseTimers>,
     config: EtcdApiConfig,
-    /// Becomes true when the server stops. Watches and other streams must end then.
+    /// Becomes true when the server stops, which closes watches and other streams.
     stopping: tokio::sync::watch::Sender<bool>,
 }
 
@@ -108,7 +107,7 @@ impl<R: Replicator> EtcdApi<R> {
             .add_service(kv::HealthService(Arc::clone(self)))
     }
 
-    /// The services of [`Self::routes`], and the answers to health checks over plain HTTP.
+    /// The services of [`Self::routes`], and the HTTP health endpoints.
     pub fn routes_with_probes(self: &Arc<Self>) -> Routes {
         let mut router = self.routes().into_axum_router();
         for path in probes::PATHS {
@@ -117,7 +116,7 @@ impl<R: Replicator> EtcdApi<R> {
         router.into()
     }
 
-    /// Ends watches and other long calls with the error "server stopped". Long calls that start later end at once.
+    /// Closes watches and other streaming calls with the error "server stopped". Streams opened later fail immediately.
     /// Without this, a graceful shutdown that waits for all calls would never finish.
     pub fn close_streams(&self) {
         self.stopping.send_replace(true);
@@ -127,7 +126,7 @@ impl<R: Replicator> EtcdApi<R> {
         *self.stopping.borrow()
     }
 
-    /// A future that completes when long calls must end.
+    /// A future that completes when streaming calls must close.
     fn stopping(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut stopping = self.stopping.subscribe();
         async move {
@@ -224,7 +223,7 @@ impl<R: Replicator> EtcdApi<R> {
         head
     }
 
-    /// Refuses a call that this member cannot serve now: because the member is a learner (it has no vote yet), or
+    /// Rejects a call that this member cannot serve now: because the member is a learner (it has no vote yet), or
     /// because the client requires a leader and there is none.
     fn admit(&self, metadata: &MetadataMap) -> Result<(), Status> {
         let status = self.replicator.status();
@@ -234,7 +233,7 @@ impl<R: Replicator> EtcdApi<R> {
         self.check_leader(metadata)
     }
 
-    /// Refuses a call if its client requires a leader and there is none. A call that a learner can serve needs only
+    /// Rejects a call if its client requires a leader and there is none. A call that a learner can serve needs only
     /// this check.
     fn check_leader(&self, metadata: &MetadataMap) -> Result<(), Status> {
         if requires_leader(metadata) && self.replicator.status().leader_id == 0 {
@@ -243,12 +242,12 @@ impl<R: Replicator> EtcdApi<R> {
         Ok(())
     }
 
-    /// Refuses a request that is too large for the log.
+    /// Rejects a request that is too large for the log.
     fn check_size(&self, bytes: usize) -> Result<(), Status> {
         if bytes > self.config.max_request_bytes { Err(EtcdError::RequestTooLarge.into()) } else { Ok(()) }
     }
 
-    /// Refuses a request that would exceed the quota by adding `more_bytes`, and then raises the NOSPACE alarm.
+    /// Rejects a request that would exceed the quota by adding `more_bytes`, and then raises the NOSPACE alarm.
     async fn check_quota(&self, more_bytes: usize) -> Result<(), Status> {
         let quota = self.config.quota_bytes;
         if quota == 0 || self.shared.bytes() + more_bytes as u64 <= quota {

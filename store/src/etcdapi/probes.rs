@@ -1,5 +1,5 @@
-//! Answers the health checks of probes and load balancers over plain HTTP on the client port: `/health`, `/livez`,
-//! `/readyz` and `/version`, with the same answers as etcd. etcd's JSON gateway for the gRPC API is not implemented.
+//! Serves etcd's HTTP endpoints for probes and load balancers on the client port: `/health`, `/livez`, `/readyz` and
+//! `/version`, with the same responses as etcd. etcd's JSON gateway for the gRPC API is not implemented.
 
 use super::{EtcdApi, VERSION};
 use crate::etcd_error::EtcdError;
@@ -15,7 +15,7 @@ use tonic::codegen::{BoxFuture, Service};
 /// The paths that this module serves.
 pub const PATHS: [&str; 4] = ["/health", "/livez", "/readyz", "/version"];
 
-/// Answers [`PATHS`].
+/// Serves [`PATHS`].
 #[derive(Debug)]
 pub struct ProbeService<R>(pub Arc<EtcdApi<R>>);
 
@@ -58,11 +58,11 @@ fn http_response(status: StatusCode, body: String) -> Response<String> {
 /// The conditions that a health check includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Probe {
-    /// Whether a used-up quota is a problem.
+    /// Whether a NOSPACE alarm (quota exceeded) fails the check.
     no_space: bool,
-    /// Whether an alarm about a corrupt state is a problem.
+    /// Whether a CORRUPT alarm fails the check.
     corrupt: bool,
-    /// Whether a missing quorum is a problem.
+    /// Whether loss of quorum fails the check.
     quorum: bool,
 }
 
@@ -80,8 +80,8 @@ impl Probe {
         }
     }
 
-    /// The problem that fails this check, judging only by what this member knows locally; `None` if there is none.
-    /// `alarms` has the kinds of the raised alarms.
+    /// Why this check fails, based only on this member's local state; `None` if it passes. `alarms` lists the types of
+    /// the active alarms.
     fn problem(self, alarms: &[i32], has_leader: bool) -> Option<&'static str> {
         if self.no_space && alarms.contains(&NO_SPACE) {
             Some("ALARM NOSPACE")

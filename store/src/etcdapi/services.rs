@@ -309,7 +309,7 @@ impl<R: Replicator> EtcdApi<R> {
     async fn defragment(&self, request: Request<PbDefragmentRequest>) -> RpcResult<PbDefragmentResponse> {
         self.check_leader(request.metadata())?;
         self.wait_for_sweep().await?;
-        // `rewrite_files` needs a command without an effect. An empty transaction changes nothing, not even the revision.
+        // `rewrite_files` needs a no-op command. An empty transaction changes nothing, not even the revision.
         let no_op = crate::state::request_command(CommandKind::Txn, &[]);
         self.replicator.rewrite_files(no_op).await.map_err(EtcdError::from)?;
         Ok(Response::new(PbDefragmentResponse { header: Some(self.header(self.revision())) }))
@@ -350,7 +350,7 @@ impl<R: Replicator> EtcdApi<R> {
         let mut hasher = Sha256::new();
         let mut remaining_bytes = chunks.bytes();
 
-        // The last piece is the digest of the whole file, as etcd's clients expect.
+        // The last chunk is the digest of the whole file, as etcd's clients expect.
         let responses = chunks.map(Some).chain([None]).map(move |chunk| {
             let blob = match chunk {
                 Some(chunk) => {

@@ -23,8 +23,8 @@ use tonic::codegen::{Body, BoxFuture, Service, StdError, http};
 use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-/// Time between two checks for a leader, on streams whose client requires one. The stream ends after two checks in a
-/// row without a leader.
+/// How often to check for a leader on streams whose client requires one. The stream is closed after two consecutive
+/// checks without a leader.
 const LEADER_CHECK: Duration = Duration::from_secs(2);
 
 /// `etcdserverpb.Watch`.
@@ -168,14 +168,14 @@ impl<R: Replicator> Reader<R> {
                     Ok(None) => has_more_requests = false,
                     Err(status) => match with_etcds_code(status) {
                         too_large if too_large.code() == Code::ResourceExhausted => break too_large,
-                        // The client is gone.
+                        // The client has disconnected.
                         _ => return,
                     },
                 },
             }
         };
 
-        // This fails only if the client is gone.
+        // This fails only if the client has disconnected.
         let _ = self.end.send(reason);
     }
 

@@ -1,6 +1,7 @@
-//! Compressed versions. A *version* is the value of a key after one write, and a *tombstone* is the version that
-//! records a key's removal. Only lagging watchers, snapshots and reads of old revisions need a version that is no
-//! longer current. So such a version may be slow to read (some microseconds), but should take little memory.
+//! Compressed blocks of old versions in the MVCC store. A *version* is the value of a key after one write, and a
+//! *tombstone* is the version that records a key's removal. Only lagging watchers, snapshots and reads of old revisions
+//! need a version that is no longer current. So such a version may be slow to read (some microseconds), but should take
+//! little memory.
 //!
 //! A version is *dead* when a compaction of the history has made it unreadable. Its memory can then be freed.
 

@@ -1,7 +1,7 @@
-//! Reads and writes etcd's snapshot file, a bbolt database. `etcdctl snapshot save` writes such a file, and this store
-//! sends the same format.
+//! Reads and writes etcd's snapshot file, a bbolt database. `etcdctl snapshot save` writes such a file, and this
+//! datastore sends the same format.
 //!
-//! So an etcd can be restored from this store's snapshots, and this store from those of an etcd.
+//! So etcd can be restored from this datastore's snapshots, and this datastore from those of etcd.
 //!
 //! A bbolt database consists of *buckets*, which are named B+ trees. Their *leaf* pages have the entries, and their
 //! *branch* pages point to other pages. The bucket `key` has one entry for each version of each key. A *tombstone* is
@@ -31,11 +31,11 @@ const HEADER_BYTES: usize = 16;
 const ELEMENT_BYTES: usize = 16;
 /// Flag of a leaf's element that contains a bucket.
 const IS_BUCKET: u32 = 1;
-/// The maximum depth of a tree. No real database is this deep, so a deeper tree is damaged.
+/// The maximum depth of a tree. No real database is this deep, so a deeper tree is corrupt.
 const MAX_DEPTH: usize = 32;
-/// The file is sent in pieces. Leaves are added to a piece until it has this many bytes.
+/// The file is sent in chunks. Leaves are added to a chunk until it has this many bytes.
 const CHUNK_BYTES: usize = 256 << 10;
-/// The maximum length of a piece. Each piece is a message, and clients accept 4 MiB by default.
+/// The maximum length of a chunk. Each chunk is a message, and clients accept 4 MiB by default.
 const MAX_CHUNK_BYTES: usize = 1 << 20;
 
 /// Encodes a page. A body that does not fit continues in the following pages, which bbolt calls overflow pages.
@@ -129,7 +129,7 @@ struct Leaf {
     page: u64,
 }
 
-/// A snapshot file in pieces.
+/// A snapshot file in chunks.
 pub struct Export {
     log: Log,
     leaves: std::vec::IntoIter<Leaf>,
@@ -143,7 +143,7 @@ pub struct Export {
 }
 
 impl Store {
-    /// Collects the data for an etcd snapshot file of the present state. This is quick, so that the caller need not
+    /// Collects the data for an etcd snapshot file of the current state. This is quick, so that the caller need not
     /// lock the store for long.
     pub fn prepare_export(&self) -> PendingExport {
         let leases = self.leases.iter().map(|(id, lease)| {
@@ -166,7 +166,7 @@ impl Store {
         PendingExport { log: self.log.clone(), leases, alarms, applied: self.applied, compacted: self.compacted }
     }
 
-    /// An etcd snapshot file of the present state, in pieces.
+    /// An etcd snapshot file of the current state, in chunks.
     pub fn export(&self) -> Export {
         self.prepare_export().start()
     }
@@ -182,7 +182,7 @@ pub struct PendingExport {
 }
 
 impl PendingExport {
-    /// Plans the pages of the file. Each piece is made when the caller asks for it.
+    /// Plans the page layout of the file. Chunks are encoded lazily.
     pub fn start(self) -> Export {
         let mut next_page = 3;
         let leaves = plan_leaves(&self.log, &mut next_page);
@@ -369,7 +369,7 @@ struct File<'a> {
     bytes: &'a [u8],
     page: usize,
     /// The number of pages that may still be visited. A walk of a tree visits every page once, so more visits mean a
-    /// cycle in a damaged file.
+    /// cycle in a corrupt file.
     pages_left: Cell<usize>,
 }
 
@@ -477,7 +477,7 @@ impl<'a> File<'a> {
         Ok(())
     }
 
-    /// Calls `visit` for every entry of a bucket. `value` is the bucket's entry in the root: the number of its root
+    /// Calls `visit` forevery entry of a bucket. `value` is the bucket's entry in the root: the number of its root
     /// page, or 0 if its only leaf follows inline.
     fn bucket(
         &self,
@@ -498,7 +498,7 @@ pub const fn has_digest(file: &[u8]) -> bool {
     file.len() % 512 == 32
 }
 
-/// Reads an etcd snapshot file, with or without a digest at its end. The applied raft index of the returned state is 0.
+/// Reads an etcd snapshot file, with or without a digest at its end. The applied Raft index of the returned state is 0.
 ///
 /// # Errors
 /// The problem with the file.

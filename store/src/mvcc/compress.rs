@@ -1,5 +1,5 @@
-//! Compresses versions that are no longer current, in three steps: choose some, compress them, put them back. The store
-//! need not be locked in the second step.
+//! Compresses superseded versions of keys in the MVCC store, in three steps: select a batch, compress it, and swap it
+//! in. The second step does not need the store's lock.
 
 use super::block::{Block, StoredVersion};
 use super::superseded::Garbage;

@@ -1,4 +1,4 @@
-//! The index: all keys in order, each with its versions.
+//! The MVCC store's key index: all keys in order, each with its versions.
 //!
 //! A *version* is the value of a key after one write, and a *tombstone* is the version that records a key's removal. A
 //! version's *position* is its [`Revision`]: the store's revision (`main`) and the order within that revision.

@@ -1,5 +1,5 @@
-//! The revision log: the versions of all keys, in the order in which they were written. A *version* is the value of a
-//! key after one write. Its *position* is the store's revision (`main`) and the order within that revision.
+//! The MVCC store's revision log: the versions of all keys, in the order in which they were written. A *version* is the
+//! value of a key after one write. Its *position* is the store's revision (`main`) and the order within that revision.
 
 use super::block::{Decompressor, StoredVersion};
 use super::version::{Revision, Version};
@@ -126,7 +126,7 @@ impl Log {
             self.len -= before - segment.len();
             touched = Some((touched.map_or(index, |(first, _)| first), index));
 
-            // Segments are found by their last version. An empty segment has none, so it is removed at once.
+            // Segments are found by their last version. An empty segment has none, so it is removed immediately.
             if segment.is_empty() {
                 self.segments.remove(index);
             }

@@ -1,4 +1,4 @@
-//! Measures the memory of the state, for tests.
+//! Reports the MVCC store's memory usage, for tests.
 
 use super::Store;
 

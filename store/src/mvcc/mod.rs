@@ -1,12 +1,12 @@
-//! The multi-version store: keys with their history, and leases. No clock, no I/O, no threads.
+//! The in-memory multi-version (MVCC) store: keys with their history, and leases. No clock, no I/O, no threads.
 //!
 //! Each write of a key adds a *version*. A removal adds a version too, the *tombstone*. Each transaction that writes
 //! gets the next *revision*. A *compaction* drops the history before a revision.
 //!
 //! [`Store`] has two views of all versions: the revision log (`log`) in the order of revisions, and an index by key
 //! (`index`). The two views share the encoded bytes. Watches and snapshots read the log, ranges read the index. `txn`
-//! has the writing functions and `range` the reading ones. Compaction has two steps: it refuses older revisions at
-//! once, and [`Store::sweep`] frees their memory bit by bit. Clients cannot see how far the sweep has come.
+//! implements writes, and `range` reads. Compaction has two steps: it rejects older revisions immediately, and
+//! [`Store::sweep`] frees their memory incrementally. Clients cannot see the sweep's progress.
 //!
 //! A version that is no longer current waits in a queue (`superseded`) until a compaction makes it unreadable.
 //! Meanwhile the module `compress` packs it with other such versions into a compressed `block`.
@@ -55,7 +55,7 @@ pub struct Store {
     /// tombstones, and versions that were replaced or removed in their own transaction.
     short_lived: SupersededQueue,
     pub(crate) leases: Leases,
-    /// The raised alarms, each as a member's id and a kind (1 is "no space", 2 is "corrupt").
+    /// The active alarms, each as a member's id and a kind (1 is NOSPACE, 2 is CORRUPT).
     alarms: BTreeSet<(u64, i32)>,
     revision: i64,
     compacted: i64,
@@ -66,7 +66,7 @@ pub struct Store {
     keys: usize,
     /// A reused buffer for encoding versions.
     scratch: Vec<u8>,
-    /// A deliberate bug, which the tests must find: a lease that was renewed in time expires all the same.
+    /// A deliberate bug, which the tests must find: a lease that was renewed in time expires anyway.
     #[cfg(feature = "injected-bugs")]
     pub expires_early: bool,
 }
@@ -103,7 +103,7 @@ impl Store {
         self.compacted
     }
 
-    /// The index of the last raft entry that is part of the state.
+    /// The index of the last Raft entry that is part of the state.
     pub fn applied(&self) -> u64 {
         self.applied
     }
@@ -151,7 +151,7 @@ impl Store {
         &self.leases
     }
 
-    /// The raised alarms, each as a member's id and a kind (1 is "no space", 2 is "corrupt").
+    /// The active alarms, each as a member's id and a kind (1 is NOSPACE, 2 is CORRUPT).
     pub fn alarms(&self) -> impl Iterator<Item = (u64, i32)> {
         self.alarms.iter().copied()
     }
@@ -161,7 +161,7 @@ impl Store {
         if raised { self.alarms.insert((member, kind)) } else { self.alarms.remove(&(member, kind)) }
     }
 
-    /// Whether any member has raised the "no space" alarm. The store then refuses puts and new leases.
+    /// Whether any member has raised the NOSPACE alarm. The store then rejects puts and new leases.
     pub fn has_no_space_alarm(&self) -> bool {
         self.alarms.iter().any(|(_, kind)| *kind == 1)
     }

@@ -1,4 +1,4 @@
-//! Reads keys: etcd's Range with all its options.
+//! Reads from the MVCC store: etcd's Range with all its options.
 //!
 //! The *bounds* of a request are its filters for the revisions of keys, such as `min_mod_revision`. [`Range`] explains
 //! the numbers for sort orders and sort targets.

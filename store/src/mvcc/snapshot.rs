@@ -1,4 +1,4 @@
-//! Converts the whole state to chunks and back.
+//! Serializes the MVCC store to snapshot chunks, and restores it from them.
 //!
 //! A snapshot has the leases, the alarms, and all versions of all keys in the order of their revisions. A restore
 //! builds the index by key from the versions. These are the kinds of chunks, in their order:
@@ -22,7 +22,7 @@ const MAGIC: &[u8] = b"minipod-store-1\n";
 const LEASE_BYTES: usize = 32;
 
 impl Store {
-    /// Starts a snapshot of the present state. Each chunk is made when the caller asks for it.
+    /// Starts a snapshot of the current state. Chunks are encoded lazily.
     pub fn snapshot(&self) -> impl Iterator<Item = Bytes> + Send + 'static {
         let mut first = MAGIC.to_vec();
         first.extend(self.applied.to_be_bytes());
@@ -46,7 +46,7 @@ impl Store {
     }
 }
 
-/// Makes the chunks with versions, and the last chunk.
+/// Yields the version chunks, followed by the end chunk.
 struct Versions {
     log: Log,
     /// The first version of the next chunk.

@@ -19,8 +19,8 @@ pub struct Garbage {
     pub len: u32,
 }
 
-/// A queue of versions, sorted by `dead_from`. Its older part is compressed (`blocks`), its newer part is not
-/// (`plain`). A compressed version has no `Garbage` entry: its `dead_from` is stored in its block.
+/// A queue of versions, sorted by `dead_from`. The older ones are compressed (`blocks`), the newer ones are not
+/// (`uncompressed`). A compressed version has no `Garbage` entry: its `dead_from` is stored in its block.
 #[derive(Debug, Default)]
 pub struct SupersededQueue {
     blocks: VecDeque<Arc<Block>>,

@@ -1,5 +1,5 @@
-//! Changes keys: put, delete and transactions. Everything is checked before anything is written, so no transaction has
-//! to be undone.
+//! Writes to the MVCC store: put, delete and transactions. Everything is checked before anything is written, so no
+//! transaction has to be rolled back.
 //!
 //! A transaction has comparisons and two branches, `success` and `failure`. Its *path* is a list of bools, one for the
 //! transaction and one for each nested transaction that runs. `true` selects `success`. Responses use the field numbers
@@ -29,8 +29,8 @@ impl Store {
     /// Puts one key. Appends the fields of a `PutResponse` without the header.
     ///
     /// # Errors
-    /// [`EtcdError::LeaseNotFound`], or [`EtcdError::KeyNotFound`] if the put should keep the value or lease of a key that
-    /// does not exist.
+    /// [`EtcdError::LeaseNotFound`], or [`EtcdError::KeyNotFound`] if the put should keep the value or lease of a key
+    /// that does not exist.
     pub fn apply_put(&mut self, put: &Put<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         self.check_lease(put)?;
         self.check_key_exists_if_needed(put)?;
@@ -43,7 +43,7 @@ impl Store {
     /// Removes keys. Appends the fields of a `DeleteRangeResponse` without the header.
     ///
     /// # Errors
-    /// Never: no delete request is refused here.
+    /// Never: no delete request is rejected here.
     pub fn apply_delete(&mut self, delete: &DeleteRange<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         let mut execution = Execution::write(self);
         execution.delete(delete, out)?;
@@ -89,7 +89,7 @@ impl Store {
         }
     }
 
-    /// Decides all comparisons, nested ones too, on the state before the transaction. Then checks the operations that
+    /// Evaluates all comparisons, nested ones too, on the state before the transaction. Then checks the operations that
     /// will be executed. Returns the path: one decision for each transaction, in the order of execution.
     fn check_txn(&self, txn: &Txn<'_>) -> Result<Vec<bool>, EtcdError> {
         let mut path = Vec::new();
@@ -154,7 +154,7 @@ impl Store {
         Ok(())
     }
 
-    /// Whether a comparison is true. For a range, it must be true for every key in it.
+    /// Whether a comparison is true. For a range, it must be true forevery key in it.
     fn holds(&self, compare: &Compare<'_>) -> bool {
         let keys = Keys::of(compare.key, compare.range_end);
         let mut any = false;

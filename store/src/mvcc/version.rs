@@ -1,4 +1,4 @@
-//! One version of one key, encoded once.
+//! The unit of storage in the MVCC store: the value of a key after one write, kept in its wire encoding.
 
 use crate::wire::{KeyValue, put_varint, varint_len};
 use std::fmt;

@@ -1,5 +1,5 @@
-//! The *link* to another member of the raft cluster: connects, streams the queued raft messages, and reconnects after
-//! an error. A *frame* is one gRPC message with several raft messages.
+//! The outgoing connection (*link*) to another member of the Raft cluster: connects, streams the queued Raft messages,
+//! and reconnects after an error. A *frame* is one gRPC message with several Raft messages.
 
 use super::proto::{Frames, Piece};
 use super::tls::PeerTls;
@@ -21,16 +21,16 @@ use tonic::{Code, Request, Status};
 
 /// Waiting messages are combined into one frame until it has this many bytes.
 const FRAME_BYTES: usize = 1 << 20;
-/// Bytes in one piece of a snapshot.
+/// Bytes in one chunk of a snapshot.
 const CHUNK_BYTES: usize = 512 << 10;
 /// Timeout for sending a snapshot. Raft tries again with a newer one.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
-/// Pause before raft learns that a snapshot did not arrive. Raft tries again at once, so without the pause a member
-/// with a full disk would get the whole snapshot again and again.
+/// Delay before Raft learns that a snapshot did not arrive. Raft tries again immediately, so without the delay a member
+/// with a full disk would get the whole snapshot repeatedly.
 const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// After a link has lasted this long, the back-off for reconnecting starts anew. A successful connect is not enough:
-/// the member may still refuse the certificate or the cluster id, which it does at once.
+/// After a link has lasted this long, the reconnect back-off is reset. A successful connect is not enough: the member
+/// may still reject the certificate or the cluster id, which it does immediately.
 const ACCEPTED_AFTER: Duration = Duration::from_secs(2);
 
 /// Sends messages to one member.
@@ -86,7 +86,7 @@ impl Sender {
                 }
             }
 
-            // The messages that were queued for a broken link are old. Raft repeats the necessary ones.
+            // Messages queued for a broken link are stale. Raft resends the ones it still needs.
             while let Ok(message) = messages.try_recv() {
                 self.report_lost(&message);
             }
@@ -94,7 +94,7 @@ impl Sender {
         }
     }
 
-    /// A link that broke comes back by itself. A refusal needs the operator.
+    /// Logs why a link closed. A broken connection recovers automatically, but a rejection needs an operator.
     fn log_disconnect(&self, url: &str, status: &Status) {
         let member = format!("{:x}", self.to);
         let reason = reason_of(status);
@@ -137,7 +137,7 @@ impl Sender {
                 continue;
             }
 
-            // If the call ends first, the frame is dropped. That is harmless: raft repeats lost messages.
+            // If the call ends first, the frame is dropped. That is harmless: Raft resends lost messages.
             tokio::select! {
                 status = &mut call => return Err(status),
                 sent = frames.send(frame) => if sent.is_err() { return Err(Status::unavailable("the stream ended")) },
@@ -196,7 +196,7 @@ async fn send_snapshot(
     let term = metadata.term;
     let to = message.to;
 
-    // Four pieces of half a MiB are enough to keep the disk busy while the network sends.
+    // Four chunks of half a MiB are enough to keep the disk busy while the network sends.
     let (chunks, stream) = mpsc::channel(4);
     let reading = tokio::task::spawn_blocking(move || {
         let (file, len) = snapshots.raw(index, term).map_err(|error| error.to_string())?;
@@ -226,8 +226,8 @@ async fn send_snapshot(
     add_identities(request.metadata_mut(), identity, to);
     let response = client(channel).snapshot(request).await;
 
-    // If this member cannot read the file, the receiver gets an incomplete file and refuses it. The read error explains
-    // more than the refusal, so it is checked first.
+    // If this member cannot read the file, the receiver gets an incomplete file and rejects it. The read error explains
+    // more than the rejection, so it is checked first.
     let bytes = reading.await.map_err(|error| error.to_string())??;
     response.map_err(|status| status.message().to_owned())?;
     Ok(bytes)

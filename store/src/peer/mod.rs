@@ -1,9 +1,9 @@
-//! The connections between members. Each direction has one long stream of messages, and every snapshot has a stream of
-//! its own.
+//! The Raft transport between datastore members. Each direction has one long-lived gRPC stream (a *link*), and every
+//! snapshot has a stream of its own.
 //!
-//! [`Links`] sends, and never blocks: each member has a bounded queue and a task that sends from it. [`server`]
-//! receives. This module also has the calls with which a new member asks about a cluster, joins it, or has a lost
-//! member removed.
+//! [`Links`] sends, and never blocks: each peer has a bounded queue and a task that drains it. [`server`] receives.
+//! This module also has the calls with which a new member discovers a cluster, joins it, or requests the removal of a
+//! member that lost its data.
 
 mod link;
 pub mod server;
@@ -36,17 +36,17 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-/// The version of the protocol. Members of different versions refuse each other.
+/// The version of the protocol. Members of different versions reject each other.
 pub const VERSION: &str = "1";
 /// The length of the queue to one member. Raft has at most 256 appends in progress for a member, and about as many
 /// small messages.
 const QUEUE_LEN: usize = 512;
-/// The maximum size of a frame, which is one gRPC message with several raft messages, in bytes. A frame can be a little
-/// longer than raft's limit for a message, and a single command can have 16 MiB.
+/// The maximum size of a frame, which is one gRPC message with several Raft messages, in bytes. A frame can be a little
+/// longer than Raft's limit for a message, and a single command can have 16 MiB.
 const MAX_FRAME_BYTES: usize = 64 << 20;
 /// Timeout for a new connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval and timeout of pings. They detect a member that does not answer any more although its kernel still does.
+/// Interval and timeout of keepalive pings. They detect a hung member whose kernel keeps the TCP connection alive.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for a call with a single request and response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -89,7 +89,7 @@ impl Links {
         links
     }
 
-    /// Keeps the links to unchanged members, ends the others, and starts links to new and changed members.
+    /// Keeps the links to unchanged members, closes the others, and starts links to new and changed members.
     fn connect(&self, members: Vec<Member>) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let wanted: HashMap<u64, Vec<String>> = members
@@ -186,14 +186,14 @@ async fn connect(url: &str, tls: Option<&PeerTls>) -> Result<Channel, tonic::tra
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_INTERVAL)
         .keep_alive_while_idle(true)
-        // With small windows, each piece of a snapshot or of a batch would wait for a window update.
+        // With small windows, each chunk of a snapshot or of a batch would wait for a window update.
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
         .connect()
         .await
 }
 
-/// The error text of a failed call, with its causes. The message alone does not show a refused certificate.
+/// The error text of a failed call, with its causes. The message alone does not show a rejected certificate.
 fn reason_of(status: &Status) -> String {
     match std::error::Error::source(status) {
         Some(cause) => format!("{}: {}", status.message(), with_causes(cause)),
@@ -201,29 +201,29 @@ fn reason_of(status: &Status) -> String {
     }
 }
 
-/// The answer of a cluster's member to a member that wants to join.
+/// A member's description of its cluster, returned by the `Introduce` call to a member that wants to join.
 #[derive(Debug, Clone)]
 pub struct ClusterInfo {
     /// The cluster.
     pub cluster_id: u64,
     /// Its members.
     pub members: Vec<Member>,
-    /// The id of the answering member.
+    /// The id of the responding member.
     pub member_id: u64,
-    /// The cluster id that is computed from the answering member's `--initial-cluster`; 0 without that flag. It differs
-    /// from `cluster_id` if the cluster was restored from a snapshot.
+    /// The cluster id that is computed from the responding member's `--initial-cluster`; 0 without that flag. It
+    /// differs from `cluster_id` if the cluster was restored from a snapshot.
     pub listed_cluster_id: u64,
-    /// The random number that identifies the answering member's data directory, while the directory is empty and the
+    /// The random number that identifies the responding member's data directory, while the directory is empty and the
     /// member waits for the others (see [`crate::first_start`]); otherwise 0.
     pub waiting_directory: u64,
-    /// The data directories with which the cluster began, as far as the answering member knows them.
+    /// The cluster's initial data directories, as far as the responding member knows them.
     pub initial: Directories,
 }
 
-/// Why a member did not describe its cluster.
+/// Why the `Introduce` call (cluster discovery) failed.
 #[derive(Debug, thiserror::Error)]
 pub enum IntroduceError {
-    /// Nobody answers at the address.
+    /// The address is unreachable.
     #[error("connect to {url}")]
     Connect {
         /// The address.
@@ -232,18 +232,18 @@ pub enum IntroduceError {
         #[source]
         source: tonic::transport::Error,
     },
-    /// The member refuses the call.
+    /// The member rejects the call.
     #[error("ask {url} about joining its cluster: {}", reason_of(status))]
     Call {
         /// The address.
         url: String,
-        /// The answer.
+        /// The response.
         status: Box<Status>,
     },
 }
 
-/// Asks the member at `url` for the members of its cluster. With `as_known_here` that member answers from its own
-/// state, which may be stale. Otherwise it first waits until it has applied everything that is committed.
+/// Fetches the cluster's membership from the member at `url`. With `as_known_here` this is a local read, which may be
+/// stale. Otherwise that member first waits until it has applied everything that is committed.
 ///
 /// # Errors
 /// When the member cannot be reached or refuses.
@@ -264,7 +264,7 @@ pub async fn introduce(url: &str, tls: Option<&PeerTls>, as_known_here: bool) ->
     Ok(ClusterInfo { cluster_id, members, member_id, listed_cluster_id, waiting_directory, initial })
 }
 
-/// Adds a learner with the addresses `own_urls` to the cluster, through the member that has sent `introduction`.
+/// Adds a learner with the addresses `own_urls` to the cluster, through the member that returned `cluster_info`.
 /// Returns the learner's id.
 ///
 /// # Errors
@@ -304,7 +304,7 @@ pub enum ReplaceOutcome {
     Failed(String),
 }
 
-/// Asks the leader among the members of `introduction` to remove the member `lost`, whose data is gone.
+/// Asks the leader among the members in `cluster_info` to remove the member `lost`, which has lost its data.
 pub async fn request_replacement(cluster_info: &ClusterInfo, tls: Option<&PeerTls>, lost: u64) -> ReplaceOutcome {
     let from = Identity { cluster_id: cluster_info.cluster_id, member_id: 0 };
     let mut last = ReplaceOutcome::Failed("the cluster has no other member".to_owned());
@@ -326,8 +326,8 @@ pub async fn request_replacement(cluster_info: &ClusterInfo, tls: Option<&PeerTl
                 return ReplaceOutcome::Removed;
             }
             Ok(refused) if refused == EtcdError::MemberExists.to_string() => return ReplaceOutcome::StillRunning,
-            // A follower always refuses. Its refusal must not overwrite the `Unsupported` of a member that was asked
-            // before, which may be the leader's answer.
+            // A follower always rejects the request. That must not overwrite an earlier `Unsupported`, which may have
+            // come from the leader.
             Ok(_) if last == ReplaceOutcome::Unsupported => {}
             Ok(refused) => last = ReplaceOutcome::Failed(format!("{url}: {refused}")),
             Err(status) if status.code() == Code::Unimplemented => last = ReplaceOutcome::Unsupported,

@@ -1,4 +1,4 @@
-//! Serves the calls of the other members of the raft cluster: raft messages, snapshots, and requests to join or to
+//! Serves the calls of the other members of the Raft cluster: Raft messages, snapshots, and requests to join or to
 //! change the membership.
 
 use super::proto::peer_server::{Peer, PeerServer};
@@ -22,8 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-/// This member's phase: it waits, or its replica runs. Each variant has the data with which it answers the other
-/// members.
+/// This member's startup phase. Each variant holds the data needed to respond to peers.
 #[derive(Debug, Clone)]
 pub enum MemberState {
     /// The data directory is empty, and the member waits to learn from the others whether the cluster is new.
@@ -39,7 +38,7 @@ pub enum MemberState {
         snapshots: Snapshots,
         /// The cluster id that is computed from `--initial-cluster`; 0 without that flag.
         listed_cluster_id: u64,
-        /// The data directories with which the cluster began, as far as this member knows them.
+        /// The cluster's initial data directories, as far as this member knows them.
         initial: Directories,
     },
 }
@@ -72,7 +71,7 @@ impl PeerService {
         }
     }
 
-    /// Refuses calls for another cluster or member, and calls with another protocol version. Returns the caller's id.
+    /// Rejects calls for another cluster or member, and calls with another protocol version. Returns the caller's id.
     fn check(&self, metadata: &MetadataMap) -> Result<u64, Status> {
         let text = |key: &str| metadata.get(key).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let number = |key: &str| {
@@ -177,7 +176,7 @@ impl PeerService {
         let message = decode(&first.message, from)?;
         let mut incoming = self.snapshots()?.receive(self.arrivals.fetch_add(1, Ordering::Relaxed)).map_err(failed)?;
 
-        // Four pieces of half a MiB are enough to keep the disk busy.
+        // Four chunks of half a MiB are enough to keep the disk busy.
         let (data, mut arriving) = mpsc::channel::<Vec<u8>>(4);
         let (complete_sender, complete_receiver) = tokio::sync::oneshot::channel::<()>();
         let writing = tokio::task::spawn_blocking(move || {
@@ -201,7 +200,7 @@ impl PeerService {
             match chunks.message().await {
                 Ok(Some(chunk)) => {
                     if data.send(chunk.data).await.is_err() {
-                        // The writer has ended. Its error is returned below.
+                        // The writer has exited. Its error is returned below.
                         break;
                     }
                 }

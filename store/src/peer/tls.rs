@@ -1,7 +1,7 @@
-//! TLS between members. Both sides present a certificate from the same certificate authority. The certificate of the
-//! serving member must contain the host that the other member has connected to.
+//! Mutual TLS between datastore members. Both sides present a certificate from the same certificate authority. The
+//! certificate of the serving member must contain the host that the other member has connected to.
 //!
-//! Each new connection uses the present content of the files, so a renewal needs no restart.
+//! Each new connection uses the current content of the files, so a renewal needs no restart.
 
 use futures_util::{Stream, StreamExt};
 use minipod_identity::KeyAndCertificate;
@@ -26,11 +26,11 @@ const MAX_HANDSHAKES: usize = 10_000;
 /// The PEM files of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The member's certificate, followed by the intermediate ones up to the authority.
+    /// The member's certificate, followed by the intermediate ones up to the CA.
     pub cert: PathBuf,
     /// The certificate's private key.
     pub key: PathBuf,
-    /// The certificate of the authority that issues the other members' certificates.
+    /// The certificate of the CA that issues the other members' certificates.
     pub trusted_ca: PathBuf,
 }
 
@@ -48,7 +48,7 @@ impl TlsFiles {
         Self::from_named_flags(PEER_FLAGS, cert, key, trusted_ca)
     }
 
-    /// Like [`Self::from_flags`], for three flags with other names: certificate, key, authority.
+    /// Like [`Self::from_flags`], for three flags with other names: certificate, key, CA.
     ///
     /// # Errors
     /// When only some of them are given.
@@ -92,7 +92,7 @@ pub enum TlsError {
         #[source]
         source: std::io::Error,
     },
-    /// The files do not contain a certificate, its key and an authority's certificate.
+    /// The files do not contain a certificate, its key and a CA's certificate.
     #[error("{} and {} must be a PEM certificate and its PEM key, and {} a PEM certificate", files.cert.display(), files.key.display(), files.trusted_ca.display())]
     Content {
         /// The files.
@@ -106,14 +106,14 @@ pub enum TlsError {
     Scheme {
         /// The address.
         url: String,
-        /// The scheme that the address must have.
+        /// The required scheme.
         expected: &'static str,
         /// `given` or `not given`, for the message.
         given: &'static str,
     },
 }
 
-/// A member's certificate and its authority, read and checked.
+/// A member's certificate and its CA, read and checked.
 #[derive(Debug, Clone)]
 pub struct PeerTls(Arc<Source>);
 
@@ -185,17 +185,17 @@ impl PeerTls {
     }
 
     /// Adds TLS to an endpoint. Its connections present this member's certificate, and require from the other side a
-    /// certificate of the same authority.
+    /// certificate signed by the same CA.
     ///
     /// # Errors
     /// When the endpoint cannot be used with TLS.
     pub fn dial(&self, endpoint: Endpoint) -> Result<Endpoint, tonic::transport::Error> {
-        // The default configuration trusts no authority.
+        // The default configuration trusts no CA.
         endpoint.tls_config(self.current().map(|configs| configs.client).unwrap_or_default())
     }
 
     /// Performs the TLS handshakes of incoming connections. Yields the connections whose clients have presented a
-    /// certificate of the authority, and closes all others.
+    /// certificate signed by the CA, and closes all others.
     pub(crate) fn accept(self, incoming: TcpIncoming) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> {
         let handshakes = incoming.map(move |accepted| {
             let configs = self.current().ok_or_else(|| io::Error::other("this member has no certificate yet"));
@@ -212,7 +212,7 @@ impl PeerTls {
 }
 
 /// Checks the scheme of every peer address: `https://` with certificates, `http://` without. Logs a warning if
-/// addresses without TLS can be reached from other machines, because everybody who reaches them can read and write
+/// addresses without TLS can be reached from other machines, because anyone who reaches them can read and write
 /// everything.
 ///
 /// # Errors

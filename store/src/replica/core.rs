@@ -1,6 +1,6 @@
-//! A replica without threads, clock or network. Messages, proposals and ticks change raft's state. [`Core::advance`]
-//! makes the changes durable, applies committed entries, and hands out messages and answers. The thread in
-//! [`super::run`] drives it, and so does the simulation in the tests.
+//! The deterministic core of a datastore replica: a Raft node without threads, clock or network. Messages, proposals
+//! and ticks change Raft's state. [`Core::advance`] makes the changes durable, applies committed entries, and emits
+//! peer messages and responses. The thread in [`super::run`] drives it, and so does the simulation in the tests.
 
 use super::log::Log;
 use super::members::Membership;
@@ -16,35 +16,35 @@ use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
 use std::collections::BTreeMap;
 
-/// Linearizable reads ask the leader for its commit index. Without an answer, they ask again after this many ticks.
+/// A linearizable read requests the leader's commit index (`ReadIndex`), and retries after this many ticks.
 const READ_RETRY_TICKS: u32 = 3;
-/// After this many ticks a member repeats a proposal that it forwarded to the leader, or a membership change that raft
+/// After this many ticks a member retries a proposal that it forwarded to the leader, or a membership change that Raft
 /// may have dropped.
 const PROPOSAL_RETRY_TICKS: u32 = 10;
 
-/// The answer to a proposal, a membership change or a read.
+/// The response to a proposal, a membership change or a read.
 #[derive(Debug)]
 pub enum ReplicaReply {
     /// The command was applied.
     Outcome(CommandOutcome),
-    /// The membership change was made or refused. If it was made: the members after it, and the id of the changed
+    /// The membership change was made or rejected. If it was made: the members after it, and the id of the changed
     /// member.
     Change(Result<(Vec<Member>, Option<u64>), MemberError>),
     /// Everything that was committed when the read arrived is applied, up to this index.
     Read(u64),
-    /// The request has no result, for this reason.
+    /// The request failed.
     Failed(ProposeError),
 }
 
-/// Receives the replica's messages and answers.
+/// Receives the replica's output: messages to peers and responses to callers.
 pub trait OutputSink<W> {
     /// Sends messages to other members. Each may be lost.
     fn send(&mut self, messages: Vec<Message>);
-    /// Answers a waiting caller.
+    /// Responds to a waiting caller.
     fn respond(&mut self, waiter: W, reply: ReplicaReply);
 }
 
-/// A replica. `W` identifies a caller that waits for an answer.
+/// A replica. `W` identifies a caller that waits for a response.
 pub struct Core<M, W> {
     pub(super) node: RawNode<Log>,
     pub(super) settings: Settings,
@@ -76,7 +76,8 @@ pub struct Core<M, W> {
     pub(super) ticks: u64,
     /// The tick of the last message from each other member.
     pub(super) heard_at: BTreeMap<u64, u64>,
-    /// The tick of the last probe that each follower has got for an answer to a heartbeat.
+    /// For each follower, the tick at which its heartbeat response last triggered a probe (an append that tests where
+    /// the follower's log ends).
     pub(super) probed_at: BTreeMap<u64, u64>,
     /// The last tick at which this member was not the leader.
     pub(super) followed_at: u64,
@@ -162,7 +163,7 @@ impl<M: Machine, W> Core<M, W> {
     /// read need not ask other members.
     #[must_use]
     pub fn is_only_voter_and_current(&self) -> bool {
-        // After a restart the only voter leads at once, but it still has to apply the entries that it acknowledged
+        // After a restart the only voter leads immediately, but it still has to apply the entries that it acknowledged
         // before the restart. It has done so when it applies the first entry of its new term.
         let has_caught_up = self.node.raft.apply_to_current_term();
         self.is_leader() && has_caught_up && self.conf.voters == [self.id()] && self.conf.voters_outgoing.is_empty()
@@ -202,7 +203,7 @@ impl<M: Machine, W> Core<M, W> {
             pending.age_ticks += 1;
             pending.submitted_ticks += 1;
             // A command that this member appended as the leader is in its log, so it is not proposed again. A
-            // membership change is always proposed again, because raft may drop one even on the leader.
+            // membership change is always proposed again, because Raft may drop one even on the leader.
             let certain = matches!(pending.proposal, Proposal::Command(_))
                 && pending.submitted_to.is_some_and(|(_, leader)| leader == me);
             if pending.submitted_ticks >= PROPOSAL_RETRY_TICKS && !certain {
@@ -219,10 +220,10 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    /// Handles a message from another member. If raft refuses the message, it is dropped, as if the network had lost
+    /// Handles a message from another member. If Raft rejects the message, it is dropped, as if the network had lost
     /// it.
     pub fn step(&mut self, message: Message) {
-        // A removed leader ignores all messages. Raft cannot handle the answers, because it keeps no progress for the
+        // A removed leader ignores all messages. Raft cannot handle the responses, because it keeps no progress for the
         // removed member any more, and the leader's heartbeats are enough to inform the others. A removed follower
         // continues to vote: a restarted member may not know of the removal yet and need this vote.
         if self.members.was_removed(message.from) || (self.is_removed() && self.is_leader()) {
@@ -249,10 +250,11 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    /// Lets a follower have one probe in each tick. `position` is the place of raft's reaction among its messages.
+    /// Limits each follower to one probe per tick. `position` is the index of the probe in Raft's outgoing messages.
     ///
-    /// While the leader searches the end of a follower's log, raft sends the same entries, up to 1 MiB, after each
-    /// answer to a heartbeat. A follower that was busy, as after its start, answers hundreds of heartbeats at once.
+    /// While the leader is searching for the end of a follower's log, Raft resends the same entries, up to 1 MiB, after
+    /// each heartbeat response. A follower that was busy, for example starting up, responds to hundreds of heartbeats
+    /// at once.
     fn drop_repeated_probe(&mut self, follower: u64, position: usize) {
         let raft = &mut self.node.raft;
         let is_probing = raft.prs().get(follower).is_some_and(|progress| progress.state == ProgressState::Probe);
@@ -267,7 +269,7 @@ impl<M: Machine, W> Core<M, W> {
         self.proposals.push(waiter, Proposal::Command(command));
     }
 
-    /// Proposes a membership change, or refuses it at once if the present members do not allow it.
+    /// Proposes a membership change, or rejects it immediately if the current members do not allow it.
     pub fn change(&mut self, change: ChangeRecord, waiter: W, out: &mut impl OutputSink<W>) {
         match self.members.check(&change) {
             Ok(()) => drop(self.proposals.push(waiter, Proposal::Change(change))),
@@ -275,9 +277,9 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    /// Removes a member whose data was lost, so that another data directory can take its place under a new id. Only the
-    /// leader does this, and only if the member has been silent for two election timeouts. A member that still sends
-    /// messages is running, so it has not lost its data.
+    /// Removes a member whose data was lost, so that another data directory can replace it under a new id. Only the
+    /// leader does this, and only if it has not heard from the member for two election timeouts. A member that still
+    /// sends messages is running, so it has not lost its data.
     pub fn replace(&mut self, id: u64, waiter: W, out: &mut impl OutputSink<W>) {
         let heard_at = self.heard_at.get(&id).copied().unwrap_or(0).max(self.followed_at);
         let is_silent = self.ticks - heard_at >= 2 * self.settings.election_ticks as u64;
@@ -293,18 +295,18 @@ impl<M: Machine, W> Core<M, W> {
         out.respond(waiter, ReplicaReply::Change(Err(refused.into())));
     }
 
-    /// Begins a linearizable read. The answer comes when everything that was committed before this call is applied
+    /// Begins a linearizable read. The response comes when everything that was committed before this call is applied
     /// here.
     pub fn read(&mut self, waiter: W) {
         self.reads.push(waiter);
     }
 
-    /// Notes that a member cannot be reached at the moment.
+    /// Records that a member cannot be reached at the moment.
     pub fn unreachable(&mut self, id: u64) {
         self.node.report_unreachable(id);
     }
 
-    /// Notes whether a snapshot has reached its receiver.
+    /// Records whether a snapshot has reached its receiver.
     pub fn snapshot_sent(&mut self, id: u64, arrived: bool) {
         self.node.report_snapshot(id, if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
     }
@@ -326,8 +328,8 @@ impl<M: Machine, W> Core<M, W> {
         followers.max_by_key(|(id, progress)| (progress.matched, **id)).map(|(id, _)| *id)
     }
 
-    /// Whether a learner is active, is receiving entries, and has at least nine tenths of the applied ones. Only the
-    /// leader knows this.
+    /// Whether a learner is active, is receiving entries, and has at least 90% of the applied ones. Only the leader
+    /// knows this.
     #[must_use]
     pub fn learner_is_ready(&self, id: u64) -> bool {
         let ready = |progress: &raft::Progress| {

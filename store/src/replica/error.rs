@@ -1,4 +1,4 @@
-//! The errors that end a replica.
+//! Fatal errors, which stop a datastore replica.
 
 use crate::disk::DiskError;
 use crate::machine::RestoreError;
@@ -6,7 +6,7 @@ use crate::snapshot::SnapshotError;
 use crate::wal::{Identity, WalError};
 use std::path::PathBuf;
 
-/// An error that ends the replica. None of them is retried.
+/// A fatal error that stops the replica. None of these is retried.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
     /// The write-ahead log cannot be read or written.
@@ -18,7 +18,7 @@ pub enum ReplicaError {
     /// A directory cannot be read.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The state machine refuses a snapshot.
+    /// The state machine rejects a snapshot.
     #[error("restore the snapshot at index {index}")]
     Restore {
         /// The snapshot's index.
@@ -60,7 +60,7 @@ pub enum ReplicaError {
         /// The commit index that the log has recorded.
         commit: u64,
     },
-    /// Raft refuses its settings or a step.
+    /// Raft rejects its settings or a step.
     #[error("raft: {0}")]
     Raft(#[from] raft::Error),
 }

@@ -1,5 +1,5 @@
-//! The queue of the replica's thread. The thread takes all waiting inputs together and writes their entries with one
-//! sync (group commit).
+//! The input queue of the `store-replica` thread, which drives Raft. The thread drains all queued inputs together and
+//! writes their entries with one sync (group commit).
 
 use super::{ReplicaReply, SnapshotDone};
 use crate::machine::ProposeError;
@@ -11,7 +11,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// The channel to a caller that waits for an answer.
+/// The channel to a caller that waits for a response.
 pub type Waiter = oneshot::Sender<ReplicaReply>;
 
 /// Work for the replica's thread.
@@ -25,7 +25,7 @@ pub enum Input {
     Replace(u64, Waiter),
     /// A read that waits until this member has applied everything that is committed.
     Read(Waiter),
-    /// A request to replace the log and snapshot files, so that deleted data leaves the disk. The answer is a
+    /// A request to rewrite the log and snapshot files, so that deleted data is erased from disk. The response is a
     /// [`ReplicaReply::Read`] with the log index that [`super::Core::renew_files`] returns.
     RewriteFiles(Waiter),
     /// A message from another member.
@@ -38,16 +38,16 @@ pub enum Input {
     SnapshotDone(Result<SnapshotDone, SnapshotError>),
     /// The member that should become the leader.
     Transfer(u64),
-    /// The replica has to end.
+    /// A request to shut down.
     Stop,
 }
 
-/// Maximum number of requests that wait for the thread. Additional requests are refused. etcd's limit is 5,000.
+/// Maximum number of requests that wait for the thread. Additional requests are rejected. etcd's limit is 5,000.
 const MAX_WAITING: usize = 8_192;
 /// Maximum size of the commands that wait, in bytes.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 /// Limits for waiting messages from other members: their number, and the bytes of their entries. More messages are
-/// dropped, and raft sends them again.
+/// dropped, and Raft sends them again.
 const MAX_MESSAGES: usize = 4_096;
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
@@ -87,7 +87,7 @@ impl Inbox {
     /// Adds a request with a waiter: a proposal, a membership change or a read.
     ///
     /// # Errors
-    /// When the queue is full, or the replica has ended.
+    /// When the queue is full, or the replica has stopped.
     pub fn request(&self, input: Input) -> Result<(), ProposeError> {
         let bytes = if let Input::Propose(command, _) = &input { command.len() } else { 0 };
         let mut waiting = self.lock();
@@ -116,7 +116,8 @@ impl Inbox {
         self.push(waiting, Input::Message(message));
     }
 
-    /// Adds an input that must not be lost, so the queue's limits do not apply. Does nothing if the queue is closed.
+    /// Enqueues an input that must not be lost, so the queue's limits do not apply. Does nothing if the queue is
+    /// closed.
     pub fn notify(&self, input: Input) {
         let waiting = self.lock();
         if !waiting.closed {
@@ -141,7 +142,7 @@ impl Inbox {
         (waiting.messages, waiting.message_bytes) = (0, 0);
     }
 
-    /// Accepts no more inputs, and returns those that still wait.
+    /// Closes the queue and returns the remaining inputs.
     pub fn close(&self) -> Vec<Input> {
         let mut waiting = self.lock();
         waiting.closed = true;

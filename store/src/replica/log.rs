@@ -1,4 +1,4 @@
-//! The part of the log that raft reads: the recent entries, in memory. A follower that needs older entries gets a
+//! The part of the log that Raft reads: the recent entries, in memory. A follower that needs older entries gets a
 //! snapshot. The write-ahead log on disk is read only at startup.
 
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
@@ -17,7 +17,7 @@ pub struct Log {
     bytes: u64,
     /// The newest snapshot on disk, for followers.
     snapshot: Option<Snapshot>,
-    /// Whether raft has asked for a snapshot for a follower, and there was no suitable one.
+    /// Whether Raft has asked for a snapshot for a follower, and there was no suitable one.
     snapshot_wanted: Cell<bool>,
 }
 
@@ -73,7 +73,7 @@ impl Log {
         self.entries.extend(entries);
     }
 
-    /// Sets raft's hard state: term, vote and commit index.
+    /// Sets Raft's hard state: term, vote and commit index.
     pub fn set_hard(&mut self, hard: &HardState) {
         self.hard.clone_from(hard);
     }
@@ -104,7 +104,7 @@ impl Log {
         self.snapshot_wanted.set(false);
     }
 
-    /// Whether raft has asked for a snapshot for a follower, and there was no suitable one.
+    /// Whether Raft has asked for a snapshot for a follower, and there was no suitable one.
     #[must_use]
     pub fn snapshot_wanted(&self) -> bool {
         self.snapshot_wanted.get()

@@ -53,7 +53,7 @@ impl Membership {
     /// Checks that the change is valid for the current membership.
     ///
     /// # Errors
-    /// The reason for the refusal, from etcd's error table.
+    /// The reason for the rejection, from etcd's error table.
     pub fn check(&self, change: &ChangeRecord) -> Result<(), EtcdError> {
         let Some(requested) = &change.member else { return Err(EtcdError::MemberNotFound) };
         let existing = self.members.get(&requested.id);
@@ -134,7 +134,7 @@ impl Membership {
     }
 }
 
-/// The configuration change for raft; `None` if the change does not affect raft's configuration.
+/// The configuration change for Raft; `None` if the change does not affect Raft's configuration.
 #[must_use]
 pub fn conf_change(change: &ChangeRecord) -> Option<ConfChangeV2> {
     let member = change.member.as_ref()?;

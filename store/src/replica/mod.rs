@@ -1,7 +1,7 @@
-//! Consensus: the replica that owns raft, the log and the state machine.
+//! The datastore's consensus layer. A replica owns one member's Raft node, the write-ahead log and the state machine.
 //!
-//! - `core` is a replica without threads, clock or network. `open` starts it, `propose` passes work to raft, `ready`
-//!   does one round of raft's work, and `snapshots` decides when a snapshot is due.
+//! - `core` is a replica without threads, clock or network. `open` starts it, `propose` passes work to Raft, `ready`
+//!   processes Raft's output, and `snapshots` decides when a snapshot is due.
 //! - `log`, `members` and `pending` hold the replica's state.
 //! - [`run`] is the thread that drives the replica from its [`inbox`], with the handle that implements
 //!   [`Replicator`](crate::machine::Replicator).

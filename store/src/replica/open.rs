@@ -1,5 +1,5 @@
-//! Opens a replica: restores the newest usable snapshot and reads the log after it. An empty directory first gets the
-//! files of a new member.
+//! Opens a replica: restores the newest usable snapshot and reads the log after it. An empty data directory is
+//! initialized first.
 
 use super::core::Core;
 use super::error::ReplicaError;
@@ -31,10 +31,10 @@ pub fn snapshot_dir(data_dir: &Path) -> PathBuf {
 }
 
 impl<M: Machine, W> Core<M, W> {
-    /// Opens the replica in `data_dir`. If the directory is empty, the replica starts there as `boot` says.
+    /// Opens the replica in `data_dir`. If the directory is empty, the replica is initialized according to `boot`.
     ///
     /// # Errors
-    /// When the disk fails, or when the directory is damaged or belongs to another member.
+    /// When disk I/O fails, or when the directory is corrupt or belongs to another member.
     pub fn open(
         disk: &Arc<dyn Disk>,
         data_dir: &Path,
@@ -142,7 +142,7 @@ impl<M: Machine, W> Core<M, W> {
 /// the content of `machine`, so that even its first start begins with a snapshot.
 ///
 /// # Errors
-/// When the disk fails.
+/// When disk I/O fails.
 pub fn initialize<M: Machine>(
     disk: &Arc<dyn Disk>,
     data_dir: &Path,
@@ -170,16 +170,16 @@ pub fn initialize<M: Machine>(
         markers.push(SnapshotMarker { index: meta.index, term: 1, installed: true });
     }
 
-    // This log is closed again at once, so it must not preallocate its next segment. The thread for that would outlive
-    // the log, and write the same file as the thread of the reopened log.
+    // This log is closed again immediately, so it must not preallocate its next segment. The thread for that would
+    // outlive the log, and write the same file as the thread of the reopened log.
     let options = wal::Options { prepare_ahead: false, ..settings.wal.clone() };
     let mut wal = Wal::create(Arc::clone(disk), &wal_dir(data_dir), settings.identity, options)?;
     wal.append(&state, &markers, &[])?;
     Ok(())
 }
 
-/// Restores the newest undamaged snapshot that the log continues. Returns the snapshot's metadata, which is empty if
-/// there is neither a snapshot nor an entry yet.
+/// Restores the newest intact snapshot that the log continues. Returns the snapshot's metadata, which is empty if there
+/// is neither a snapshot nor an entry yet.
 fn restore<M: Machine>(
     snapshots: &Snapshots,
     found: &RecoveredLog,
@@ -188,7 +188,7 @@ fn restore<M: Machine>(
 ) -> Result<SnapshotMeta, ReplicaError> {
     let mut newest = String::new();
     for marker in found.markers.iter().rev().filter(|marker| marker.index >= found.start) {
-        // The whole file is checked before the machine changes: if the file is damaged, the loop tries an older
+        // The whole file is checked before the machine changes: if the file is corrupt, the loop tries an older
         // snapshot, which needs an unchanged machine.
         let whole = snapshots.verify(marker.index, marker.term).and_then(|_| snapshots.open(marker.index, marker.term));
         let mut reader = match whole {

@@ -1,9 +1,9 @@
-//! The work that this member has in progress: proposals until they are applied here, and reads until their index is
-//! applied. No I/O.
+//! A replica's in-flight requests: proposals until they are applied here, and reads until their index is applied. No
+//! I/O.
 //!
-//! A *proposal* is a command or membership change that this member wants in the raft log. A linearizable read first
-//! needs the leader's commit index. One request for that index is a *round*, and serves many reads. Time is counted in
-//! raft's *ticks*. `W` identifies a caller that waits for an answer.
+//! A *proposal* is a command or membership change submitted to the Raft log. A linearizable read first needs the
+//! leader's commit index. One `ReadIndex` request for it is a *round*, and serves many reads. Time is counted in Raft's
+//! *ticks*. `W` identifies a caller that waits for a response.
 
 use crate::records::ChangeRecord;
 use bytes::Bytes;
@@ -21,23 +21,23 @@ pub enum Proposal {
 /// A proposal in progress.
 #[derive(Debug)]
 pub struct Pending<W> {
-    /// The caller that waits for the answer.
+    /// The caller that waits for the response.
     pub waiter: W,
     /// The content.
     pub proposal: Proposal,
-    /// The term and the leader's id when raft last accepted the proposal; `None` if it still has to be submitted, for
+    /// The term and the leader's id when Raft last accepted the proposal; `None` if it still has to be submitted, for
     /// the first time or again.
     pub submitted_to: Option<(u64, u64)>,
-    /// Ticks since raft last accepted the proposal.
+    /// Ticks since Raft last accepted the proposal.
     pub submitted_ticks: u32,
     /// Ticks since the proposal arrived.
     pub age_ticks: u32,
 }
 
-/// Proposals by number, in order. The replica gives up a proposal that gets too old, so the queue stays short.
+/// Proposals by number, in order. The replica abandons a proposal that gets too old, so the queue stays short.
 #[derive(Debug)]
 pub struct Proposals<W> {
-    /// The number of the first proposal in `window`. All proposals before it are settled: answered or given up.
+    /// The number of the first proposal in `window`. All proposals before it are settled: completed or abandoned.
     low_watermark: u64,
     /// `None` is a proposal that was settled while an earlier one is still in progress.
     window: VecDeque<Option<Pending<W>>>,
@@ -93,19 +93,19 @@ impl<W> Proposals<W> {
     }
 }
 
-/// Linearizable reads in progress. One round of raft confirms all reads that arrived before the round began. The next
-/// round begins when the present one is answered or given up.
+/// Linearizable reads in progress. One round of Raft confirms all reads that arrived before the round began. The next
+/// round begins when the current one is completed or abandoned.
 #[derive(Debug)]
 pub struct Reads<W> {
     /// The number of the last round.
     round: u64,
-    /// Ticks since the last round began; `None` once the round is answered or given up.
+    /// Ticks since the last round began; `None` once the round is completed or abandoned.
     round_ticks: Option<u32>,
     /// Reads that arrived after the last round began, each with its age in ticks.
     waiting: Vec<(W, u32)>,
     /// Unconfirmed reads with their ages, grouped by the first round that began after their arrival.
     unconfirmed: VecDeque<(u64, Vec<(W, u32)>)>,
-    /// Confirmed reads with their ages, grouped by the index that must be applied before they are answered.
+    /// Confirmed reads with their ages, grouped by the index that must be applied before they complete.
     confirmed: VecDeque<(u64, Vec<(W, u32)>)>,
 }
 
@@ -122,7 +122,7 @@ impl<W> Default for Reads<W> {
 }
 
 impl<W> Reads<W> {
-    /// Whether no read waits for its answer.
+    /// Whether no read waits for its response.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.unconfirmed.is_empty() && self.confirmed.is_empty()
@@ -146,13 +146,13 @@ impl<W> Reads<W> {
         Some(self.round)
     }
 
-    /// Lets the next round begin without an answer to the present one. This is necessary when a round takes long or the
-    /// leader changes. Raft drops reads silently while there is no leader, or the leader has committed nothing yet.
+    /// Lets the next round begin without a response to the current one. This is necessary when a round takes long or
+    /// the leader changes. Raft drops reads silently while there is no leader, or the leader has committed nothing yet.
     pub fn give_up_round(&mut self) {
         self.round_ticks = None;
     }
 
-    /// Advances the clock by one tick. Gives up a round that has had no answer for `retry_ticks`, so that the next
+    /// Advances the clock by one tick. Abandons a round that has had no response for `retry_ticks`, so that the next
     /// round can begin. Removes and returns the reads that have waited `limit_ticks`.
     pub fn tick(&mut self, retry_ticks: u32, limit_ticks: u32) -> Vec<W> {
         self.round_ticks = self.round_ticks.map(|ticks| ticks + 1).filter(|ticks| *ticks < retry_ticks);
@@ -166,10 +166,10 @@ impl<W> Reads<W> {
         late
     }
 
-    /// Records the answer to a round: everything that was committed when the round began is at or before `index`.
+    /// Records the response to a round: everything that was committed when the round began is at or before `index`.
     ///
-    /// The late answer of a round that was given up counts too, for the reads that arrived before that round. Otherwise
-    /// no read would ever succeed over a link whose round trip is longer than the time between two rounds.
+    /// The late response of a round that was abandoned counts too, for the reads that arrived before that round.
+    /// Otherwise no read would ever succeed over a link whose round trip is longer than the time between two rounds.
     pub fn confirm(&mut self, round: u64, index: u64) {
         while let Some((_, reads)) = self.unconfirmed.pop_front_if(|(first, _)| *first <= round) {
             self.confirmed.push_back((index, reads));

@@ -1,6 +1,6 @@
-//! Passes waiting proposals and reads to raft. A *proposal* is a command or membership change for the log. Each new
-//! leader gets the unanswered proposals again. A *round* of reads is one request for the leader's commit index, which
-//! serves all linearizable reads that wait.
+//! Submits a replica's pending proposals and reads to Raft. A *proposal* is a command or membership change for the log.
+//! Outstanding proposals are resubmitted to each new leader. A read *round* is one `ReadIndex` request for the leader's
+//! commit index, which serves all waiting linearizable reads.
 
 use super::core::Core;
 use super::members;
@@ -9,7 +9,7 @@ use crate::machine::Machine;
 use crate::records::{Payload, ProposalId};
 use raft::eraftpb::{Entry, Message, MessageType};
 
-/// Maximum total size of the commands that raft gets in one message, in bytes. The last command in a message may go
+/// Maximum total size of the commands that Raft gets in one message, in bytes. The last command in a message may go
 /// beyond this limit.
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -28,7 +28,8 @@ impl<M: Machine, W> Core<M, W> {
         }
 
         self.submit_proposals(term_and_leader);
-        // Raft drops a read until the leader has committed an entry of its term. The repetition would come ticks later.
+        // Raft drops a read until the leader has committed an entry of its term. The retry would only come several
+        // ticks later.
         let is_too_early = leader == self.id() && !self.node.raft.commit_to_current_term();
         if !is_too_early && let Some(round) = self.reads.begin_round() {
             #[cfg(feature = "injected-bugs")]
@@ -85,7 +86,7 @@ impl<M: Machine, W> Core<M, W> {
         let mut message = Message { from: member_id, entries: batch, ..Message::default() };
         message.set_msg_type(MessageType::MsgPropose);
         if self.node.step(message).is_err() {
-            // Raft refuses the proposals if too much is uncommitted or the leadership is being transferred. Clearing
+            // Raft rejects the proposals if too much is uncommitted or the leadership is being transferred. Clearing
             // `submitted_to` makes the next call submit them again.
             for (_, pending) in self.proposals.iter_mut() {
                 if matches!(pending.proposal, Proposal::Command(_))

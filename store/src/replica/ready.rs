@@ -1,9 +1,9 @@
-//! Handles raft's output (its `Ready`): writes entries to the log, sends messages, applies committed entries, and
-//! answers the callers.
+//! Handles Raft's output (its `Ready`): writes entries to the log, sends messages, applies committed entries, and
+//! responds to callers.
 //!
 //! The order matters. A leader sends its messages before the sync, so that the followers write at the same time. All
-//! other messages promise that something is durable, so they leave after the sync. Only committed entries are applied,
-//! and only applied ones are answered.
+//! other messages promise that something is durable, so they are sent after the sync. Only committed entries are
+//! applied, and only applied ones are acknowledged.
 
 use super::core::{Core, OutputSink, ReplicaReply};
 use super::error::ReplicaError;
@@ -33,10 +33,10 @@ const KEEP_FOR_SNAPSHOT_BYTES: u64 = 512 << 20;
 const IDLE_TICKS: u64 = 5;
 
 impl<M: Machine, W> Core<M, W> {
-    /// Does all pending work, and returns when raft has nothing more to do.
+    /// Does all pending work, and returns when Raft has nothing more to do.
     ///
     /// # Errors
-    /// When the disk fails or the state is damaged. The replica must not be used any more then.
+    /// When disk I/O fails or the state is corrupt. The replica must not be used any more then.
     pub fn advance(&mut self, out: &mut impl OutputSink<W>) -> Result<(), ReplicaError> {
         self.submit_to_raft();
         while self.node.has_ready() {
@@ -59,7 +59,7 @@ impl<M: Machine, W> Core<M, W> {
     /// that is the only voter needs no record, because it commits its whole log at startup.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn persist_commit(&mut self) -> Result<(), ReplicaError> {
         let mut state = self.wal.state().clone();
         if state.hard.commit >= self.applied || self.is_only_voter_and_current() {
@@ -87,8 +87,8 @@ impl<M: Machine, W> Core<M, W> {
             self.install(&meta, out)?;
         }
 
-        // This call tells raft which entries are durable, and must come before any entry is applied. The call needs
-        // raft's progress record for the leader, and raft deletes that record when the leader applies its own removal.
+        // This call tells Raft which entries are durable, and must come before any entry is applied. The call needs
+        // Raft's progress record for the leader, and Raft deletes that record when the leader applies its own removal.
         let mut light = self.node.advance_append(ready);
         if let Some(commit) = light.commit_index() {
             self.state.hard.commit = commit;
@@ -111,8 +111,8 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     /// Makes the commit index of a configuration change durable before any other member hears of the commit. A removed
-    /// member ends once it knows of its removal. If this member lost the commit index in a crash, it would wait for the
-    /// removed member's vote for ever.
+    /// member exits once it knows of its removal. If this member lost the commit index in a crash, it would wait for
+    /// the removed member's vote forever.
     fn persist_commit_of_change(&mut self, committed: &[Entry]) -> Result<(), ReplicaError> {
         let change = committed.iter().rev().find(|entry| entry.get_entry_type() != EntryType::EntryNormal);
         let Some(change) = change else { return Ok(()) };
@@ -124,7 +124,7 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     /// Writes one record with everything that must survive a crash, then makes the same changes to the in-memory log
-    /// that raft reads. Returns the head of a snapshot that has arrived from the leader.
+    /// that Raft reads. Returns the header of a snapshot that has arrived from the leader.
     fn persist(&mut self, ready: &mut Ready) -> Result<Option<SnapshotMeta>, ReplicaError> {
         if let Some(hard) = ready.hs() {
             self.state.hard.clone_from(hard);
@@ -144,7 +144,7 @@ impl<M: Machine, W> Core<M, W> {
         }
 
         let entries = ready.take_entries();
-        // A new commit index alone needs no sync: it is written with the next record, and raft can work it out again
+        // A new commit index alone needs no sync: it is written with the next record, and Raft can work it out again
         // after a crash.
         if ready.must_sync() {
             self.written_at = self.ticks;
@@ -229,11 +229,11 @@ impl<M: Machine, W> Core<M, W> {
         Ok(())
     }
 
-    /// Applies one entry. Returns the answer if a caller on this member waits for it.
+    /// Applies one entry. Returns the response if a caller on this member waits for it.
     fn apply_entry(&mut self, entry: &Entry) -> Result<Option<(W, ReplicaReply)>, ReplicaError> {
         let decoded = ProposalId::decode(&entry.context);
         let Some((payload, id)) = decoded else {
-            // An entry without a proposal id is raft's own, such as the first entry of a new leader.
+            // An entry without a proposal id is Raft's own, such as the first entry of a new leader.
             if entry.get_entry_type() != EntryType::EntryNormal {
                 self.switch_configuration(entry)?;
             }
@@ -243,7 +243,7 @@ impl<M: Machine, W> Core<M, W> {
 
         let is_own = id.member_id == self.id() && id.epoch == self.state.epoch;
         // `sessions` records each member's applied proposals, so `admit` is false for a duplicate and for a proposal
-        // that was given up. A removed member has no such record any more, so all its proposals are skipped.
+        // that was abandoned. A removed member has no such record any more, so all its proposals are skipped.
         if self.members.was_removed(id.member_id) || !self.sessions.admit(&id) {
             let _ = self.machine.apply(entry.index, &[]);
             return Ok(None);
@@ -261,7 +261,7 @@ impl<M: Machine, W> Core<M, W> {
         Ok(pending.map(|pending| (pending.waiter, reply)))
     }
 
-    /// Makes a membership change or refuses it. The decision is the same on every member.
+    /// Makes a membership change or rejects it. The decision is the same on every member.
     fn apply_change(&mut self, entry: &Entry) -> Result<ReplicaReply, ReplicaError> {
         let conf_change = entry.get_entry_type() == EntryType::EntryConfChangeV2;
         let bytes = if conf_change {
@@ -346,7 +346,7 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    /// Sends an error to every waiting caller, because the replica ends.
+    /// Fails all waiting callers, because the replica is stopping.
     pub fn abandon(&mut self, out: &mut impl OutputSink<W>) {
         for pending in self.proposals.settle_where(|_, _| true) {
             let change = matches!(pending.proposal, Proposal::Change(_));

@@ -1,7 +1,7 @@
 //! The thread that owns a replica, and [`Replica`], the handle through which all other code uses it.
 //!
-//! A *replica* is one member's copy of the store, which raft keeps equal to the others. A *learner* is a member without
-//! a vote. The *inbox* is the queue of work for the thread.
+//! A *replica* is one member's copy of the datastore, which Raft keeps in sync with the others. A *learner* is a member
+//! without a vote. The *inbox* is the queue of work for the thread.
 
 use super::inbox::{Inbox, Input, Waiter};
 use super::members::Membership;
@@ -23,17 +23,17 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot, watch};
 
-/// Sends to the other members. No call blocks.
+/// The transport to the other members. No method blocks.
 pub trait Transport: Send + Sync + 'static {
     /// Sends messages. Each may be lost. The transport reports to the inbox whether a snapshot has arrived.
     fn send(&self, messages: Vec<Message>);
-    /// Tells the transport the new list of members.
+    /// Updates the transport's member list.
     fn members(&self, members: Vec<Member>);
     /// Asks the leader to make a membership change.
     fn change_at_leader(&self, leader: &Member, change: ChangeRecord) -> ChangeAtLeader;
 }
 
-/// The answer of [`Transport::change_at_leader`].
+/// The response of [`Transport::change_at_leader`].
 pub type ChangeAtLeader = Pin<Box<dyn Future<Output = Result<(), MemberError>> + Send>>;
 
 /// The replica's status. Its thread publishes the status here, so that other threads can read it without a request.
@@ -53,14 +53,14 @@ struct PublishedStatus {
     members: RwLock<Membership>,
 }
 
-/// How a replica ended.
+/// Why a replica stopped.
 #[derive(Debug, Clone)]
 pub enum ReplicaExit {
     /// A caller stopped it.
     Stopped,
     /// This member was removed from the cluster.
     Removed,
-    /// Its disk or its state failed. The text has the error with all causes.
+    /// A disk or state machine failure. The string is the error with all its causes.
     Failed(Arc<str>),
 }
 
@@ -77,7 +77,7 @@ struct Inner {
     published: Arc<PublishedStatus>,
     transport: OnceLock<Arc<dyn Transport>>,
     ended: watch::Receiver<Option<ReplicaExit>>,
-    /// Notifies the owner of the [`ReplicaStarter`] that the replica has to end.
+    /// Notifies the owner of the [`ReplicaStarter`] that the replica has to stop.
     stop_requested: Notify,
     request_timeout: Duration,
     max_command_bytes: usize,
@@ -89,12 +89,12 @@ impl std::fmt::Debug for Replica {
     }
 }
 
-/// The speed of the replica's clock.
+/// Raft's tick interval and election timeout.
 #[derive(Debug, Clone, Copy)]
 pub struct RaftTiming {
-    /// The time between two ticks.
+    /// The tick interval.
     pub tick: Duration,
-    /// Ticks of an election timeout.
+    /// The election timeout, in ticks.
     pub election_ticks: usize,
 }
 
@@ -104,15 +104,14 @@ impl Default for RaftTiming {
     }
 }
 
-/// The delay of a tick that nothing needs, so that an idle machine wakes less often. An input ends the delay.
+/// The tick interval while nothing needs ticks, so that an idle host wakes less often. Any input interrupts the wait.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum size of a command, in bytes: well above the default limit of a request (1.5 MiB), and small enough for one
 /// frame to another member.
 const MAX_COMMAND_BYTES: usize = 16 << 20;
 
-/// Starts a replica's thread once it is known which member the replica is. Until then the replica answers every call
-/// with "no leader".
+/// Starts a replica's thread once its member identity is known. Until then, every call fails with "no leader".
 pub struct ReplicaStarter {
     replica: Replica,
     timing: RaftTiming,
@@ -155,7 +154,7 @@ impl ReplicaStarter {
         Ok(())
     }
 
-    /// Ends the replica before its thread has started.
+    /// Marks the replica as stopped without starting its thread.
     pub fn give_up(&self, how: ReplicaExit) {
         self.ended.send_replace(Some(how));
     }
@@ -205,13 +204,13 @@ impl Replica {
         self.inner.published.members.read().unwrap_or_else(PoisonError::into_inner).was_removed(id)
     }
 
-    /// Asks the replica to end, and returns without waiting. A leader transfers its leadership first.
+    /// Asks the replica to stop, and returns without waiting. A leader transfers its leadership first.
     pub fn stop(&self) {
         self.inner.stop_requested.notify_one();
         self.inner.inbox.notify(Input::Stop);
     }
 
-    /// Returns when the replica has ended.
+    /// Returns when the replica has stopped.
     pub async fn ended(&self) -> ReplicaExit {
         let mut ended = self.inner.ended.clone();
         match ended.wait_for(Option::is_some).await {
@@ -221,7 +220,7 @@ impl Replica {
     }
 
     /// Waits until there is a leader and this member has applied everything that was committed by then, and returns
-    /// `true`. Returns `false` if the replica ends first.
+    /// `true`. Returns `false` if the replica stops first.
     pub async fn ready(&self) -> bool {
         loop {
             match self.read_index().await {
@@ -275,7 +274,7 @@ impl Replica {
     /// Makes a membership change: on this member if it leads, otherwise through the leader.
     ///
     /// # Errors
-    /// When the change is refused, cannot be proposed, or gets no answer in time.
+    /// When the change is rejected, cannot be proposed, or times out.
     pub async fn change(&self, change: ChangeRecord) -> Result<Vec<Member>, MemberError> {
         let status = self.status();
         if status.leader_id == 0 {
@@ -300,7 +299,7 @@ impl Replica {
     /// Makes a membership change on this member, which has to be the leader.
     ///
     /// # Errors
-    /// When the change is refused, cannot be proposed, or gets no answer in time.
+    /// When the change is rejected, cannot be proposed, or times out.
     pub async fn change_as_leader(&self, change: ChangeRecord) -> Result<Vec<Member>, MemberError> {
         let promoted = (change.kind == i32::from(ChangeKind::Promote)).then_some(change.member.as_ref()).flatten();
         if let Some(promoted) = promoted {
@@ -316,7 +315,7 @@ impl Replica {
     /// Removes a member whose data was lost; see [`Core::replace`].
     ///
     /// # Errors
-    /// When the change is refused, cannot be proposed, or gets no answer in time.
+    /// When the change is rejected, cannot be proposed, or times out.
     pub async fn replace_as_leader(&self, id: u64) -> Result<Vec<Member>, MemberError> {
         members_after(self.request(|waiter| Input::Replace(id, waiter)).await?)
     }
@@ -343,7 +342,7 @@ impl Replica {
     }
 }
 
-/// The members after a change, from the replica's answer.
+/// The members after a change, from the replica's response.
 fn members_after(reply: ReplicaReply) -> Result<Vec<Member>, MemberError> {
     match reply {
         ReplicaReply::Change(result) => result.map(|(members, _)| members),
@@ -352,7 +351,7 @@ fn members_after(reply: ReplicaReply) -> Result<Vec<Member>, MemberError> {
     }
 }
 
-/// An id from a digest; never 0, which raft reserves.
+/// An id from a digest; never 0, which Raft reserves.
 pub(crate) fn id_from(digest: &[u8]) -> u64 {
     let bytes = digest.get(..8).and_then(|bytes| bytes.try_into().ok()).unwrap_or([1; 8]);
     u64::from_le_bytes(bytes).max(1)
@@ -373,7 +372,7 @@ impl Replicator for Replica {
     async fn read_index(&self) -> Result<u64, ProposeError> {
         let published = &self.inner.published;
         // The state of the only voter contains everything that was ever acknowledged, because it applies a command
-        // before it answers.
+        // before it responds.
         if published.is_only_voter_and_current.load(Ordering::Acquire) {
             return Ok(published.applied.load(Ordering::Acquire));
         }
@@ -387,7 +386,7 @@ impl Replicator for Replica {
     }
 
     async fn rewrite_files(&self, no_op: Bytes) -> Result<(), ProposeError> {
-        // The renewal needs a leader. This read checks for one first, so that a futile attempt does not create a new
+        // The rewrite needs a leader. This read checks for one first, so that a futile attempt does not create a new
         // log file.
         self.read_index().await?;
         let ReplicaReply::Read(index) = self.request(Input::RewriteFiles).await? else {
@@ -460,12 +459,12 @@ impl Replicator for Replica {
     }
 }
 
-/// The niceness of the thread that writes a snapshot for which somebody waits. It gets a tenth of a busy core.
+/// The nice value of the snapshot thread when a follower or caller is waiting. It gets a tenth of a busy core.
 const AWAITED_NICE: i32 = 10;
-/// The same for any other snapshot: a thirtieth of a busy core. With less, the log could grow for minutes.
+/// The nice value for background snapshots: a thirtieth of a busy core. With less, the log could grow for minutes.
 const BACKGROUND_NICE: i32 = 15;
-/// A snapshot for which nobody waits pauses so long for each KiB, so it writes at most 100 MiB a second. Even a thread
-/// with a low priority delays the others, because they wait for the end of its time slice.
+/// A background snapshot sleeps this long per KiB, which throttles it to 100 MiB/s. Even a low-priority thread delays
+/// the others, because they wait for the end of its time slice.
 const BACKGROUND_DELAY_PER_KIB: Duration = Duration::from_micros(10);
 
 /// The state of the replica's thread.
@@ -585,7 +584,7 @@ impl<M: Machine> Runner<M> {
         let metrics = self.core.settings.metrics.clone();
         let started = std::thread::Builder::new().name("store-snapshot".to_owned()).spawn(move || {
             // On a busy machine, the snapshot must not delay the clients' writes. Linux lowers the priority of this
-            // thread alone. If it refuses, the snapshot is written all the same.
+            // thread alone. If it refuses, the snapshot is written anyway.
             let _ = rustix::process::nice(if job.is_awaited { AWAITED_NICE } else { BACKGROUND_NICE });
             let started_at = Instant::now();
             let throttle = |bytes| std::thread::sleep(BACKGROUND_DELAY_PER_KIB.mul_f64(bytes as f64 / 1024.0));

@@ -1,4 +1,4 @@
-//! The settings of a replica, and the raft configuration that is derived from them.
+//! The settings of a replica, and the Raft configuration that is derived from them.
 
 use crate::machine::Member;
 use crate::metrics::StoreMetrics;
@@ -20,9 +20,9 @@ pub struct Settings {
     pub snapshot_entries: u64,
     /// Maximum size of the applied entries that stay in memory for slow followers, in bytes.
     pub keep_bytes: u64,
-    /// A proposal or read is given up after this many ticks.
+    /// The timeout of proposals and reads, in ticks.
     pub timeout_ticks: u32,
-    /// How the log is written.
+    /// Options of the write-ahead log.
     pub wal: wal::Options,
     /// Measures how long snapshots take.
     pub metrics: StoreMetrics,
@@ -37,18 +37,18 @@ pub struct Settings {
 pub enum InjectedBug {
     /// After a restart the member does not know which proposals were applied.
     DoubleApply,
-    /// Snapshots lack raft's configuration.
+    /// Snapshots lack Raft's configuration.
     NoConfState,
     /// Entries are acknowledged before they are durable.
     AckBeforeSync,
-    /// A member answers a linearizable read from its own state, without asking a quorum whether that state is current.
+    /// A member serves a linearizable read from its own state, without asking a quorum whether that state is current.
     StaleRead,
     /// A member that has lost its data starts again under its old id. The simulation in the tests causes this bug by
     /// skipping [`crate::first_start`].
     VoteWithoutData,
 }
 
-/// A proposal or read is given up after this many ticks: 7 s, as in etcd (5 s and two election timeouts).
+/// The timeout of proposals and reads, in ticks: 7 s, as in etcd (5 s plus two election timeouts).
 pub(super) const TIMEOUT_TICKS: u32 = 70;
 
 impl Settings {
@@ -90,7 +90,7 @@ pub(super) fn raft_config(settings: &Settings, applied: u64) -> Config {
         applied,
         // Large enough that a follower writes large records.
         max_size_per_msg: 1 << 20,
-        // A leader sends at most 256 messages of 1 MiB to a follower that does not answer.
+        // A leader sends at most 256 messages of 1 MiB to a follower that does not respond.
         max_inflight_msgs: 256,
         max_uncommitted_size: 64 << 20,
         max_committed_size_per_ready: 16 << 20,

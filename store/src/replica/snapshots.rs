@@ -1,5 +1,5 @@
-//! Decides when a snapshot of the state is due, and prepares it. Another thread writes the snapshot, and this module
-//! handles the result.
+//! Decides when a Raft snapshot of the replica's state is due, and prepares it. Another thread writes the snapshot, and
+//! this module handles the result.
 
 use super::core::Core;
 use super::error::ReplicaError;
@@ -11,11 +11,11 @@ use bytes::Bytes;
 use raft::eraftpb::{ConfState, Snapshot, SnapshotMetadata};
 
 /// A snapshot is due after `snapshot_entries` new log entries, or after this many bytes of them. In both cases the new
-/// entries must also reach half the size of the last snapshot, so that a large state is not written again and again.
+/// entries must also reach half the size of the last snapshot, so that a large state is not written repeatedly.
 const SNAPSHOT_LOG_BYTES: u64 = 128 << 20;
 /// After a failed snapshot, the replica waits this many ticks before it writes a snapshot that a follower or
-/// `rewrite_files` needs. On a full disk each attempt uses up the remaining space, so attempts must not follow each other
-/// directly.
+/// `rewrite_files` needs. On a full disk each attempt uses up the remaining space, so attempts must not follow each
+/// other directly.
 const SNAPSHOT_BACKOFF_TICKS: u32 = 50;
 
 /// A snapshot to write outside of the replica's thread.
@@ -36,7 +36,7 @@ pub struct SnapshotDone {
 }
 
 impl SnapshotJob {
-    /// Makes the job call `pause` before it writes a chunk, with the chunk's size in bytes.
+    /// Makes the job call `throttle` with each chunk's size in bytes before writing it.
     #[must_use]
     pub fn with_throttle(self, throttle: fn(usize)) -> SnapshotJob {
         SnapshotJob { chunks: Box::new(self.chunks.inspect(move |chunk| throttle(chunk.len()))), ..self }
@@ -45,7 +45,7 @@ impl SnapshotJob {
     /// Writes the snapshot durably.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn run(mut self) -> Result<SnapshotDone, SnapshotError> {
         let bytes = self.snapshots.write(&self.meta, &mut self.chunks)?;
         Ok(SnapshotDone { meta: self.meta, bytes })
@@ -53,7 +53,7 @@ impl SnapshotJob {
 }
 
 impl<M: Machine, W> Core<M, W> {
-    /// Begins to replace all log and snapshot files, so that data which was removed from the state also leaves the
+    /// Starts rewriting all log and snapshot files, so that data which was removed from the state is also erased from
     /// disk. Returns a log index: the old files are gone when [`Self::oldest_snapshot`] has reached it. The replica
     /// keeps two snapshots with different indexes, so it must apply two more entries before both are replaced.
     ///
@@ -79,8 +79,8 @@ impl<M: Machine, W> Core<M, W> {
             || self.log_bytes >= SNAPSHOT_LOG_BYTES;
         let due = many && self.log_bytes >= self.snapshot_bytes / 2 && self.applied > self.snapshot_index;
 
-        // If the newest snapshot was damaged at startup, the replica has recovered from an older snapshot. It must not
-        // write a snapshot with an index between the two. The log would then keep only the entries after the damaged
+        // If the newest snapshot was corrupt at startup, the replica has recovered from an older snapshot. It must not
+        // write a snapshot with an index between the two. The log would then keep only the entries after the corrupt
         // snapshot, and a recovery from the new snapshot would lack entries.
         let newest = self.wal.snapshots().last().map_or(0, |marker| marker.index);
         if self.snapshot_running || self.applied < newest || !(wanted || due) {
@@ -117,7 +117,7 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    /// Notes that a snapshot could not be started or written. The replica will try again.
+    /// Records that a snapshot could not be started or written. The replica will try again.
     pub fn snapshot_failed(&mut self) {
         (self.snapshot_running, self.snapshot_backoff_ticks) = (false, SNAPSHOT_BACKOFF_TICKS);
     }

@@ -1,4 +1,4 @@
-//! Lists the records of a write-ahead log, for people who investigate a problem. A *segment* is one file of the log.
+//! Lists the records of a write-ahead log, for troubleshooting. A *segment* is one file of the log.
 
 use super::format::{Identity, Record};
 use super::{WalError, recover, segment_name};
@@ -20,7 +20,7 @@ pub struct DumpedRecord {
 /// is no log). Changes nothing.
 ///
 /// # Errors
-/// When the disk fails or the log is damaged. `show` has then received the records of the segments before the damaged
+/// When disk I/O fails or the log is corrupt. `show` has then received the records of the segments before the corrupt
 /// one.
 pub fn dump(disk: &dyn Disk, dir: &Path, show: &mut dyn FnMut(DumpedRecord)) -> Result<Option<Identity>, WalError> {
     for sequence in recover::segments(disk, dir)? {

@@ -1,5 +1,5 @@
 //! The format of the write-ahead log. No I/O. A *segment* is one file of the log. A *record* is one write to it, with
-//! raft's state and any number of raft entries. A *marker* says that a snapshot is durable.
+//! Raft's state and any number of Raft entries. A *marker* says that a snapshot is durable.
 //!
 //! ```text
 //! segment  header (64 bytes, alone in the first 512) · records from byte 512 · zeros
@@ -49,25 +49,25 @@ pub struct Header {
     pub nonce: u64,
 }
 
-/// Why a header is refused.
+/// Why a header is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HeaderError {
-    /// The header is damaged, or the file is not a segment.
+    /// The header is corrupt, or the file is not a segment.
     Damaged,
-    /// The header is intact, but this program does not know the format version.
+    /// The header is intact, but this binary does not know the format version.
     Version(u32),
 }
 
 /// The state that every record repeats, so that the last record alone is enough to restore it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
-    /// Term, vote and commit index of raft.
+    /// Term, vote and commit index of Raft.
     pub hard: HardState,
-    /// How often this member has started. The ids of its proposals contain this number.
+    /// This member's start count, which is part of its proposal ids.
     pub epoch: u64,
 }
 
-/// Notes in the log that a snapshot is durable.
+/// Records in the log that a snapshot is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SnapshotMarker {
     /// The index of the last entry that the snapshot includes.
@@ -235,7 +235,7 @@ pub fn next_valid_record(segment: &[u8], nonce: u64, offset: u64) -> Option<u64>
     None
 }
 
-/// Decodes a payload whose checksum was right; `None` if it still does not follow the format.
+/// Decodes a payload whose checksum was valid; `None` if it still does not follow the format.
 #[must_use]
 pub fn decode_record(payload: &[u8]) -> Option<Record> {
     let mut fields = Fields(payload);

@@ -1,9 +1,9 @@
-//! The write-ahead log of raft entries. It consists of numbered files, the *segments*, which contain *records*. One
-//! record has the entries of one write and raft's state, and needs one sync. It can also have *markers*, each of which
+//! The write-ahead log of Raft entries. It consists of numbered files, the *segments*, which contain *records*. One
+//! record has the entries of one write and Raft's state, and needs one sync. It can also have *markers*, each of which
 //! says that a snapshot exists at some index. An *installed* snapshot is one that came from the leader.
 //!
 //! Every record is durable before the next one is written. So a crash can tear only the last record, and recovery at
-//! startup removes that record. An invalid record that is followed by a valid record means that the file is damaged,
+//! startup removes that record. An invalid record that is followed by a valid record means that the file is corrupt,
 //! and recovery fails.
 
 mod dump;
@@ -29,7 +29,7 @@ pub enum WalError {
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// A file is damaged in a way that no crash can explain.
+    /// A file is corrupt in a way that no crash can explain.
     #[error(
         "{} is damaged at offset {offset}: {what}; nothing was changed. Restore the file from a backup, or, in a cluster, remove this \
          member, empty its data directory and join it again; `minipod-store restore` brings back a saved snapshot", file.display()
@@ -42,14 +42,14 @@ pub enum WalError {
         /// The problem there.
         what: String,
     },
-    /// A file has a format version that this program does not know.
+    /// A file has a format version that this binary does not know.
     #[error("{} has format version {found}, and this program reads version {known} only: use the program that wrote it", file.display())]
     Version {
         /// The file.
         file: PathBuf,
         /// Its version.
         found: u32,
-        /// The version that this program reads.
+        /// The version that this binary reads.
         known: u32,
     },
     /// A segment between others is missing.
@@ -130,7 +130,7 @@ pub struct Wal {
     skips_sync: bool,
 }
 
-/// The log keeps two snapshots. If the newer snapshot is damaged, the replica can recover from the older snapshot and
+/// The log keeps two snapshots. If the newer snapshot is corrupt, the replica can recover from the older snapshot and
 /// the entries after it.
 const SNAPSHOTS: usize = 2;
 const SPARE: &str = "spare.tmp";
@@ -152,7 +152,7 @@ impl Wal {
     /// Creates a log in an empty directory.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn create(disk: Arc<dyn Disk>, dir: &Path, identity: Identity, options: Options) -> Result<Self, WalError> {
         disk.create_dir(dir)?;
         let header = Header { identity, sequence: 1, nonce: options.nonce_seed.wrapping_add(1) };
@@ -203,13 +203,13 @@ impl Wal {
     /// Appends one record and makes it durable. After this call the record survives any crash.
     ///
     /// # Errors
-    /// When the disk fails. The log then accepts no more writes, because after a failed sync the kernel may have
+    /// When disk I/O fails. The log then accepts no more writes, because after a failed sync the kernel may have
     /// dropped any of the unwritten data.
     pub fn append(&mut self, state: &State, markers: &[SnapshotMarker], entries: &[Entry]) -> Result<(), WalError> {
         self.unless_failed(|wal| wal.try_append(state, markers, entries))
     }
 
-    /// Calls `write`, unless an earlier write has failed. If `write` fails, the log refuses all later writes.
+    /// Calls `write`, unless an earlier write has failed. If `write` fails, the log rejects all later writes.
     fn unless_failed(&mut self, write: impl FnOnce(&mut Self) -> Result<(), WalError>) -> Result<(), WalError> {
         if self.failed {
             return Err(WalError::Failed { dir: self.dir.clone() });
@@ -294,7 +294,7 @@ impl Wal {
         let len = self.options.segment_len.max(FIRST_RECORD + needed + format::record_len(markers.len(), &[]));
 
         // `take_spare` is called even if the spare segment is too short: it waits for the preallocating thread, which
-        // must end before the next such thread writes to the same file.
+        // must exit before the next such thread writes to the same file.
         let ready = self.take_spare() && len == self.options.segment_len;
         let file = if ready {
             let path = self.dir.join(segment_name(sequence));
@@ -330,7 +330,7 @@ impl Wal {
         Ok(self.sealed.iter().map(|segment| segment.last_index).max().unwrap_or(0))
     }
 
-    /// Notes a snapshot that this member has written, and removes the segments that recovery no longer needs.
+    /// Records a snapshot that this member has written, and removes the segments that recovery no longer needs.
     ///
     /// # Errors
     /// As [`Self::append`].
@@ -350,7 +350,7 @@ impl Wal {
     /// so a crash cannot leave a gap between segments.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn remove_old_segments(&mut self) -> Result<(), WalError> {
         let Some(oldest) = self.markers.first().map(|marker| marker.index) else { return Ok(()) };
         while let Some(segment) = self.sealed.front().copied() {
@@ -402,7 +402,7 @@ fn new_segment(disk: &dyn Disk, dir: &Path, header: &Header, len: u64) -> Result
 }
 
 /// Writes the header. The header and the file's name are durable before the first record is written. So a crash can
-/// damage the header only while no record follows it.
+/// corrupt the header only while no record follows it.
 fn finish_segment(disk: &dyn Disk, dir: &Path, file: &dyn DiskFile, header: &Header) -> Result<(), DiskError> {
     file.write_at(0, &header.encode())?;
     file.sync()?;

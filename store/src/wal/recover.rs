@@ -2,7 +2,7 @@
 //! with zeros. Each write adds one *record* with a checksum.
 //!
 //! A crash can leave the last record half written, or *torn*. Recovery removes that record. An invalid record anywhere
-//! else means that the log is damaged, and recovery fails.
+//! else means that the log is corrupt, and recovery fails.
 
 use super::format::{self, FIRST_RECORD, Header, HeaderError, Record, VERSION};
 use super::{
@@ -208,7 +208,7 @@ impl Wal {
     /// Whether `dir` has a log. Creates the directory if it does not exist.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When disk I/O fails.
     pub fn is_initialized(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
         is_initialized(disk, dir)
     }
@@ -216,7 +216,7 @@ impl Wal {
     /// Opens the log in `dir`, removes a torn record at its end, and continues after the last valid record.
     ///
     /// # Errors
-    /// When the disk fails, or when the log is damaged, has a gap or has another format version. A log with one of
+    /// When disk I/O fails, or when the log is corrupt, has a gap or has another format version. A log with one of
     /// these three problems keeps all its records.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, RecoveredLog), WalError> {
         let mut sequences = segments(&*disk, dir)?;
@@ -296,7 +296,7 @@ impl Wal {
     }
 }
 
-/// Refuses a segment that was copied from another log or renamed.
+/// Rejects a segment that was copied from another log or renamed.
 fn check_header(path: &Path, header: &Header, sequence: u64, before: Option<Identity>) -> Result<(), WalError> {
     let what = if header.sequence != sequence {
         format!("its header says that it is segment {:016x}", header.sequence)
@@ -309,7 +309,7 @@ fn check_header(path: &Path, header: &Header, sequence: u64, before: Option<Iden
 }
 
 /// Overwrites a torn record with zeros, durably. Otherwise a shorter new record would leave some of its bytes behind,
-/// and they would look like damage.
+/// and they would look like corruption.
 fn erase(file: &dyn DiskFile, from: u64, len: u64) -> Result<(), DiskError> {
     let mut offset = from;
     let zeros = vec![0; 1 << 20];
@@ -322,10 +322,10 @@ fn erase(file: &dyn DiskFile, from: u64, len: u64) -> Result<(), DiskError> {
 }
 
 /// The cluster and the member of the log in `dir`, from the header of its first segment; `None` if there is no segment
-/// or that header is damaged.
+/// or that header is corrupt.
 ///
 /// # Errors
-/// When the disk fails, or when the log has a gap or another format version.
+/// When disk I/O fails, or when the log has a gap or another format version.
 pub fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<Identity>, WalError> {
     let Some(first) = segments(disk, dir)?.first().copied() else { return Ok(None) };
     let path = dir.join(segment_name(first));

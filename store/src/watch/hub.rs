@@ -1,13 +1,13 @@
-//! The hub decides which watcher gets which events. No threads, no clock.
+//! The watch hub routes events to the datastore's watchers. It has no threads and no clock.
 //!
-//! The hub has a *position*: the revision up to which it has delivered events. A *synced* watcher has seen everything
-//! up to the position. A *lagging* watcher has not, because it started at an older revision or its client reads too
-//! slowly. Both kinds of watchers get their events from the revision log, in [`Batch`]es that never split a revision.
-//! The hub does not buffer events that do not fit into an outbox. It reads them from the log again later.
+//! The hub's *position* is the revision up to which it has delivered events. A *synced* watcher has seen everything up
+//! to the position. A *lagging* watcher (unsynced, in etcd's terms) has not, because it started at an older revision or
+//! its client reads too slowly. Both get their events from the revision log, in [`Batch`]es that never split a
+//! revision. Events that do not fit into a response queue are not buffered, but read from the log again later.
 //!
-//! The *revision log* is the store's history of all changes. A *stream* is one gRPC call of a client, with any number
-//! of watchers. Its *outbox* is the bounded queue of its responses, the *frames*. A *replay* delivers old events to
-//! lagging watchers. A *progress response* tells a client that it has all events up to a revision.
+//! The *revision log* is the MVCC history of all changes. A *stream* is one gRPC call of a client, with any number of
+//! watchers and a bounded queue of responses (*frames*). A *replay* delivers old events to lagging watchers. A
+//! *progress response* tells a client that it has all events up to a revision.
 
 use super::response_queue::{Frame, FrameContent, ResponseQueue};
 use crate::mvcc::{Decompressor, Store, Version};
@@ -136,7 +136,7 @@ pub enum InjectedWatchBug {
     SkipsCompacted,
     /// A progress response is sent while watchers still lag.
     ProgressOvertakes,
-    /// Events that do not fit into a full outbox are dropped.
+    /// Events that do not fit into a full response queue are dropped.
     DropsWhenFull,
     /// After a snapshot from another member, the replay starts one revision too early.
     RepeatsAfterRestore,
@@ -155,7 +155,7 @@ pub struct Hub {
     /// Number of watchers whose events contain the previous version.
     with_previous: usize,
     position: i64,
-    /// How often a snapshot had replaced the state when the hub last read it.
+    /// How many times a snapshot had replaced the state when the hub last read it.
     restores: u64,
     /// A frame is split at this many bytes, if its watcher allows fragments.
     max_fragment_bytes: usize,
@@ -206,7 +206,7 @@ impl Hub {
         handle
     }
 
-    /// Closes a client stream and ends its watches.
+    /// Closes a client stream and cancels its watches.
     pub fn close(&mut self, stream: u64) {
         if let Some(stream) = self.streams.remove(&stream) {
             for handle in stream.watches.into_values() {
@@ -286,7 +286,8 @@ impl Hub {
         self.watchers.insert(handle, watcher);
     }
 
-    /// Ends a watch at its client's request, while the store is at `revision`. Does nothing if there is no such watch.
+    /// Cancels a watch at its client's request, while the store is at `revision`. Does nothing if there is no such
+    /// watch.
     pub fn cancel(&mut self, stream: u64, id: i64, revision: i64) {
         let Some(stream) = self.streams.get_mut(&stream) else { return };
         let Some(handle) = stream.watches.remove(&id) else { return };
@@ -295,7 +296,7 @@ impl Hub {
         self.remove_watcher(handle);
     }
 
-    /// Notes that the client has asked for progress. The client gets the response when all watches of the stream are
+    /// Records that the client has asked for progress. The client gets the response when all watches of the stream are
     /// synced.
     pub fn request_progress(&mut self, stream: u64) {
         if let Some(stream) = self.streams.get_mut(&stream) {
@@ -358,8 +359,8 @@ impl Hub {
         }
     }
 
-    /// The next batch for the lagging watchers whose outboxes are not full. The batch begins at the oldest revision
-    /// that one of these watchers needs, or at the compacted revision if that is later.
+    /// The next batch for the lagging watchers whose response queues are not full. The batch begins at the oldest
+    /// revision that one of these watchers needs, or at the compacted revision if that is later.
     pub fn next_replay(&mut self, store: &Store) -> Option<Batch> {
         let next = self.lagging.iter().filter_map(|handle| self.watchers.get(handle));
         let ready =
@@ -393,8 +394,8 @@ impl Hub {
                 // As in etcd, the id stays in use until the client cancels the watch.
                 self.remove_watcher(handle);
             } else if watcher.next >= batch.from && watcher.next <= batch.through {
-                // A watcher outside this range waits for a later batch. It can be before the range if its outbox was
-                // still full when the batch was read.
+                // A watcher outside this range waits for a later batch. It can be before the range if its response
+                // queue was still full when the batch was read.
                 ready.push(handle);
             }
         }
@@ -452,7 +453,8 @@ impl Hub {
         with_events
     }
 
-    /// Queues the collected events of a watcher. Returns false and queues nothing if the stream's outbox is full.
+    /// Queues the collected events of a watcher. Returns false and queues nothing if the stream's response queue is
+    /// full.
     fn send(&mut self, handle: u64, through: i64) -> bool {
         let Some(watcher) = self.watchers.get_mut(&handle) else { return true };
         let pending_events = std::mem::take(&mut watcher.pending_events);

@@ -1,9 +1,9 @@
-//! Watches: sends the changes of keys to the clients' streams. The changes come from the *revision log*, the store's
-//! history of all versions of all keys.
+//! Watches: sends the changes of keys to the clients' streams. The changes come from the *revision log*, the
+//! datastore's history of all versions of all keys.
 //!
-//! One thread runs the [`hub`], which knows all watchers. The thread wakes when the store has applied commands, and
-//! reads the new versions from the log. It encodes each event once and adds it to the queue ([`response_queue`]) of each stream
-//! that watches the key. Watchers that lag behind get older events from the log, in a *replay*.
+//! One thread runs the [`hub`], which knows all watchers. The thread wakes when the datastore has applied commands, and
+//! reads the new versions from the log. It encodes each event once and adds it to the queue ([`response_queue`]) of
+//! each stream that watches the key. Watchers that lag behind get older events from the log, in a *replay*.
 //!
 //! The thread also compresses versions that are no longer current. And it *sweeps*: it frees compacted versions after
 //! it has delivered their events.
@@ -38,7 +38,7 @@ struct FreedBytes(u64);
 
 impl FreedBytes {
     /// Adds the bytes that a sweep has freed. `more` says whether the sweep continues. Returns whether the memory
-    /// should go back to the kernel now.
+    /// should be returned to the kernel now.
     fn record(&mut self, bytes: u64, more: bool) -> bool {
         self.0 = self.0.saturating_add(bytes);
         let enough = !more && self.0 >= RELEASE_THRESHOLD_BYTES;
@@ -52,7 +52,7 @@ impl FreedBytes {
 /// Settings of the watches.
 #[derive(Debug, Clone, Copy)]
 pub struct WatchConfig {
-    /// How often a quiet watch gets a progress response, if its client asked for them (etcd: 10 minutes).
+    /// How often an idle watch gets a progress notification, if its client requested them (etcd: 10 minutes).
     pub progress_interval: Duration,
     /// A response is split at this many bytes, if its watch allows fragments.
     pub max_fragment_bytes: usize,
@@ -64,7 +64,7 @@ impl Default for WatchConfig {
     }
 }
 
-/// All watches of one store. The hub's thread ends when this is dropped.
+/// All watches of one store. The hub's thread exits when this is dropped.
 #[derive(Debug)]
 pub struct Watches {
     shared: Arc<SharedState>,
@@ -115,7 +115,7 @@ fn lock(hub: &Mutex<Hub>) -> MutexGuard<'_, Hub> {
     hub.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// One client's stream. Its watches end when it is dropped.
+/// One client's stream. Its watches are cancelled when it is dropped.
 #[derive(Debug)]
 pub struct WatchStream {
     watches: Arc<Watches>,
@@ -134,7 +134,7 @@ impl WatchStream {
         self.watches.shared.wake();
     }
 
-    /// Ends a watch.
+    /// Cancels a watch.
     pub fn cancel(&self, id: i64) {
         let mut hub = self.watches.hub();
         let revision = self.watches.shared.read().revision();
@@ -208,7 +208,7 @@ impl HubThread {
                 next_progress = now + config.progress_interval;
             }
             if !busy {
-                // A wake-up that came during this iteration is not lost: `park_timeout` returns at once then.
+                // A wake-up that came during this iteration is not lost: `park_timeout` returns immediately then.
                 std::thread::park_timeout(next_progress - now);
             }
         }
@@ -273,7 +273,7 @@ mod tests {
     fn memory_is_released_after_a_large_sweep() {
         let mut freed = FreedBytes::default();
         let half = RELEASE_THRESHOLD_BYTES / 2;
-        // Freed bytes, whether the sweep continues, whether the memory should go back to the kernel.
+        // Freed bytes, whether the sweep continues, whether the memory should be returned to the kernel.
         let sweeps =
             [(half, false, false), (half, true, false), (0, false, true), (half, false, false), (half, false, true)];
         for (at, (bytes, more, want)) in sweeps.into_iter().enumerate() {

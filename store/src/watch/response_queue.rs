@@ -29,12 +29,12 @@ pub struct Frame {
 /// The content of a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FrameContent {
-    /// The watch was created or refused.
+    /// The watch was created or rejected.
     Created {
-        /// The reason for a refusal.
+        /// The reason for a rejection.
         refused: Option<&'static str>,
     },
-    /// The watch has ended.
+    /// The watch was cancelled.
     Canceled {
         /// The oldest readable revision, if the watch needed a compacted one; otherwise 0.
         compact_revision: i64,
@@ -88,7 +88,7 @@ impl Default for ResponseQueue {
 }
 
 impl ResponseQueue {
-    /// An outbox that accepts no more events at this many bytes or frames.
+    /// A response queue that accepts no more events at this many bytes or frames.
     pub fn bounded(max_bytes: usize, max_frames: usize) -> Self {
         let (queue, consumer, drained) = Default::default();
         Self { max_bytes, max_frames, queue, consumer, drained }
@@ -98,16 +98,16 @@ impl ResponseQueue {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether events may be added. If not, it marks the queue as stalled, and [`poll_pop`](ResponseQueue::poll_pop)
-    /// later reports when the queue has space again.
+    /// Returns whether events may be added. If not, it marks the queue as stalled, and
+    /// [`poll_pop`](ResponseQueue::poll_pop) later reports when the queue has space again.
     pub fn has_capacity(&self) -> bool {
         let mut queue = self.lock();
         queue.stalled = queue.bytes >= self.max_bytes || queue.frames.len() >= self.max_frames;
         !queue.stalled
     }
 
-    /// Adds a frame. The caller checks [`has_capacity`](ResponseQueue::has_capacity) before it adds events. Responses to the client's
-    /// own requests may always be added.
+    /// Adds a frame. The caller checks [`has_capacity`](ResponseQueue::has_capacity) before it adds events. Responses
+    /// to the client's own requests may always be added.
     pub fn push(&self, frame: Frame) {
         let mut queue = self.lock();
         queue.bytes += frame.bytes();
@@ -116,8 +116,8 @@ impl ResponseQueue {
         self.consumer.wake();
     }
 
-    /// Takes the next frame; `None` if the outbox is closed and empty. If the returned flag is true, the caller must
-    /// wake the hub, which waits for space in this outbox.
+    /// Takes the next frame; `None` if the response queue is closed and empty. If the returned flag is true, the caller
+    /// must wake the hub, which waits for space in this response queue.
     pub fn poll_pop(&self, cx: &mut Context<'_>) -> Poll<Option<(Frame, bool)>> {
         self.consumer.register(cx.waker());
         let mut queue = self.lock();
@@ -126,7 +126,7 @@ impl ResponseQueue {
         };
 
         queue.bytes -= frame.bytes();
-        // Wakes the hub only when the outbox is half empty. Otherwise the hub would wake for every frame.
+        // Wakes the hub only when the response queue is half empty. Otherwise the hub would wake forevery frame.
         let wake_hub = queue.stalled && queue.bytes <= self.max_bytes / 2 && queue.frames.len() <= self.max_frames / 2;
         queue.stalled &= !wake_hub;
         let readable = queue.frames.len() < MAX_FRAMES_BEFORE_READER_WAITS;
@@ -150,7 +150,7 @@ impl ResponseQueue {
         }
     }
 
-    /// Ends the stream after its remaining frames.
+    /// Closes the stream after its remaining frames.
     pub fn close(&self) {
         self.lock().closed = true;
         self.consumer.wake();

@@ -1,4 +1,4 @@
-//! Shared code of the store's tests: a server in this process, a real etcd, and a client for both that sends raw
+//! Shared code of the datastore's tests: a server in this process, a real etcd, and a client for both that sends raw
 //! messages.
 #![allow(dead_code, reason = "every test uses its part")]
 
@@ -26,7 +26,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+/// The timeout for waits that are expected to succeed. It only catches hung tests, so it is generous enough for a busy
+/// machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A replica without other members, disk or faults. So a test with it checks only the etcd API and the state machine.
@@ -80,7 +81,7 @@ impl Replicator for FakeReplica {
     }
 }
 
-/// This store's etcd API on a [`FakeReplica`]. It listens on the loopback interface until this is dropped.
+/// This datastore's etcd API on a [`FakeReplica`]. It listens on the loopback interface until this is dropped.
 pub struct EtcdApiServer {
     pub client: RawClient,
     pub replica: FakeReplica,
@@ -192,7 +193,7 @@ impl Drop for Etcd {
     }
 }
 
-/// A client that sends exactly the messages that it gets from the test.
+/// A gRPC client that sends the test's messages unmodified.
 #[derive(Clone)]
 pub struct RawClient(Channel);
 

@@ -1,4 +1,5 @@
-//! A model of the store that is simple enough to check by reading: it keeps a complete map for every revision for ever.
+//! A reference model of the MVCC store that is simple enough to verify by reading: it keeps a complete map forevery
+//! revision.
 
 use etcd_client::proto::*;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Random requests from a seed, valid and invalid ones.
+//! Generates random etcd requests from a seed, both valid and invalid.
 
 use super::Rng;
 use etcd_client::proto::*;
@@ -6,7 +6,7 @@ use etcd_client::proto::*;
 /// The keys are `a00` to `a11` and `b00` to `b11`, so each prefix has at most 12 keys.
 const KEYS_PER_PREFIX: u64 = 12;
 
-/// Makes requests. Most of them use revisions and leases that exist, so the test keeps these fields up to date.
+/// A request generator. Most requests use revisions and leases that exist, so the test keeps these fields up to date.
 pub struct Requests {
     pub rng: Rng,
     pub revision: i64,
@@ -79,7 +79,7 @@ impl Requests {
             request.sort_order = self.rng.below(3) as i32;
             request.sort_target = self.rng.below(5) as i32;
             // etcd's sort is stable only up to 12 keys. So the range has the keys of only one prefix, or keys with
-            // equal values could come in another order than from this store.
+            // equal values could come in another order than from this datastore.
             if request.sort_target != 0 {
                 (key, range_end) =
                     if self.rng.one_in(2) { (b"a".to_vec(), b"b".to_vec()) } else { (b"b".to_vec(), b"c".to_vec()) };
@@ -164,7 +164,7 @@ impl Requests {
     pub fn txn(&mut self) -> PbTxnRequest {
         let mut txn = self.nested_txn(0);
         // Avoids a panic of etcd. It happens when a transaction deletes a key and then puts it with `ignore_value` or
-        // `ignore_lease`. etcd refuses most such transactions, but overlooks a delete without an upper end.
+        // `ignore_lease`. etcd rejects most such transactions, but overlooks a delete without an upper end.
         if ops(&txn).any(|op| matches!(op, PbTxnOpRequest::RequestPut(put) if put.ignore_value || put.ignore_lease)) {
             narrow_open_deletes(&mut txn);
         }

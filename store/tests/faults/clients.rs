@@ -1,4 +1,5 @@
-//! Clients that read, write, compare and exchange, delete, and use leases. They record every call.
+//! The clients of the linearizability test. They read, write, compare-and-swap, delete and use leases, and record every
+//! call.
 
 use super::register::{Call, Op, Value};
 use crate::support::rng::Rng;
@@ -9,10 +10,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const KEYS: u64 = 6;
-/// A call without an answer after this time has an unknown outcome.
+/// A call without a response after this time has an unknown outcome.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// All calls and answers of the clients.
+/// All calls and responses of the clients.
 #[derive(Debug, Default)]
 pub struct History {
     pub calls: BTreeMap<String, Vec<Call>>,
@@ -20,9 +21,9 @@ pub struct History {
     pub acknowledged: Vec<(i64, String, u64)>,
     /// The results of all reads: revision, key, value. Serializable reads may be stale, so they are not in `calls`.
     pub seen: Vec<(i64, String, Value)>,
-    /// The time of each answer in µs, and the revision in its header.
+    /// The time of each response in µs, and the revision in its header.
     pub reached: Vec<(u64, i64)>,
-    /// The number of calls without an answer, whose outcome is unknown.
+    /// The number of calls without a response, whose outcome is unknown.
     pub unknown: u64,
 }
 
@@ -33,7 +34,7 @@ impl History {
         let mut responses = self.reached.clone();
         responses.sort_unstable();
 
-        // Only an answer with a higher revision than all answers before it adds information.
+        // Only a response with a higher revision than all responses before it adds information.
         let mut highest = 0;
         responses.retain(|(_, revision)| {
             let higher = *revision > highest;
@@ -62,7 +63,7 @@ fn value(kvs: &[etcd_client::KeyValue]) -> Value {
     kvs.first().map(|kv| kv.value_str().expect("text").parse().expect("a number"))
 }
 
-/// The answer to a call; `None` after an error or a timeout.
+/// The response to a call; `None` after an error or a timeout.
 async fn try_call<T>(call: impl Future<Output = Result<T, etcd_client::Error>>) -> Option<T> {
     tokio::time::timeout(CALL_TIMEOUT, call).await.ok()?.ok()
 }
@@ -132,7 +133,7 @@ impl Worker {
 
     async fn get(&mut self, member: &mut Client, key: &str) {
         let started_at = self.now_us();
-        // A read without an answer has no effect and shows nothing.
+        // A read without a response has no effect and shows nothing.
         if let Some(response) = try_call(member.get(key, None)).await {
             let seen = self.record_read(&response, key);
             self.record(key, started_at, true, Op::Get(seen));

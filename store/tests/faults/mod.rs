@@ -1,4 +1,5 @@
-//! Real processes under faults: their network, the clients, and the checks of what the clients have seen.
+//! Support code for the linearizability test: network fault injection, clients, and checkers for the recorded
+//! histories.
 
 pub mod clients;
 pub mod net;

@@ -1,4 +1,5 @@
-//! A bridge, and a network namespace for each member. They are in a namespace of the test and end with it.
+//! The network of the linearizability test: a bridge, and a network namespace for each member. They live inside the
+//! test's own namespace and are destroyed with it.
 
 use nix::sched::{CloneFlags, setns, unshare};
 use std::fs::File;

@@ -2,7 +2,7 @@
 //! results, with each call taking effect between its start and its end. It uses the search of Wing and Gong, with
 //! Lowe's cache of visited states.
 //!
-//! A *definite* call has certainly taken effect. A *maybe* call got no answer, so the order may leave it out.
+//! A *definite* call has certainly taken effect. A *maybe* call got no response, so the order may leave it out.
 //!
 //! This is our own implementation, because porcupine-rs 0.3.0 depends on criterion, regex and rand even as a library.
 //! It also does not support calls with an unknown outcome, which faults cause.
@@ -17,7 +17,7 @@ pub type Value = Option<u64>;
 pub enum Op {
     Get(Value),
     Put(u64),
-    /// A delete, and whether the key existed. Unknown without an answer.
+    /// A delete, and whether the key existed. Unknown without a response.
     Delete(Option<bool>),
     /// Writes the second value if the key has the first one. `Err` contains the value that the key had instead.
     Cas(u64, u64, Result<(), Value>),
@@ -30,7 +30,7 @@ pub enum Op {
 pub struct Call {
     pub client: usize,
     pub started_us: u64,
-    /// `u64::MAX` if there was no answer. The call may then take effect at any later time.
+    /// `u64::MAX` if there was no response. The call may then take effect at any later time.
     pub ended_us: u64,
     /// Whether the call may also never take effect.
     pub maybe: bool,

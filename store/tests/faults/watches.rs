@@ -78,8 +78,8 @@ fn event(event: &etcd_client::Event) -> Event {
     }
 }
 
-/// Watches one member after the other, from revision 2 on, which is the first write. Ends when it has everything up to
-/// the revision in `end` (0: not known yet), or at the time `until`.
+/// Watches one member after the other, from revision 2 on, which is the first write. Returns when it has everything up
+/// to the revision in `end` (0: not known yet), or at the time `until`.
 pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, until: Instant) -> Vec<Item> {
     let mut items = Vec::new();
     let mut seen_revision = 1;
@@ -130,7 +130,7 @@ pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, 
     items
 }
 
-/// Makes the checks is-create and prev-kv on the whole history: each event must match the ones before it.
+/// Runs the checks is-create and prev-kv on the whole history: each event must match the ones before it.
 pub fn check_history(history: &[Event]) -> Result<(), String> {
     let mut state: BTreeMap<&str, (Version, i64)> = BTreeMap::new();
     for event in history {
@@ -157,7 +157,7 @@ pub fn check_history(history: &[Event]) -> Result<(), String> {
     Ok(())
 }
 
-/// Makes the other seven checks, by comparing a watcher's messages with the whole history up to `end`.
+/// Runs the other seven checks, by comparing a watcher's messages with the whole history up to `end`.
 pub fn check(items: &[Item], scope: Scope, history: &[Event], end: i64) -> Result<(), String> {
     let due: Vec<&Event> = history.iter().filter(|event| scope.has(event)).collect();
     let mut next = 0;

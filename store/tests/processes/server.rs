@@ -1,4 +1,4 @@
-//! Real processes of the store. They end with the test.
+//! Runs real `minipod-store` processes for tests, and kills them when the test finishes.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use etcd_client::Client;
@@ -59,7 +59,7 @@ impl Server {
         self.child = Some(spawn_in(self.network.as_ref(), &mut command));
     }
 
-    /// Whether the process has ended by itself. It can be started again then.
+    /// Whether the process has exited on its own. If so, it can be started again.
     pub fn has_exited(&mut self) -> bool {
         let Some(child) = &mut self.child else { return true };
         let ended = child.try_wait().expect("wait").is_some();
@@ -75,7 +75,7 @@ impl Server {
         nix::sys::signal::kill(pid, signal).expect("signal");
     }
 
-    /// Starts the process and expects that it ends with an error. Returns its output.
+    /// Starts the process and expects it to exit with an error. Returns its output.
     pub fn start_refused(&self) -> String {
         let mut child =
             self.command().stderr(Stdio::piped()).stdout(Stdio::null()).spawn().expect("start minipod-store");
@@ -105,7 +105,7 @@ impl Server {
         }
     }
 
-    /// Sends SIGTERM and waits for the end. Returns how long that took.
+    /// Sends SIGTERM and waits for the process to exit. Returns how long that took.
     pub fn terminate(&mut self) -> Duration {
         let mut child = self.child.take().expect("it runs");
         let started_at = Instant::now();
@@ -125,7 +125,7 @@ impl Server {
         started_at.elapsed()
     }
 
-    /// A client, as soon as the server answers.
+    /// Waits until the server responds, and returns a client.
     pub async fn client(&self) -> Client {
         let endpoint = format!("http://{}", self.client);
         let deadline = Instant::now() + TEST_TIMEOUT;
@@ -153,7 +153,7 @@ impl Server {
         paths
     }
 
-    /// Writes seven keys below `prefix` again and again, until two snapshots have replaced the initial one.
+    /// Writes seven keys below `prefix` repeatedly, until two snapshots have replaced the initial one.
     pub async fn write_until_two_snapshots(&mut self, prefix: &str) {
         const INITIAL: &str = "0000000000000001-0000000000000001.snap";
         let mut client = self.client().await;

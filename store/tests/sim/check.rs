@@ -1,4 +1,4 @@
-//! The rules that must hold in every simulation.
+//! The invariants that must hold in every simulated Raft cluster.
 
 use super::machine::HashChain;
 use minipod_store::machine::Member;
@@ -15,7 +15,7 @@ struct ReplicaState {
     members: Vec<Member>,
 }
 
-/// Remembers the states of all replicas and the answers to all clients.
+/// Remembers the states of all replicas and the responses to all clients.
 #[derive(Debug, Default)]
 pub struct Checker {
     /// The state after each log index, from the first replica that was checked there.
@@ -91,7 +91,7 @@ impl Checker {
         }
     }
 
-    /// Notes that a client got an acknowledgement: its operation took effect at `index`.
+    /// Records that a client got an acknowledgement: its operation took effect at `index`.
     pub fn acknowledge(&mut self, operation: u64, index: u64) -> Result<(), String> {
         self.highest_acknowledged = self.highest_acknowledged.max(index);
         match self.acknowledged.insert(operation, index) {

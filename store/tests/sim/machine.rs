@@ -1,4 +1,4 @@
-//! A state machine whose state depends on the order of all its commands.
+//! The simulation's state machine: a hash chain, so that its state depends on the order of all commands.
 
 use bytes::Bytes;
 use minipod_store::machine::{CommandOutcome, Machine, RestoreError};

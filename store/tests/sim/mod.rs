@@ -1,5 +1,6 @@
-//! Simulates a cluster in one thread. Its disks are simulated. Its network loses, duplicates, delays and separates
-//! messages, its clocks drift, and its machines can stop at any write. One seed determines everything.
+//! A deterministic, single-threaded simulation of a datastore cluster with simulated disks. The network partitions, and
+//! drops, duplicates and delays messages. Clocks drift, and machines can crash at any write. One seed determines
+//! everything.
 
 pub mod check;
 pub mod machine;

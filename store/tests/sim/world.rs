@@ -1,8 +1,8 @@
-//! The simulated cluster: a queue of events with their times, the members with their disks, and the network between
+//! The simulated datastore cluster: a queue of timed events, the members with their disks, and the network between
 //! them.
 //!
-//! A run has a *storm*, with random faults, and then a *calm* without faults, in which the replicas must agree again. A
-//! *node* is the machine of one member. *Listed* members are those with which the cluster began.
+//! A run has a fault phase with random faults, followed by a fault-free recovery phase in which the replicas must
+//! converge. A *node* is the machine of one member. *Listed* members are those in the initial member list.
 
 use super::check::Checker;
 use super::machine::HashChain;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 const CLUSTER: u64 = 77;
 const DATA_DIR: &str = "/data";
-/// Simulated milliseconds: first with faults, then without.
+/// The durations of the two phases, in simulated milliseconds.
 const FAULT_PHASE_MS: u64 = 20_000;
 const RECOVERY_PHASE_MS: u64 = 60_000;
 
@@ -65,11 +65,11 @@ struct Node {
     waiting: Option<Waiting>,
 }
 
-/// The state of a node that asks the others. It asks one after the other, so that a disk can be lost between two
-/// answers of one round.
+/// The state of a node that is polling its peers. It queries them one at a time, so that a disk can be lost between two
+/// responses of one round.
 struct Waiting {
     record: DirectoryRecord,
-    /// The members that it still has to ask in this round.
+    /// The peers still to query in this round.
     peers_to_query: Vec<u64>,
     before: PeerStates,
     now: PeerStates,
@@ -113,7 +113,7 @@ pub struct World {
     lost: Option<u64>,
     /// The member that replaces the one in `lost`.
     successor: Option<u64>,
-    /// For members of the first list that were replaced: the member that now has their address.
+    /// For members of the initial member list that were replaced: the member that now has their address.
     at_address: BTreeMap<u64, u64>,
     injected_bug: Option<InjectedBug>,
     /// Whether the disks report a sync without making anything durable.
@@ -126,7 +126,7 @@ fn member(id: u64) -> Member {
     Member { id, name: format!("m{id}"), peer_urls: vec![format!("http://m{id}")], ..Member::default() }
 }
 
-/// Runs one seed. An error describes the violated rule.
+/// Runs one seed. An error describes the violated invariant.
 pub fn run(seed: u64, injected_bug: Option<InjectedBug>, lying_disks: bool) -> Result<SimStats, String> {
     let mut world = World::new(seed, injected_bug, lying_disks);
     world.run()
@@ -137,7 +137,7 @@ fn disk_failed(error: &str) -> bool {
     error.contains("input/output") || error.contains("no storage space")
 }
 
-/// The other members of the list with which a member began.
+/// The peers in a member's initial member list.
 fn others(boot: &BootMode, me: u64) -> Vec<u64> {
     match boot {
         BootMode::Members(members) => members.iter().map(|member| member.id).filter(|id| *id != me).collect(),
@@ -157,7 +157,7 @@ fn empty_directory(node: &Node, id: u64, number: u64) -> Result<Option<Directory
     Ok((!has_begun).then_some(record))
 }
 
-/// The answer of a node to the member `asking`, whose directory is empty; `None` if the node is down.
+/// The state that a node reports to the member `requester`, whose directory is empty; `None` if the node is down.
 fn peer_state(node: &Node, requester: u64) -> Option<PeerState> {
     if let Some(waiting) = &node.waiting {
         return Some(PeerState::Waiting(waiting.record.number));
@@ -389,7 +389,7 @@ impl World {
                 self.schedule(1, Event::Tick { node: id, incarnation });
                 Ok(())
             }
-            // Another crash may come while the start repairs the effects of the last one.
+            // Another crash may happen during recovery from the previous one.
             Err(error) if node.disk.is_stopped() || disk_failed(&error.to_string()) => {
                 self.power_off(id);
                 Ok(())
@@ -398,7 +398,7 @@ impl World {
         }
     }
 
-    /// A member with an empty directory asks the next one of the others. When it has asked all of them, it decides.
+    /// A member with an empty directory queries its next peer, and decides how to start once it has queried them all.
     fn query_peer(&mut self, id: u64, incarnation: u64) -> Result<(), String> {
         let wait = 1 + self.rng.below(150);
         let is_lost = self.rng.chance(self.loss_per_mille);
@@ -430,13 +430,14 @@ impl World {
                     self.power_off(id);
                     return Ok(());
                 }
-                // If this member's disk was lost, that happened before the cluster began. So it needs no replacement.
+                // If this member's disk was lost, that happened before the cluster was bootstrapped. So it needs no
+                // replacement.
                 self.lost = self.lost.filter(|lost| *lost != id);
                 return self.start(id);
             }
             FirstStartDecision::Replace => {
-                // The cluster has not begun with this directory of the member. So the member is replaced, even if its
-                // present disk was never lost.
+                // This is not one of the cluster's initial directories. So the member is replaced, even if its current
+                // disk was never lost.
                 self.lost = Some(id);
                 self.schedule(wait, Event::Replace);
             }
@@ -445,8 +446,7 @@ impl World {
         Ok(())
     }
 
-    /// Replaces the member whose disk was lost: the leader removes it, adds another one as a learner, and gives that
-    /// one a vote.
+    /// Replaces the member whose disk was lost: the leader removes it, adds another one as a learner, and promotes it.
     fn replace(&mut self) -> Result<(), String> {
         let Some(lost) = self.lost else { return Ok(()) };
         let wait = 100 + self.rng.below(400);
@@ -498,8 +498,8 @@ impl World {
             (node.disk, node.core, node.waiting) = (disk, None, None);
             self.schedule(wait, Event::Start { node: id });
         } else {
-            // This member has joined later, so the others know no directory of it from the cluster's first start. It is
-            // replaced at once.
+            // This member joined later, so it has no entry among the cluster's initial directories. It is replaced
+            // immediately.
             self.nodes.remove(&id);
             self.schedule(wait, Event::Replace);
         }
@@ -588,7 +588,8 @@ impl World {
         let job = core.snapshot_job();
         let incarnation = node.incarnation;
 
-        // If the disk has failed, the messages and answers from before the error are still sent, as in a real process.
+        // If the disk has failed, the messages and responses from before the error are still sent, as in a real
+        // process.
         for message in out.messages {
             self.send(message);
         }
@@ -602,7 +603,7 @@ impl World {
                 self.power_off(id);
                 return Ok(());
             }
-            // The process ends after a disk error. The disk may work again later.
+            // The process exits after a disk error. The disk may work again later.
             Err(error) if disk_failed(&error) => {
                 self.power_off(id);
                 return Ok(());

@@ -1,4 +1,4 @@
-//! A disk in memory. After a crash it has lost or torn unsynced writes, and it fails when a test wants it to.
+//! A simulated in-memory disk. A crash loses or tears unsynced writes, and tests can inject I/O failures.
 
 use super::rng::Rng;
 use minipod_store::disk::{Disk, DiskError, DiskFile, Result};
@@ -21,7 +21,7 @@ pub enum Fault {
     Io,
 }
 
-/// A file's content as programs see it, its content after the last sync, and the writes since then.
+/// A file's content as readers see it, its content after the last sync, and the writes since then.
 #[derive(Debug, Default)]
 struct Inode {
     data: Vec<u8>,
@@ -136,7 +136,7 @@ impl SimDisk {
         state.inodes[inode].data.clone()
     }
 
-    /// Replaces the content of a file, to simulate damage or a mistake.
+    /// Replaces the content of a file, to simulate corruption or a mistake.
     pub fn replace(&self, path: &Path, bytes: Vec<u8>) {
         let mut state = self.lock();
         let inode = *state.names.get(path).expect("the file is there");
@@ -144,7 +144,7 @@ impl SimDisk {
         (inode.data, inode.durable) = (bytes.clone(), bytes);
     }
 
-    /// A separate disk with the present content of this one. On the copy, all of it is durable.
+    /// A separate disk with the current content of this one. On the copy, all of it is durable.
     pub fn copy(&self) -> Self {
         let state = self.lock();
         let inodes = state

@@ -1,4 +1,4 @@
-//! Shared code of the store's tests.
+//! A simulated disk and a seeded random number generator for the datastore's tests.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 pub mod disk;

@@ -1,5 +1,5 @@
-//! Measures how many events a second a server sends to its watchers. All watchers watch the same keys, each on its own
-//! stream, while eight clients write these keys. A slice is one short measurement of one server.
+//! Benchmarks watch fan-out: the events per second that a server delivers. All watchers watch the same keys, each on
+//! its own stream, while eight clients write these keys. A slice is one short measurement of one server.
 
 use super::grpc::{Connection, Fields, Stream};
 use super::load::put_message;

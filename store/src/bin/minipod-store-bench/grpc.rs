@@ -1,5 +1,5 @@
-//! A gRPC client that does only what the measurement needs, so that its own costs are small. Callers encode the
-//! requests themselves, the fields of a response are read without a copy, and everything runs on one thread.
+//! A minimal gRPC client that keeps the benchmark's own overhead low. Callers encode requests themselves, response
+//! fields are read without copying, and everything runs on one thread.
 
 use super::Error;
 use bytes::{Buf, BufMut, Bytes, BytesMut};

@@ -1,5 +1,5 @@
-//! The clients that send reads and writes. Each client has one request in flight at a time. A slice is one short
-//! measurement of one server.
+//! The benchmark's load generator: clients that send reads and writes. Each client has one request in flight at a time.
+//! A slice is one short measurement of one server.
 //!
 //! Messages are encoded by hand, with the field numbers of etcd's rpc.proto.
 
@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Sixteen clients share a connection, as in a busy program.
+/// Sixteen clients share a connection, as in a busy application.
 const CLIENTS_PER_CONNECTION: usize = 16;
 /// The number of keys that all clients share.
 pub const KEYS: u64 = 10_000;
@@ -55,7 +55,7 @@ impl Workload {
 /// The results of one slice.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LoadResult {
-    /// Operations a second.
+    /// Operations per second.
     pub ops_s: f64,
     /// The median latency, in ms.
     pub p50_ms: f64,

@@ -1,8 +1,8 @@
-//! Compares the store with etcd. A measurement consists of short slices in which the two servers take turns, so that
-//! other load on the machine affects both. Both servers get the same requests, use the same disk and sync every write.
-//! The output has `key value` lines with medians over the slices. Keys for etcd begin with `etcd_`, and keys for three
-//! replicas with `three_`. `ratio_…` is the store's operations a second divided by etcd's, as the median of the slices'
-//! ratios.
+//! Benchmarks minipod's datastore against etcd. A measurement consists of short slices in which the two servers take
+//! turns, so that other load on the machine affects both. Both servers get the same requests, use the same disk and
+//! sync every write. The output has `key value` lines with medians over the slices. Keys for etcd begin with `etcd_`,
+//! and keys for three replicas with `three_`. `ratio_…` is the datastore's operations per second divided by etcd's, as
+//! the median of the slices' ratios.
 //!
 //! The clients run on the same machine, so they take CPU time away from the servers. To take as little as possible, all
 //! clients share one thread and work without a gRPC library. `generator_core_percent` is the largest share of a core
@@ -25,13 +25,13 @@ use std::time::Duration;
 #[derive(Debug, Parser)]
 #[command(version, about)]
 struct Args {
-    /// The directory in which to create the data directories. Other files in it stay.
+    /// Parent directory for the data directories. Other files in it are left untouched.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// The etcd program; empty to measure only the store.
+    /// Path of the etcd binary; empty to measure only minipod-store.
     #[arg(long, default_value = "/usr/bin/etcd")]
     etcd: String,
-    /// The store's program. Default: minipod-store beside this one.
+    /// Path of the minipod-store binary. Default: next to this binary.
     #[arg(long)]
     store: Option<PathBuf>,
     /// Numbers of simultaneous clients. Each gets its own measurement.
@@ -43,24 +43,23 @@ struct Args {
     /// Numbers of replicas, 1 or 3. Everything is measured again for each number.
     #[arg(long, value_delimiter = ',', default_value = "1,3", value_parser = parse_replicas)]
     replicas: Vec<usize>,
-    /// Seconds for each figure of each server.
+    /// Duration of each measurement per server, in seconds.
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// The number of slices into which these seconds are divided.
+    /// Number of time slices per measurement. The servers take turns, one slice at a time.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     slices: u32,
     /// The size of a value, in bytes.
     #[arg(long, default_value_t = 1_024)]
     value_bytes: usize,
-    /// How many keys the store has when its memory is measured. The result is extrapolated to a million keys, so
-    /// 1000000 is exact.
+    /// Number of keys for the memory measurement. The result is extrapolated to a million keys, so 1000000 is exact.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     memory_keys: u64,
-    /// How many keys the store has when its start is measured. A million keys of 1 KiB are a gigabyte.
+    /// Number of keys for the startup time measurement. A million keys of 1 KiB take a gigabyte.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     start_keys: u64,
-    /// The measurements to make. "state" is memory, and latency while a snapshot is read. "start" is the time that a
-    /// killed server with much data needs to start again.
+    /// Workloads to run. "state" measures memory usage, and latency during a snapshot download. "start" measures the
+    /// restart time of a killed server with a large data set.
     #[arg(long, value_delimiter = ',', default_value = "put,cas,get,range,watch,state", value_parser = ["put", "cas", "get", "range", "watch", "state", "start"])]
     workloads: Vec<String>,
     /// Take only about a minute: 16 and 64 clients, 100 watchers, one replica, short slices, few keys.

@@ -1,5 +1,5 @@
-//! Starts the store and etcd, with one or three processes each, on the same disk. Also restarts them, and measures
-//! their CPU time, memory and disk usage.
+//! Manages the benchmarked servers: minipod-store and etcd, with one or three processes each, on the same disk. Starts
+//! and restarts them, and measures their CPU time, memory and disk usage.
 
 use super::grpc::{Connection, Fields, header};
 use super::{Args, Error};
@@ -50,7 +50,7 @@ fn bytes_below(dir: &Path) -> std::io::Result<u64> {
 
 impl Drop for ServerProcess {
     fn drop(&mut self) {
-        // Errors are ignored: the server may have ended by itself, and leftover files do no harm.
+        // Errors are ignored: the server may have already exited, and leftover files do no harm.
         let _ = self.child.kill();
         let _ = self.child.wait();
         let _ = std::fs::remove_dir_all(&self.dir);
@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     /// Kills all processes and starts them again with their old data. Returns the time until one of them is the leader
-    /// and has answered a linearizable read.
+    /// and has served a linearizable read.
     pub async fn restart(&mut self) -> Result<Duration, Error> {
         for server in &mut self.running {
             server.child.kill()?;
@@ -112,7 +112,7 @@ impl Cluster {
         }
 
         self.wait_for_leader(Duration::from_millis(10)).await?;
-        // A server answers a linearizable read only after it has applied all earlier writes. The request reads the key
+        // A server serves a linearizable read only after it has applied all earlier writes. The request reads the key
         // "-", which need not exist.
         let connection = Connection::open(self.leader).await?;
         connection.method("/etcdserverpb.KV/Range")?.call(&[10, 1, b'-']).await?;

@@ -68,7 +68,7 @@ async fn wait_for_stable_memory(cluster: &Cluster) {
 }
 
 /// Records the memory that the keys need, scaled to a million keys and without the memory of an empty server. One
-/// figure has all resident memory, the other only the anonymous part (not backed by a file).
+/// measurement covers all resident memory, the other only the anonymous part (not backed by a file).
 fn record_memory(
     args: &Args,
     kind: ServerKind,
