@@ -377,7 +377,7 @@ async fn a_snapshot_over_the_wire_is_the_state() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_says_so() {
+async fn unsupported_methods_return_unimplemented() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     for path in [
         "/etcdserverpb.Auth/AuthEnable",
