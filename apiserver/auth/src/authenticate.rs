@@ -1,4 +1,5 @@
-//! Finds the user of a request: by certificate or bearer token, and then by the headers for impersonation.
+//! Authentication: identifies the user of a request by client certificate or bearer token, and parses the impersonation
+//! headers.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ const NO_CREDENTIALS: &str =
 
 impl AccessControl {
     /// Finds the user by the connection's certificate, or else by the request's bearer token. Records the certificate
-    /// or the token's objects in `recheck_inputs`, so that a long call can check them again.
+    /// or the token's objects in `recheck_inputs`, so that a long-running call can check them again.
     pub(super) async fn authenticate(
         &self,
         credentials: &PeerCredentials,
@@ -44,8 +45,8 @@ impl AccessControl {
                 Err(refusal)
             }
             PeerCredentials::Certificate(certificate) => {
-                // Administrators skip these checks, which need data from the store: they must be able to log in and
-                // repair a store that is down.
+                // Administrators skip these checks, which need data from the datastore: they must be able to
+                // authenticate and repair a datastore that is down.
                 if !certificate.user.is_in(MASTERS) {
                     let is_node = certificate.user.node_name().is_some();
                     self.roles
@@ -77,8 +78,8 @@ impl AccessControl {
         }
     }
 
-    /// The answer to a request for `/version` with an invalid token. The path needs no login, but clients use it to try
-    /// theirs.
+    /// The error response for a `/version` request with an invalid token. The path requires no authentication, but
+    /// clients use it to test their credentials.
     pub(super) async fn reject_version_request(&self, head: &Parts) -> Option<HttpResponse> {
         let credentials = &head.extensions.get::<Peer>()?.credentials;
         bearer_token(head.headers.get(AUTHORIZATION)?.to_str().ok()?)?;
@@ -104,7 +105,7 @@ fn bearer_token(header: &str) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim_start())
 }
 
-/// The user that a request wants to act as, and the rights that this needs; `None` without impersonation headers.
+/// The user that a request wants to act as, and the permissions that this needs; `None` without impersonation headers.
 pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Permission>)>, Status> {
     let names = header_values(headers, IMPERSONATE_USER)?;
     let groups = header_values(headers, IMPERSONATE_GROUP)?;
@@ -133,7 +134,8 @@ pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Per
     Ok(Some((user, permissions)))
 }
 
-/// Gives an impersonated user the uid and the extra facts from the headers. Returns the rights that this needs.
+/// Gives an impersonated user the uid and the extra user info from the headers. Returns the permissions that this
+/// needs.
 fn impersonate_details(headers: &HeaderMap, user: &mut User) -> Result<Vec<Permission>, Status> {
     let permission = |resource: String, name: &str| Permission {
         resource,

@@ -1,4 +1,4 @@
-//! Decides whether a user has a right: by the roles, and for a node also by the pods that it runs.
+//! Authorization: decides whether a user has a permission, based on RBAC and, for a node, on the pods that it runs.
 
 use minipod_identity::{
     User,
@@ -10,11 +10,11 @@ use tonic::Status;
 use crate::{AccessControl, permissions::Permission};
 
 impl AccessControl {
-    /// Checks that a user has all these rights.
+    /// Checks that a user has all these permissions.
     ///
     /// # Errors
-    /// PERMISSION_DENIED for the first missing right; the message names a role that would grant it. An empty `rights`
-    /// is refused too.
+    /// PERMISSION_DENIED for the first missing permission; the message names a role that would grant it. An empty
+    /// `permissions` is refused too.
     pub fn check(&self, user: &User, permissions: &[Permission]) -> Result<(), Status> {
         if permissions.is_empty() {
             return Err(Status::permission_denied("the request names no object, so no role allows it"));

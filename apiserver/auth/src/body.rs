@@ -1,4 +1,5 @@
-//! Reads the first message of a gRPC request, and puts it back.
+//! Peeks at the first message of a gRPC request so that it can be authorized, and leaves the body intact for the
+//! service.
 
 use std::{
     future::poll_fn,
@@ -100,7 +101,7 @@ impl http_body::Body for Replay {
 mod tests {
     use super::*;
 
-    /// A body that arrives in these pieces.
+    /// A body that arrives in these chunks.
     struct Chunks(Vec<Bytes>);
 
     impl http_body::Body for Chunks {

@@ -1,4 +1,5 @@
-//! The other end of a connection, and its login.
+//! Who is calling the API server: the peer of a connection with its credentials, and the authenticated caller of a
+//! request.
 
 use std::{net::SocketAddr, sync::Arc, time::SystemTime};
 
@@ -10,18 +11,18 @@ use minipod_identity::{
 use rustls::pki_types::CertificateDer;
 use tonic::Status;
 
-/// The login that belongs to the connection itself. In addition, each request can carry a bearer token.
+/// The credentials of the connection itself. Each request can also carry a bearer token.
 #[derive(Debug, Clone)]
 pub enum PeerCredentials {
-    /// The port without TLS has admitted the client, which therefore has all rights. That port admits root on this
-    /// machine, or everybody if the operator has named its address.
+    /// The plaintext port admitted the client, which therefore has all permissions. That port admits root on this
+    /// machine, or everybody if the operator set its address explicitly.
     Root,
-    /// The client has shown a valid certificate.
+    /// The client presented a valid certificate.
     Certificate(Arc<Certificate>),
-    /// The client has shown a certificate of the cluster's CA that has expired or is not valid yet. At most, the
-    /// client may renew it.
+    /// The client presented a certificate of the cluster's CA that has expired or is not valid yet. At most, the client
+    /// may renew it.
     Outdated(Arc<Certificate>, ClientCertificateError),
-    /// The client has shown no certificate.
+    /// The client presented no certificate.
     None,
     /// The client has connected to the secure port without TLS, and is refused.
     WithoutTls,
@@ -30,7 +31,7 @@ pub enum PeerCredentials {
 }
 
 impl PeerCredentials {
-    /// The login of a client that has proved in the TLS handshake that it has the key of the first certificate.
+    /// The credentials of a client that has proved in the TLS handshake that it has the key of the first certificate.
     pub(crate) fn of(clients: &ClientCertificates, shown: &[CertificateDer<'_>], now: SystemTime) -> PeerCredentials {
         let Some(own) = shown.first() else { return PeerCredentials::None };
         let refusal = match clients.check(shown, now) {
@@ -62,7 +63,7 @@ impl PeerCredentials {
 pub struct Peer {
     /// The address of the client.
     pub address: Option<SocketAddr>,
-    /// The client's login.
+    /// The client's credentials.
     pub credentials: PeerCredentials,
 }
 
@@ -74,13 +75,14 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// A caller with all rights. It stands for clients of the port without TLS, and for requests from this process.
+    /// A caller with all permissions. It stands for clients of the port without TLS, and for requests from this
+    /// process.
     #[must_use]
     pub fn root() -> Caller {
         Caller { user: Arc::new(User::new("system:admin", [MASTERS.to_owned()])) }
     }
 
-    /// The caller of a request. Requests that did not come through the guard come from this process.
+    /// The caller of a request. Requests that did not come through the auth middleware come from this process.
     #[must_use]
     pub fn of<T>(request: &tonic::Request<T>) -> Caller {
         request.extensions().get::<Caller>().cloned().unwrap_or_else(Caller::root)

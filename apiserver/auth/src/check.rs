@@ -1,5 +1,5 @@
-//! The checks of one request, in their order: the login, impersonation, and the rights that [`super::permissions`] lists for
-//! the call.
+//! The checks that the API server's auth middleware runs for one request, in order: authentication, impersonation, and
+//! the permissions that [`super::permissions`] lists for the call.
 
 use std::sync::Arc;
 
@@ -20,25 +20,25 @@ use crate::{
     recheck::{Recheck, RecheckInputs},
 };
 
-/// The checks of one request, and their findings. The audit log reads the findings, also after a refusal.
+/// The checks of one request, and their results. The audit log reads the results even if the request is rejected.
 #[derive(Default)]
 pub(super) struct AuthCheck {
-    /// Whether the server has an audit log. The log needs `rights` even for an administrator, whose rights are not
-    /// checked.
+    /// Whether the server has an audit log. The log needs `permissions` even for an administrator, who skips
+    /// authorization.
     pub is_audited: bool,
-    /// The user who has logged in.
+    /// The authenticated user.
     pub user: Option<Arc<User>>,
     /// The user that the caller wants to act as.
     pub impersonated: Option<Arc<User>>,
     /// The mode that has allowed a constrained impersonation.
     pub impersonation_mode: Option<Mode>,
-    /// The rights that the request needs.
+    /// The permissions that the request needs.
     pub permissions: Vec<Permission>,
     /// The first message of the request, if a check has read it.
     pub message: Bytes,
     /// The parsed call, if the request uses Kubernetes' HTTP API and is about objects.
     pub call: Option<ResourceRequest>,
-    /// The facts that must stay true during a long call.
+    /// What must remain valid during a long-running call.
     pub recheck_inputs: RecheckInputs,
 }
 
@@ -101,9 +101,9 @@ impl AuthCheck {
         Ok(caller)
     }
 
-    /// The checks to repeat while an admitted call runs. `None` for a short call, and if neither rights nor a token
-    /// were checked, as for an administrator or a node's session. The service itself ends the session of a deleted
-    /// node.
+    /// The checks to repeat while an admitted call runs. `None` for a short call, and if neither permissions nor a
+    /// token were checked, as for an administrator or a node's session. The service itself closes the session of a
+    /// deleted node.
     pub fn recheck(&mut self, access: &Arc<AccessControl>, head: &Parts, caller: &Caller) -> Option<Recheck> {
         if !self.call.as_ref().map_or_else(|| is_long_running(head.uri.path()), ResourceRequest::is_long) {
             return None;
@@ -118,7 +118,7 @@ impl AuthCheck {
         .then(|| Recheck(Arc::clone(access), Arc::new(recheck_inputs)))
     }
 
-    /// The user to authorize: the impersonated user if there is one, and otherwise the user who has logged in.
+    /// The user to authorize: the impersonated user if there is one, and otherwise the authenticated user.
     async fn find_user(
         &mut self,
         access: &AccessControl,
@@ -135,8 +135,8 @@ impl AuthCheck {
         Box::pin(self.impersonate(access, (user, other, permissions), head, body)).await
     }
 
-    /// Checks that `user` may make this request as `other`: in a constrained mode, or else by `rights`, which have the
-    /// verb `impersonate`. Returns the user to authorize.
+    /// Checks that `user` may make this request as `other`: in a constrained mode, or else by `permissions`, which have
+    /// the verb `impersonate`. Returns the user to authorize.
     async fn impersonate(
         &mut self,
         access: &AccessControl,
@@ -165,7 +165,8 @@ impl AuthCheck {
         }
 
         if let Err(wide) = access.check(&user, &permissions) {
-            // If the user has a part of the narrow rights, the refusal names the missing one, and not the wide right.
+            // If the user has some of the constrained permissions, the error names the missing one rather than the
+            // broad `impersonate` permission.
             if refusal.is_none() && !denied.is_empty() {
                 let action = self.action(head, body).await.ok().flatten();
                 let nearest = denied.iter().find(|assumed| assumed.is_partly_allowed(access, &user, action.as_ref()));
@@ -178,7 +179,7 @@ impl AuthCheck {
         Ok(other)
     }
 
-    /// The work of a request; `None` if constrained impersonation cannot allow the request.
+    /// What the request does; `None` if constrained impersonation cannot allow it.
     async fn action(&mut self, head: &Parts, body: &mut Body) -> Result<Option<Action>, Status> {
         let needed = requirement_of(head.uri.path());
         let Some(AccessRequirement::Permissions(read)) = needed else { return Ok(Action::of_head(needed, head)) };
@@ -226,8 +227,9 @@ impl AuthCheck {
     }
 }
 
-/// Checks that the user may read the one custom resource of a list in another way too. In earlier releases, a rule with
-/// `list` and a name allowed nothing here, and an upgrade must not show an object to further users.
+/// For a list that selects one custom resource by name, checks that the user may also read that object some other way.
+/// In earlier releases, a rule with `list` and a name allowed nothing here, and an upgrade must not expose an object to
+/// additional users.
 fn check_named_list(access: &AccessControl, user: &User, list: Permission) -> Result<(), Status> {
     let others = [Permission { verb: "watch", ..list.clone() }, Permission { name: String::new(), ..list.clone() }];
     if others.into_iter().any(|permission| access.check(user, &[permission]).is_ok()) {

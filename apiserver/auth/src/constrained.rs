@@ -1,7 +1,7 @@
 //! Constrained impersonation (KEP-5284): a user may act as somebody else in chosen requests only.
 //!
-//! The user needs two rights of one [`Mode`]: one for the identity, and one for the request. The other identity must
-//! have the right for the request too, which `admit.rs` checks as for any caller.
+//! The user needs two permissions of one [`Mode`]: one for the identity, and one for the request. The other identity
+//! must have the permission for the request too, which `check.rs` checks as for any caller.
 
 use std::sync::Arc;
 
@@ -24,20 +24,20 @@ use crate::{
     reviews::Review,
 };
 
-/// The extra fact of a token that names the node of its pod.
+/// The key in a token's extra user info that holds the node name of its pod.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
-/// An identity that a user wants to take in one mode.
+/// An identity that a user wants to assume in one impersonation mode.
 pub(super) struct AssumedIdentity {
     pub mode: Mode,
     /// The user that the request is made as.
     pub user: Arc<User>,
-    /// The rights that the identity needs.
+    /// The permissions that the identity needs.
     pub permissions: Vec<Permission>,
 }
 
-/// The modes that fit an impersonation, the narrowest first. `rights` are those that the verb `impersonate` would need
-/// for `wanted`: one for the name, and then one for each further header.
+/// The modes that fit an impersonation, the narrowest first. `permissions` are those that the verb `impersonate` would
+/// need for `wanted`: one for the name, and then one for each additional header.
 pub(super) fn candidate_identities(
     requester: &User,
     wanted: &Arc<User>,
@@ -83,7 +83,7 @@ pub(super) fn candidate_identities(
     is_allowed.then(|| with_same_names(Mode::UserInfo)).into_iter().collect()
 }
 
-/// Whether the key of an extra fact is like `example.com/scopes`.
+/// Whether an extra user info key has a domain prefix, like `example.com/scopes`.
 fn is_key_of_a_domain(key: &str) -> bool {
     let is_of_path = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "/-._~%!$&'()*+,;=:".contains(c);
     key.split_once('/').is_some_and(|(domain, path)| {
@@ -91,17 +91,17 @@ fn is_key_of_a_domain(key: &str) -> bool {
     })
 }
 
-/// The work of a request, in the terms of roles.
+/// What a request does, in RBAC terms.
 pub(super) enum Action {
-    /// The request needs these rights. It needs none if every caller gets the same answer.
+    /// The request needs these permissions. It needs none if every caller gets the same response.
     Objects(Vec<Permission>),
     /// The request is for a path that names no object.
     Path { verb: String, path: String },
 }
 
 impl Action {
-    /// The action of a request whose head says it all. `None` if the rights are in the first message, and for the calls
-    /// of nodes and API servers: no role describes these, so no role can constrain them.
+    /// The action of a request if its method, URL and headers determine it. `None` if the permissions are in the first
+    /// message, and for the calls of nodes and API servers: no role describes these, so no role can constrain them.
     pub fn of_head(needed: Option<AccessRequirement>, head: &Parts) -> Option<Action> {
         let path = head.uri.path();
         let of_path = || Action::Path { verb: head.method.as_str().to_ascii_lowercase(), path: path.to_owned() };
@@ -114,7 +114,7 @@ impl Action {
             (Some(AccessRequirement::Authentication), true) => match path {
                 "/minipod.v1.Identities/WhoAmI" => of_review(Review::SelfSubject),
                 "/minipod.v1.Identities/CanI" => of_review(Review::SelfSubjectAccess),
-                // The answer tells of objects of many kinds.
+                // The response covers objects of many kinds.
                 "/minipod.v1.Problems/List" => Action::Objects(vec![Permission::new("list", "*", "*")]),
                 _ => Action::Objects(Vec::new()),
             },
@@ -123,16 +123,16 @@ impl Action {
     }
 }
 
-/// The facts because of which a constrained impersonation is allowed.
+/// The grounds on which a constrained impersonation was allowed.
 pub(super) struct Constraint {
-    /// The user who has logged in.
+    /// The authenticated user.
     pub requester: Arc<User>,
     pub assumed: AssumedIdentity,
     pub action: Arc<Action>,
 }
 
 impl Constraint {
-    /// Checks the requester's rights for the identity and for the action.
+    /// Checks the requester's permissions for the identity and for the action.
     pub fn check(&self, access: &AccessControl) -> Result<(), Status> {
         access.check(&self.requester, &self.assumed.permissions)?;
         self.action.check(access, &self.requester, self.assumed.mode)
@@ -140,7 +140,7 @@ impl Constraint {
 }
 
 impl AssumedIdentity {
-    /// Whether a user has a part of the rights of this mode: that for the name, or that for the action.
+    /// Whether a user has one of this mode's permissions: the one for the user name, or the one for the action.
     pub fn is_partly_allowed(&self, access: &AccessControl, user: &User, action: Option<&Action>) -> bool {
         self.permissions.first().is_some_and(|name| access.check(user, std::slice::from_ref(name)).is_ok())
             || action.is_some_and(|action| action.has_permissions() && action.check(access, user, self.mode).is_ok())

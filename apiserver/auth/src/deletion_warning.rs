@@ -1,14 +1,14 @@
 //! Warns a user who deletes a role, a binding or a node that a finalizer keeps.
 //!
-//! As in Kubernetes, such a role or binding grants its rights until it is gone: operators put finalizers on their own
-//! bindings, so that they can clean up. A node keeps its login, so that a controller can drain it first.
+//! As in Kubernetes, such a role or binding grants its permissions until it is gone: operators put finalizers on their
+//! own bindings, so that they can clean up. A node keeps its credentials, so that a controller can drain it first.
 
 use minipod_apiserver_http::notes;
 use minipod_proto::{Kind, v1::DeleteResponse};
 
 use crate::roles;
 
-/// Adds a warning to the answer if the deleted object still grants rights.
+/// Adds a warning to the response if the deleted object still grants permissions.
 pub fn warn(deleted: &DeleteResponse) {
     notes::add(|notes| notes.warnings.extend(warning(deleted)));
 }

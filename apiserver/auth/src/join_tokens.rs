@@ -1,4 +1,4 @@
-//! The tokens with which machines join the cluster. The store has only a hash of each secret.
+//! The tokens with which machines join the cluster. The datastore has only a hash of each secret.
 
 use minipod_identity::{join::BootstrapToken, token::is_from_future};
 use prost::Message;
@@ -52,7 +52,7 @@ impl Daemon {
     }
 }
 
-/// A token in the store.
+/// A token in the datastore.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TokenRecord {
     /// SHA-256 of the secret.

@@ -1,9 +1,21 @@
-//! Finds the user of each request, and checks the rights of that user.
+//! Authentication, authorization and auditing for the API server.
 //!
-//! Every connection comes through a [`listener`], which finds the login of the connection. Every request then passes the
-//! [`middleware`], which finds the user and asks the roles ([`minipod_identity::rbac`]) for the rights that [`permissions`] lists.
-//! `admit.rs` has these checks in their order. Services find the [`Caller`] in the request. The [`audit`] log gets each
-//! request with its outcome. `recheck.rs` ends a long call whose caller has lost its rights.
+//! A connection arrives through a [`listener`], which determines the peer's credentials. Each request then passes the
+//! [`middleware`], which authenticates the user and checks with RBAC ([`minipod_identity::rbac`]) that they have the
+//! [`permissions`] for the call. Services find the resulting [`Caller`] in the request.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `check`, `body` | the checks of one request, in order; peeking at its first gRPC message |
+//! | `authenticate`, `tokens`, `oidc` | client certificates, service account tokens, OpenID Connect |
+//! | `authorize`, `roles`, `constrained` | RBAC, node authorization, constrained impersonation |
+//! | `join_tokens`, `node_certificates` | the credentials of machines |
+//! | `plaintext_listener` | who may use the port without TLS |
+//! | `recheck` | terminates a long-running call whose caller has lost access |
+//! | `reviews`, `node_endpoints` | access checks on behalf of other services and of nodes |
+//! | `public_endpoints` | version, health and token keys |
+//! | `deletion_warning` | warns when a deleted object still grants access |
+//! | [`audit`], `request_metrics` | record each request with its outcome |
 #![forbid(unsafe_code)]
 
 pub mod audit;
@@ -49,7 +61,7 @@ impl FlagError {
     }
 }
 
-/// Decides who may do what.
+/// The state needed to authenticate and authorize requests.
 pub struct AccessControl {
     cache: Arc<Cache>,
     pki: PkiSlot,

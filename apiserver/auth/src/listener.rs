@@ -1,8 +1,7 @@
-//! Accepts connections, and finds out who is at the other end.
+//! The API server's listeners: they accept connections and determine the peer's credentials.
 //!
-//! A *door* is a listening port. The secure port speaks TLS. The plain port has no TLS and exists for programs of
-//! version 0.1.0, see [`PlaintextAccess`]. A refused client keeps its connection, so that its requests get an error with the
-//! reason.
+//! The secure port speaks TLS. The plaintext port exists for clients of version 0.1.0, see [`PlaintextAccess`]. A
+//! rejected client keeps its connection, so that its requests get an error with the reason.
 
 use std::{
     io,
@@ -29,25 +28,25 @@ use crate::plaintext_listener;
 
 /// Time limit for the TLS handshake of a client.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection with an outdated certificate lasts this long, which is enough for a refusal or a renewal.
+/// How long a connection with an expired or not yet valid certificate stays open: enough to reject or renew it.
 const OUTDATED_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
-/// Pause after a failed `accept`. The usual cause is that the process has too many open files.
+/// Delay after a failed `accept`. The usual cause is that the process has too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Maximum number of accepted connections that wait for the server to take them.
 const ACCEPT_QUEUE_LENGTH: usize = 64;
 /// The first byte of every TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// The clients that the plain port accepts.
+/// The clients that the plaintext port accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlaintextAccess {
     /// Processes of this machine that run as root and are not in a pod. This is the rule for the default address.
     LocalRoot,
-    /// Everybody who can reach the port. This is the rule for an address that the operator has named.
+    /// Everybody who can reach the port. This is the rule for an address that the operator set explicitly.
     Everybody,
 }
 
-/// A port of the API.
+/// How an API port treats its connections.
 #[derive(Clone)]
 pub enum ListenerKind {
     /// A port without TLS.
@@ -61,7 +60,7 @@ pub enum ListenerKind {
     },
 }
 
-/// An accepted connection whose login is known.
+/// An accepted connection whose credentials are known.
 pub struct Connection {
     stream: Box<dyn Stream>,
     peer: Peer,
@@ -81,7 +80,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Returns a `Doors` without ports, and the stream from which the server takes the connections.
+    /// Returns an `Acceptor` without ports, and the stream from which the server receives connections.
     #[must_use]
     pub fn new() -> (Acceptor, mpsc::Receiver<io::Result<Connection>>) {
         let (sender, receiver) = mpsc::channel(ACCEPT_QUEUE_LENGTH);
@@ -90,11 +89,11 @@ impl Acceptor {
 
     /// Adds a connection that was accepted elsewhere.
     pub async fn pass(&self, connection: io::Result<Connection>) {
-        // This fails only if the server has ended.
+        // This fails only if the server has stopped.
         let _ = self.sender.send(connection).await;
     }
 
-    /// Accepts connections at a port until the server ends. Cancel safe.
+    /// Accepts connections at a port until the server stops. Cancel safe.
     pub async fn accept(&self, listener: &TcpListener, kind: ListenerKind) {
         loop {
             let accepted = tokio::select! {
@@ -102,7 +101,7 @@ impl Acceptor {
                 () = self.sender.closed() => return,
             };
             let (stream, address) = match accepted {
-                // A port for both families shows an IPv4 client as `::ffff:A.B.C.D`.
+                // A dual-stack port shows an IPv4 client as `::ffff:A.B.C.D`.
                 Ok((stream, client)) => (stream, SocketAddr::new(client.ip().to_canonical(), client.port())),
                 Err(error) => {
                     tracing::warn!(%error, "a connection cannot be accepted");

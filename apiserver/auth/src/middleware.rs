@@ -1,5 +1,5 @@
-//! The guard of the API. Every request passes the guard before a service sees the request. The guard refuses what the
-//! caller may not do, writes to the audit log and the metrics, and adds warnings to the answer.
+//! The API server's auth middleware, which every request passes before it reaches a service. It authenticates and
+//! authorizes the caller, writes the audit log and request metrics, and adds warnings to the response.
 
 use std::{
     convert::Infallible,
@@ -32,7 +32,7 @@ const MAX_WARNINGS: usize = 4;
 /// Maximum length of each warning.
 const MAX_WARNING_CHARS: usize = 1_500;
 
-/// A tower layer that puts the guard in front of all services.
+/// A tower layer that puts the auth middleware in front of all services.
 #[derive(Clone)]
 pub struct AuthLayer(Arc<Shared>);
 
@@ -44,8 +44,8 @@ struct Shared {
 }
 
 impl AuthLayer {
-    /// A guard that decides by `access`. `open_port` is the address of a port that needs no login, if there is one.
-    /// Answers to `List` carry this address in a header, so that clients can warn about the open port.
+    /// Creates the layer. `open_port` is the address of a port that requires no authentication, if there is one. `List`
+    /// responses carry this address in a header, so that clients can warn about the open port.
     #[must_use]
     pub fn new(
         access: Arc<AccessControl>,
@@ -71,7 +71,7 @@ impl<S> Layer<S> for AuthLayer {
     }
 }
 
-/// A service behind the guard.
+/// A service wrapped in the auth middleware.
 #[derive(Clone)]
 pub struct AuthMiddleware<S> {
     shared: Arc<Shared>,
@@ -128,7 +128,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
         let recheck = admitted.as_ref().ok().and_then(|caller| admission.recheck(&shared.access, &head, caller));
         let call = admission.call.take();
 
-        // The checks parse no call for a review.
+        // The checks do not parse the URL of a review, such as a TokenReview.
         let parsed = (call.is_none() && !is_grpc && admitted.is_ok())
             .then(|| ResourceRequest::parse(&head.method, &head.uri).map(Box::new))
             .flatten();
@@ -151,8 +151,9 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
                     head.extensions.insert(call);
                 }
 
-                // A long gRPC call is ended here, by wrapping its bodies. The long calls of Kubernetes' HTTP API use
-                // other protocols, so their handlers get the `Recheck` and end the calls themselves.
+                // A long-running gRPC call is terminated here, by wrapping its bodies. Long-running calls of
+                // Kubernetes' HTTP API use other protocols, so their handlers get the `Recheck` and terminate the calls
+                // themselves.
                 let (recheck, passed_on) = if is_grpc { (recheck, None) } else { (None, recheck) };
                 if let Some(recheck) = passed_on {
                     head.extensions.insert(recheck);
@@ -184,8 +185,8 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
     }
 }
 
-/// Answers an admitted HTTP request that the guard serves itself: a review, or a request for the issuer or the public
-/// keys of tokens.
+/// Handles an authorized HTTP request that the middleware serves itself: a review, or a request for the token issuer's
+/// discovery document or public keys.
 async fn serve_auth_endpoint(access: &AccessControl, caller: &Caller, request: Request<Body>) -> Response<Body> {
     let path = request.uri().path();
     if let Some(review) = Review::at(path) {

@@ -1,5 +1,5 @@
-//! The rules for the certificates of nodes: which are revoked, and which may be renewed although they are *outdated*,
-//! that is, expired or not valid yet. The module also keeps the last refusal of each node, for `minictl why`.
+//! The API server's rules for node client certificates: which are revoked, and which may be renewed although they are
+//! *outdated*, that is, expired or not yet valid. Also remembers why each node was last rejected, for `minictl why`.
 
 use std::{collections::HashMap, sync::Mutex};
 
@@ -11,17 +11,17 @@ use tonic::{Code, Status, metadata::MetadataValue};
 
 use crate::{AccessControl, Peer};
 
-/// A kept refusal has at most this many characters, because it can quote the request.
+/// Maximum length of a stored rejection message, which can quote the request.
 const MAX_REFUSAL_CHARS: usize = 500;
 
-/// The last refusal of each node, until a task takes it.
+/// The last rejection of each node, until a task collects it.
 #[derive(Default)]
 pub(super) struct NodeRejections {
     by_node: Mutex<HashMap<String, String>>,
     added: Notify,
 }
 
-/// The refusal of a certificate that was issued before its node was deleted. The agent ends its pods when it gets it.
+/// The error for a certificate that was issued before its node was deleted. An agent that gets it stops its pods.
 #[must_use]
 pub fn revoked(node: &str) -> Status {
     let mut refusal = Status::unauthenticated(format!(
@@ -48,7 +48,8 @@ impl AccessControl {
         why: &ClientCertificateError,
     ) -> Result<(), Status> {
         let Some(node) = certificate.user.node_name() else {
-            // Nobody can revoke a scheduler, so its expiry is final. An early certificate would become valid anyway.
+            // Nobody can revoke a scheduler, so its expiry is final. A certificate that is not yet valid would become
+            // valid anyway.
             let is_renewable = certificate.user.name == SCHEDULER && *why == ClientCertificateError::NotYetValid;
             return if is_renewable { Ok(()) } else { Err(Status::unauthenticated(why.to_string())) };
         };
@@ -67,14 +68,14 @@ impl AccessControl {
         Err(outdated(certificate, why, advice))
     }
 
-    /// The answer to an outdated certificate, for every request but a renewal.
+    /// The response to an outdated certificate, for every request but a renewal.
     pub(super) fn outdated_certificate_error(&self, certificate: &Certificate, why: &ClientCertificateError) -> Status {
         let advice = "the daemon renews it by itself when its clock and the API server's agree, and its disk has room";
         self.check_renewable(certificate, why).err().unwrap_or_else(|| outdated(certificate, why, advice))
     }
 
-    /// Keeps the reason why a registration was refused. Only the node's own certificate counts, so a stranger cannot
-    /// put a text into a node's status.
+    /// Records why a registration was rejected. Only the node's own certificate counts, so that nobody else can inject
+    /// text into a node's status.
     pub fn note_refusal(&self, peer: Option<&Peer>, refusal: &Status) {
         let Some(node) = peer.and_then(|peer| peer.credentials.certificate()?.user.node_name()) else { return };
         if refusal.code() != Code::Unavailable && self.cache.has(Kind::Node, node) {
@@ -84,7 +85,7 @@ impl AccessControl {
         }
     }
 
-    /// Waits for refusals, and returns the last one of each node since the previous call.
+    /// Waits for rejections, and returns the last one of each node since the previous call.
     pub async fn next_refusals(&self) -> HashMap<String, String> {
         self.refusals.added.notified().await;
         std::mem::take(&mut *lock(&self.refusals.by_node))

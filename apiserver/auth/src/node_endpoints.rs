@@ -1,4 +1,5 @@
-//! Decides who may read a page at a node's own port. The node passes on the login that its client has shown.
+//! Decides who may use the HTTP endpoints on a node's own port. The node agent forwards its client's credentials to the
+//! API server for this check.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use tonic::{
 use crate::{AccessControl, PeerCredentials, permissions::Permission, recheck::RecheckInputs};
 
 impl AccessControl {
-    /// Checks the login and the rights of a node's client.
+    /// Authenticates and authorizes a node's client.
     ///
     /// # Errors
     /// UNAUTHENTICATED or PERMISSION_DENIED if the client is refused. Other codes mean that there is no decision.

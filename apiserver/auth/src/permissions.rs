@@ -1,6 +1,7 @@
-//! The rights that each call of the API needs, in the terms of Kubernetes: a verb and a resource.
+//! The permissions that each API call requires, in Kubernetes' terms: a verb and a resource. The auth middleware
+//! enforces them.
 //!
-//! A call that is missing here is refused, and a test compares this table with the API's definition.
+//! A call that is missing here is rejected, and a test compares this table with the API definition.
 
 use minipod_apiserver_http::ResourceRequest;
 use minipod_identity::user::SCHEDULER;
@@ -25,7 +26,7 @@ use prost::{DecodeError, Message};
 
 use crate::{join_tokens::Daemon, public_endpoints, reviews::Review};
 
-/// A right: a verb for a resource.
+/// An RBAC permission: a verb on a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Permission {
     /// The verb, such as `get`.
@@ -34,7 +35,7 @@ pub struct Permission {
     pub group: String,
     /// The plural name, such as `pods`.
     pub resource: String,
-    /// The part of the object, such as `log`; empty for the whole object.
+    /// The subresource, such as `log`; empty for the whole object.
     pub subresource: &'static str,
     /// The namespace; empty for all namespaces, and for resources without one.
     pub namespace: String,
@@ -46,33 +47,34 @@ pub struct Permission {
 }
 
 impl Permission {
-    /// A right for all objects of a resource, in all namespaces.
+    /// A permission for all objects of a resource, in all namespaces.
     #[must_use]
     pub fn new(verb: &'static str, group: &str, resource: &str) -> Permission {
         Permission { verb, group: group.to_owned(), resource: resource.to_owned(), ..Permission::default() }
     }
 }
 
-/// The login or the rights that a call needs.
+/// The credentials or permissions that a call requires.
 #[derive(Clone, Copy)]
 pub enum AccessRequirement {
     /// Nothing. The service checks the caller.
     Nothing,
-    /// Any login.
+    /// Any authenticated user.
     Authentication,
-    /// A login with the caller's own certificate. This protects the renewal of certificates: a caller must not be able
-    /// to turn a short-lived token or an impersonation into a long-lived certificate.
+    /// Authentication with the caller's own certificate. This protects the renewal of certificates: a caller must not
+    /// be able to turn a short-lived token or an impersonation into a long-lived certificate.
     Certificate,
-    /// The right to create this review (such as a TokenReview). Reviews come as JSON over HTTPS, not as gRPC.
+    /// The permission to create this review (such as a TokenReview). Reviews come as JSON over HTTPS, not as gRPC.
     Review(Review),
-    /// All rights that the function reads from the call's first message.
+    /// All permissions that the function reads from the call's first message.
     Permissions(fn(&[u8]) -> Result<Vec<Permission>, DecodeError>),
     /// The certificate of the node that the function reads from the call's first message.
     Node(fn(&[u8]) -> Result<String, DecodeError>),
     /// The certificate of any node. The service checks that the call belongs to the node.
     AnyNode,
     /// The group `system:masters`, which the certificates of API servers have. The service also checks a secret that
-    /// API servers share through the store. That secret alone is not enough, because every backup of the store has it.
+    /// API servers share through the datastore. That secret alone is not enough, because every backup of the datastore
+    /// has it.
     ApiServer,
 }
 
@@ -106,7 +108,7 @@ pub fn is_long_running(path: &str) -> bool {
     path.rsplit('/').next().is_some_and(|name| CALLS.contains(&name))
 }
 
-/// The needs of the call at this path; `None` if there is no such call.
+/// The requirement of the call at this path; `None` if there is no such call.
 #[must_use]
 #[expect(clippy::too_many_lines, reason = "a lookup table with one entry for each API call")]
 pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
@@ -237,7 +239,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 Ok(vec![of_pod("get", "", request.namespace, request.pod)])
             }),
 
-            // The service checks the right for each other object that its answer names.
+            // The service checks the permission for each other object that its response names.
             "Gateway/Explain" => Permissions(|bytes| {
                 let ExplainRouteRequest { namespace, name, kind, .. } = ExplainRouteRequest::decode(bytes)?;
                 Ok(vec![of_route(&kind, namespace, name)])
@@ -254,9 +256,9 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
                 Permissions(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
             }
             "Versions/Get" => Authentication,
-            // The service checks the right for each problem, and refuses a caller who may see none.
+            // The service checks the permission for each problem, and refuses a caller who may see none.
             "Problems/List" => Authentication,
-            // A target that is not stored can have any URL, as a new one with its Secret can.
+            // An alert target that is not stored can have any URL, just like a newly created one with its Secret.
             "Alarms/Test" => Permissions(|bytes| {
                 let AlarmTestRequest { name, target, .. } = AlarmTestRequest::decode(bytes)?;
                 let test = of_kind("create", Kind::AlarmTarget.name(), "test", String::new(), name);
@@ -308,7 +310,7 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "Images/List" => Permissions(|_| Ok(vec![of_minipod_group("list", "images")])),
             "Images/Save" => Permissions(|_| Ok(vec![of_minipod_group("get", "images")])),
             "Images/Prune" | "Images/Remove" => Permissions(|_| Ok(vec![of_minipod_group("delete", "images")])),
-            // The answer contains whole pods and nodes, so the caller also needs the right to list them.
+            // The response contains whole pods and nodes, so the caller also needs the permission to list them.
             "Inspections/Store" => Permissions(|_| {
                 Ok(vec![
                     of_minipod_group("get", "inspections"),
@@ -356,8 +358,8 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
             "NodePages/Review" => Node(|bytes| Ok(ReviewPageRequest::decode(bytes)?.node)),
             "ClusterKeys/Rotate" => Permissions(|_| Ok(vec![of_minipod_group("update", "clusterkeys")])),
             // These calls return the CA's private key. The verb is not `get`, so that a role that may read everything
-            // does not allow them. API servers need the right too: the secret in their requests is no proof, because
-            // every backup of the store has it.
+            // does not allow them. API servers need the permission too: the secret in their requests is no proof,
+            // because every backup of the datastore has it.
             "ClusterKeys/Export" | "KeyPeers/SharedFiles" => {
                 Permissions(|_| Ok(vec![of_minipod_group("export", "clusterkeys")]))
             }
@@ -370,8 +372,8 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
         return Some(AccessRequirement::Review(review));
     }
 
-    // Any user who has logged in may read the issuer and the keys of service account tokens, the health of this server,
-    // and the definition of its API.
+    // Any authenticated user may read the issuer and the keys of service account tokens, the health of this server, and
+    // the definition of its API.
     if [public_endpoints::ISSUER, public_endpoints::KEYS].contains(&public_endpoints::without_final_slash(path)) {
         return Some(Authentication);
     }
@@ -381,11 +383,11 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
         .then_some(Authentication)
 }
 
-/// The right that a call of Kubernetes' HTTP API needs. It is the same as that of the matching call of gRPC.
+/// The permission that a call of Kubernetes' HTTP API needs. It is the same as that of the matching call of gRPC.
 #[must_use]
 pub fn of_call(call: &ResourceRequest) -> Permission {
     let ResourceRequest { verb, subresource, namespace, name, .. } = call.clone();
-    // The metrics for `kubectl top` need the same rights as the pods or nodes that they describe.
+    // The metrics for `kubectl top` need the same permissions as the pods or nodes that they describe.
     let measured = Kind::ALL.into_iter().find(|kind| call.group() == METRICS && kind.plural() == call.resource);
     match (call.kind(), measured) {
         (Some(kind), _) if matches!(verb, "list" | "watch") => {
@@ -407,8 +409,8 @@ fn selected_name(fields: &str) -> Option<String> {
     if fields.contains('\\') { name_in(fields) } else { fields.split(',').find_map(name_in) }
 }
 
-/// The rights to create a join token. A token lets its holder log in as a scheduler or an API server, so the creator
-/// must already have that power. For an API server this means every right, because it gets the CA's key.
+/// The permissions to create a join token. A token lets its holder authenticate as a scheduler or an API server, so the
+/// creator must already have that power. For an API server this means every permission, because it gets the CA's key.
 fn join_token(bytes: &[u8]) -> Result<Vec<Permission>, DecodeError> {
     let of_daemon = match Daemon::parse(&CreateJoinTokenRequest::decode(bytes)?.daemon) {
         Some(Daemon::ApiServer | Daemon::Machine) => Some(Permission::new("*", "*", "*")),
@@ -420,7 +422,7 @@ fn join_token(bytes: &[u8]) -> Result<Vec<Permission>, DecodeError> {
     Ok([of_minipod_group("create", "jointokens")].into_iter().chain(of_daemon).collect())
 }
 
-/// The right for a list or a watch. A field selector can narrow it to one name, or to the pods of one node.
+/// The permission for a list or a watch. A field selector can narrow it to one name, or to the pods of one node.
 fn selected(verb: &'static str, kind: &str, namespace: String, fields: &str) -> Permission {
     let selector = Kind::from_name(kind).and_then(|kind| FieldSelector::parse(kind, fields).ok());
     let exact = |field| selector.as_ref().and_then(|selector| selector.exact(field)).unwrap_or_default().to_owned();
@@ -432,8 +434,8 @@ fn updated(bytes: &[u8], subresource: &'static str) -> Result<Vec<Permission>, D
     Ok(of_objects("update", subresource, UpdateRequest::decode(bytes)?.object.iter()))
 }
 
-/// The rights for a request that contains objects: one for each kind, namespace and name. The right to create an object
-/// has no name, as in Kubernetes, where a role cannot limit creation to certain names.
+/// The permissions for a request that contains objects: one for each kind, namespace and name. The permission to create
+/// an object has no name, as in Kubernetes, where a role cannot limit creation to certain names.
 fn of_objects<'a>(
     verb: &'static str,
     subresource: &'static str,
@@ -458,7 +460,7 @@ fn or_default(namespace: &str) -> String {
 fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace: String, name: String) -> Permission {
     let known = Kind::from_name(kind);
     let namespace = match known {
-        // As in Kubernetes, a role in a namespace can grant the right to read that Namespace object.
+        // As in Kubernetes, a role in a namespace can grant the permission to read that Namespace object.
         Some(Kind::Namespace) if verb == "get" => name.clone(),
         Some(kind) if kind.namespaced() => namespace,
         // A role in a namespace grants nothing for cluster-scoped objects, even if the request names a namespace.
@@ -470,7 +472,7 @@ fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace:
     Permission { subresource, namespace, name, ..Permission::new(verb, group, resource) }
 }
 
-/// The right to read an Ingress, or the object of the Gateway API with this kind.
+/// The permission to read an Ingress, or the object of the Gateway API with this kind.
 fn of_route(kind: &str, namespace: String, name: String) -> Permission {
     match gateway_api::ApiKind::parse(kind) {
         Some(kind) => Permission { namespace, name, ..Permission::new("get", gateway_api::GROUP, kind.plural()) },
@@ -483,26 +485,27 @@ fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name
     of_kind(verb, Kind::Pod.name(), subresource, namespace, name)
 }
 
-/// A right for a resource of minipod's own API group, in all namespaces.
+/// A permission for a resource of minipod's own API group, in all namespaces.
 fn of_minipod_group(verb: &'static str, resource: &str) -> Permission {
     Permission::new(verb, MINIPOD_GROUP, resource)
 }
 
-/// The right for a call about backups. The cluster's repository is a resource of its own, because a role for all
-/// namespaces must not open the store and the keys.
+/// The permission for a call about backups. The cluster's repository is a resource of its own, because a role for all
+/// namespaces must not give access to the datastore and the keys.
 fn of_backup(bytes: &[u8], verb: &'static str, resource: &str) -> Result<Vec<Permission>, DecodeError> {
     let BackupName { namespace, name, .. } = BackupName::decode(bytes)?;
     let scope = if namespace.is_empty() { "cluster" } else { "" };
     Ok(vec![Permission { namespace, name, ..of_minipod_group(verb, &format!("{scope}{resource}")) }])
 }
 
-/// The right for all backups of a repository. A role for one backup is not enough, whatever name the request has.
+/// The permission for all backups of a repository. A role for one backup is not enough, whatever name the request has.
 fn of_repository(verb: &'static str, repository: BackupName) -> Vec<Permission> {
     let resource = if repository.namespace.is_empty() { "clusterbackups" } else { "backups" };
     vec![Permission { namespace: repository.namespace, ..of_minipod_group(verb, resource) }]
 }
 
-/// One right for each distinct namespace. If `namespaces` is empty, the result is the right in all namespaces.
+/// One permission for each distinct namespace. If `namespaces` is empty, the result is the permission in all
+/// namespaces.
 fn distinct(namespaces: impl Iterator<Item = String>, permission: impl Fn(String) -> Permission) -> Vec<Permission> {
     let mut namespaces: Vec<String> = namespaces.collect();
     if namespaces.is_empty() {

@@ -1,4 +1,5 @@
-//! Answers to the HTTP requests that need no role: the version, the health of the server, and the keys of tokens.
+//! The API server's HTTP endpoints that need no RBAC role: version, health checks, and the keys that verify service
+//! account tokens.
 
 use minipod_apiserver_http::{HttpError, HttpResponse, Query, ResourceRequest, response};
 use minipod_component_base::version;
@@ -12,8 +13,8 @@ pub const ISSUER: &str = "/.well-known/openid-configuration";
 /// The path of the public keys with which other services check service account tokens.
 pub const KEYS: &str = "/openid/v1/jwks";
 
-/// The answer for the paths [`ISSUER`] and [`KEYS`], which need a login. `None` for other paths, and while this server
-/// has no key for tokens.
+/// The response for the paths [`ISSUER`] and [`KEYS`], which require authentication. `None` for other paths, and while
+/// this server has no token signing key.
 #[must_use]
 pub fn token_discovery(path: &str, tokens: Option<&TokenKey>) -> Option<HttpResponse> {
     let tokens = tokens?;
@@ -33,8 +34,8 @@ pub fn token_discovery(path: &str, tokens: Option<&TokenKey>) -> Option<HttpResp
     }
 }
 
-/// The answer to a request whose parameter `timeout` is no duration. A long call may pass the parameter on to another
-/// server, so it is not checked.
+/// The response to a request whose parameter `timeout` is not a duration. A long-running call may pass the parameter on
+/// to another server, so it is not checked.
 #[must_use]
 pub fn reject_invalid_timeout(method: &Method, uri: &Uri) -> Option<HttpResponse> {
     let query = Query::parse(uri.query().filter(|query| query.contains("timeout="))?);
@@ -45,19 +46,19 @@ pub fn reject_invalid_timeout(method: &Method, uri: &Uri) -> Option<HttpResponse
         .then(|| HttpError::bad_request(format!("invalid timeout specified in the request URL: {wrong}")).respond())
 }
 
-/// The answer to a request for a path that needs no login, as in Kubernetes; `None` for other paths. `trouble`: the
-/// reason why the server cannot work now.
+/// The response for a path that requires no authentication, as in Kubernetes; `None` for other paths. `store_error` is
+/// the reason why the server cannot currently work.
 #[must_use]
 pub fn public(uri: &Uri, store_error: Option<String>) -> Option<HttpResponse> {
     match without_final_slash(uri.path()) {
         "/version" => Some(response::json(200, &version())),
-        // This path needs a login.
+        // This path requires authentication.
         "/healthz" => None,
         _ => health(uri, store_error),
     }
 }
 
-/// The answer for `/livez`, `/readyz` and `/healthz`, and for one of their checks, such as `/livez/ping`. `None` for
+/// The response for `/livez`, `/readyz` and `/healthz`, and for one of their checks, such as `/livez/ping`. `None` for
 /// other paths.
 #[must_use]
 pub fn health(uri: &Uri, store_error: Option<String>) -> Option<HttpResponse> {
@@ -89,7 +90,7 @@ pub fn health(uri: &Uri, store_error: Option<String>) -> Option<HttpResponse> {
 #[must_use]
 pub fn checks(endpoint: &str, store_error: Option<String>) -> Vec<(&'static str, Option<String>)> {
     match endpoint {
-        // A restart does not help a server that cannot reach its store, so `/livez` does not ask for the store.
+        // A restart does not help a server that cannot reach its datastore, so `/livez` does not check the datastore.
         "livez" => vec![("ping", None)],
         "readyz" | "healthz" => vec![("ping", None), ("etcd", store_error)],
         _ => Vec::new(),

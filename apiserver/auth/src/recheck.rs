@@ -1,6 +1,6 @@
-//! Ends a long call, such as a watch or an `exec`, when its caller has lost the right to make it.
+//! Terminates a long-running call, such as a watch or an `exec`, when its caller loses permission to make it.
 //!
-//! As in Kubernetes, a call does not end when its token expires. So a short-lived token is enough for a long `exec`.
+//! As in Kubernetes, a call continues when its token expires, so a short-lived token is enough for a long `exec`.
 
 use std::{
     pin::Pin,
@@ -18,20 +18,20 @@ use tonic::{Status, body::Body, codegen::http::HeaderMap};
 
 use crate::{AccessControl, constrained::Constraint, permissions::Permission};
 
-/// The time between two checks of a call. Users can rely on 5 s, which includes the way of a change to this server.
+/// How often a call is rechecked. Users can rely on 5 s, which includes the time for a change to reach this server.
 const INTERVAL: Duration = Duration::from_secs(4);
 
-/// The facts because of which the guard has admitted a call, and which can change during the call.
+/// The grounds on which the auth middleware admitted a call. They can change while the call runs.
 #[derive(Default)]
 pub(super) struct RecheckInputs {
     /// The caller's certificate. A node's certificate is revoked when its Node object is deleted.
     pub certificate: Option<Arc<Certificate>>,
-    /// The objects that the caller's token is bound to. The token ends when one of them is deleted.
+    /// The objects that the caller's token is bound to. The token becomes invalid when one of them is deleted.
     pub token: Option<BoundObjects>,
-    /// The checked rights, each with the user who needs them. With impersonation there are up to two users: the one who
-    /// has logged in, and the impersonated one.
+    /// The checked permissions, each with the user who needs them. With impersonation there are up to two users: the
+    /// authenticated one, and the impersonated one.
     pub permissions: Vec<(Arc<User>, Vec<Permission>)>,
-    /// The rights of a constrained impersonation.
+    /// The permissions of a constrained impersonation.
     pub constraint: Option<Box<Constraint>>,
 }
 
@@ -44,7 +44,7 @@ impl RecheckInputs {
     }
 }
 
-/// The long calls of a server. One task checks all of them, so that thousands of idle calls need not wake up.
+/// The long-running calls of a server. One task checks all of them, so that thousands of idle calls need not wake up.
 /// `None` while no task checks them.
 pub(super) type LongCalls = Mutex<Option<Vec<LongCall>>>;
 
@@ -53,7 +53,7 @@ pub(super) struct LongCall {
     refusal: oneshot::Sender<Status>,
 }
 
-/// Checks the long calls again and again, until there is none.
+/// Rechecks the long-running calls periodically, until none is left.
 async fn check_calls(access: Arc<AccessControl>) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -78,17 +78,17 @@ async fn check_calls(access: Arc<AccessControl>) {
     }
 }
 
-/// Lets the server check the `RecheckInputs` of one call again and again.
+/// A handle for periodically checking the `RecheckInputs` of one call.
 #[derive(Clone)]
 pub struct Recheck(pub(super) Arc<AccessControl>, pub(super) Arc<RecheckInputs>);
 
 impl Recheck {
-    /// Waits until the caller has lost the right to the call, and returns the refusal.
+    /// Waits until the caller has lost permission for the call, and returns the error.
     pub async fn until_refused(self) -> Status {
         self.refusal().await.unwrap_or_else(shutdown_error)
     }
 
-    /// Begins the checks. They end when the receiver is dropped.
+    /// Starts the checks. They stop when the receiver is dropped.
     fn refusal(&self) -> oneshot::Receiver<Status> {
         let Recheck(access, recheck_inputs) = self;
         let (refusal, receiver) = oneshot::channel();
@@ -103,14 +103,14 @@ impl Recheck {
         receiver
     }
 
-    /// Wraps a body, so that reading it fails once the caller has lost the right. A request's body needs this too,
-    /// because the end of the answer has no effect while the caller does not read the answer.
+    /// Wraps a body, so that reading it fails once the caller has lost the permission. A request's body needs this too,
+    /// because the end of the response has no effect while the caller does not read the response.
     #[must_use]
     pub fn wrap_body(&self, body: Body) -> Body {
         self.follow(body, Err)
     }
 
-    /// Wraps the body of a gRPC answer, so that it ends with the refusal once the caller has lost the right.
+    /// Wraps the body of a gRPC response, so that it ends with the rejection once the caller has lost the permission.
     pub(super) fn wrap_grpc_response(&self, body: Body) -> Body {
         self.follow(body, |refusal| {
             let mut trailers = HeaderMap::new();
@@ -123,7 +123,7 @@ impl Recheck {
     }
 }
 
-/// The refusal for a call that nobody checks any more.
+/// The error for a call whose checking task has stopped.
 fn shutdown_error(_: oneshot::error::RecvError) -> Status {
     Status::unavailable("this server is going down")
 }
@@ -131,7 +131,7 @@ fn shutdown_error(_: oneshot::error::RecvError) -> Status {
 struct CheckedBody {
     body: Body,
     refusal: oneshot::Receiver<Status>,
-    /// Turns a refusal into the end of the body.
+    /// Turns a rejection into the end of the body.
     last_frame: fn(Status) -> Result<Frame<Bytes>, Status>,
 }
 

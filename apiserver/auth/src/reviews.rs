@@ -94,7 +94,7 @@ impl Review {
         Review::ALL.into_iter().find(|review| (review.names().0, review.names().1) == wanted)
     }
 
-    /// The right that a caller needs for this review.
+    /// The permission that a caller needs for this review.
     #[must_use]
     pub fn permission(self) -> Permission {
         let (group, resource, _) = self.names();

@@ -1,5 +1,5 @@
 //! Builds the *policy* by which this server authorizes requests, from the RBAC roles and bindings in its cache of the
-//! store.
+//! datastore.
 
 use std::{
     sync::{Arc, Mutex},
@@ -16,22 +16,22 @@ use tonic::Status;
 
 /// The kinds of roles and bindings.
 pub const KINDS: [Kind; 4] = [Kind::Role, Kind::ClusterRole, Kind::RoleBinding, Kind::ClusterRoleBinding];
-/// How long a request waits until a newly started server has read its store.
+/// How long a request waits until a newly started server has read its datastore.
 pub(super) const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for the request of a node. A refused agent connects again, and the TLS handshakes of thousands of agents
-/// would delay the read. An agent waits 10 s for its only server, and less if it knows another one.
+/// The corresponding timeout for a node's request. A refused agent connects again, and the TLS handshakes of thousands
+/// of agents would delay the read. An agent waits 10 s for its only server, and less if it knows another one.
 pub(super) const FIRST_READ_TIMEOUT_OF_NODES: Duration = Duration::from_secs(8);
 
 /// The roles and bindings of the cluster.
 pub struct Roles {
     cache: Arc<Cache>,
-    /// `None` until the cache has the content of the store.
+    /// `None` until the cache has the content of the datastore.
     policy: watch::Sender<Option<Arc<Policy>>>,
     /// Locked during a whole [`Roles::refresh`], so that a slow call cannot replace a newer policy with an older one.
     source: Mutex<Source>,
 }
 
-/// The inputs of the present policy. A refresh does nothing while they are unchanged.
+/// The inputs of the current policy. A refresh does nothing while they are unchanged.
 #[derive(Default)]
 struct Source {
     /// The revisions of all roles and bindings. `None` forces the next refresh to build a policy.
@@ -44,7 +44,7 @@ impl Roles {
         Roles { cache, policy: watch::Sender::new(None), source: Mutex::default() }
     }
 
-    /// The present policy. It has no roles until the server has read its store.
+    /// The current policy. It has no roles until the server has read its datastore.
     #[must_use]
     pub fn policy(&self) -> Arc<Policy> {
         self.policy.borrow().clone().unwrap_or_default()
@@ -56,13 +56,13 @@ impl Roles {
         self.policy.subscribe()
     }
 
-    /// Waits up to `FIRST_READ_TIMEOUT` until the server has read its store, and fails if it has not. Before that read,
-    /// the server knows neither roles nor revoked certificates.
+    /// Waits up to `FIRST_READ_TIMEOUT` until the server has read its datastore, and fails if it has not. Before that
+    /// read, the server knows neither roles nor revoked certificates.
     pub(super) async fn known(&self) -> Result<(), Status> {
         self.known_within(FIRST_READ_TIMEOUT).await
     }
 
-    /// As [`Roles::known`], with another time limit.
+    /// Same as [`Roles::known`], with another time limit.
     pub(super) async fn known_within(&self, limit: Duration) -> Result<(), Status> {
         if self.policy.borrow().is_some()
             || tokio::time::timeout(limit, self.changes().wait_for(Option::is_some)).await.is_ok()

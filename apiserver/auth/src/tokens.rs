@@ -1,4 +1,4 @@
-//! Issues the tokens of service accounts, and checks the tokens that come with requests.
+//! Issues the service account tokens, and checks the tokens that come with requests.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ const CACHE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The parameters of a new token.
 #[derive(Debug, Clone, Default)]
 pub struct TokenParams {
-    /// The service account, and optionally a pod, Secret or node. The token ends when one of them is deleted.
+    /// The service account, and optionally a pod, Secret or node. The token becomes invalid when one of them is
+    /// deleted.
     pub objects: BoundObjects,
     /// The services that will check the token; empty: the API server.
     pub audiences: Vec<String>,
@@ -33,7 +34,7 @@ pub struct TokenParams {
 }
 
 impl AccessControl {
-    /// Makes a token. The caller has checked that the objects exist.
+    /// Creates a token. The caller has checked that the objects exist.
     ///
     /// # Errors
     /// When the lifetime is outside the limits, or this server lacks the signing key.
@@ -49,7 +50,7 @@ impl AccessControl {
         self.sign(wanted.objects, wanted.audiences, Some(seconds))
     }
 
-    /// Makes the token of a token Secret, which `objects` must name. It is valid as long as the Secret holds it.
+    /// Creates the token of a token Secret, which `objects` must name. It is valid as long as the Secret holds it.
     ///
     /// # Errors
     /// When this server lacks the signing key.
@@ -126,8 +127,8 @@ impl AccessControl {
         objects.digest.is_some() && objects.digest != stored()
     }
 
-    /// The first of a token's objects that is not in the cache, has another uid there, or [ends its
-    /// tokens](ends_tokens).
+    /// The first of a token's objects that is not in the cache, has a different uid there, or [invalidates its
+    /// tokens](invalidates_tokens).
     fn first_deleted<'a>(&self, objects: &'a BoundObjects) -> Option<Deleted<'a>> {
         let namespace = &objects.namespace;
         let all = [
@@ -160,7 +161,7 @@ struct Deleted<'a> {
     is_marked: bool,
 }
 
-/// Whether the deletion of an object has ended the tokens that are bound to it.
+/// Whether the deletion of an object has invalidated the tokens that are bound to it.
 ///
 /// Finalizers do not count, because the holder of a token may be able to add one. A pod keeps its tokens while its
 /// containers have time to stop.

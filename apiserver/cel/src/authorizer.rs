@@ -1,15 +1,15 @@
-//! The variable `authorizer`, with which an expression asks what a user may do.
+//! The CEL variable `authorizer`, with which an expression checks what a user may do.
 
 use kube_cel::cel::Value;
 
 use crate::value::ExtensionValue;
 
-/// A question to the authorizer.
+/// An authorization check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessRequest {
     /// The user name of a service account. `None` stands for the user who made the request.
     pub service_account: Option<String>,
-    /// The URL path, if the question is not about a resource.
+    /// The URL path, if the check is not about a resource.
     pub path: Option<String>,
     /// The API group.
     pub group: String,
@@ -25,7 +25,7 @@ pub struct AccessRequest {
     pub verb: String,
 }
 
-/// The answer of the authorizer.
+/// The result of an authorization check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     /// Whether the user may do it.
@@ -41,7 +41,7 @@ pub(crate) struct Authorizer<'a> {
 }
 
 impl Authorizer<'_> {
-    /// Calls a method of a question. `None` if there is no such method.
+    /// Calls a method of an `AccessRequest`. `None` if there is no such method.
     pub(crate) fn call(&self, request: &AccessRequest, method: &str, arguments: &[Value]) -> Option<Value> {
         let mut request = request.clone();
         match (method, arguments) {
@@ -54,7 +54,7 @@ impl Authorizer<'_> {
             ("subresource", [Value::String(subresource)]) => request.subresource = subresource.to_string(),
             ("namespace", [Value::String(namespace)]) => request.namespace = namespace.to_string(),
             ("name", [Value::String(name)]) => request.name = name.to_string(),
-            // RBAC grants nothing by selectors, so they cannot change the answer.
+            // RBAC grants nothing by selectors, so they cannot change the decision.
             ("fieldSelector" | "labelSelector", [Value::String(_)]) => {}
             ("check", [Value::String(verb)]) => {
                 request.verb = verb.to_string();

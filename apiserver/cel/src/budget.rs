@@ -1,4 +1,4 @@
-//! Limits the time and the memory of a run.
+//! Limits the CPU time and memory of CEL evaluation.
 
 use std::{
     cell::Cell,
@@ -21,7 +21,8 @@ pub(crate) const ELEMENT_BYTES: usize = 32;
 pub(crate) struct Budget {
     /// The thread's CPU time at which the budget is used up.
     cpu_deadline: Duration,
-    /// The earliest moment at which that can be. Reading the CPU time takes a system call, so it waits until then.
+    /// The earliest instant at which the budget can be used up. Reading the CPU time takes a system call, so it is
+    /// skipped until then.
     next_check: Cell<Instant>,
     spent_bytes: Cell<usize>,
 }

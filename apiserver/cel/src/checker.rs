@@ -1,5 +1,5 @@
-//! Finds the mistakes of an expression without running it. It accepts whatever it is not sure about, so that no
-//! expression is refused here that Kubernetes accepts.
+//! The static type checker for CEL expressions. It accepts whatever it is unsure about, so that it rejects no
+//! expression that Kubernetes accepts.
 
 use kube_cel::cel::{
     IdedExpr,

@@ -1,5 +1,5 @@
-//! Estimates the cost of a rule for the largest object that its schema allows. Only the loops over fields of the object
-//! count, so the result is never above the estimate of Kubernetes.
+//! Estimates the cost of a CEL validation rule for the largest object that its schema allows. Only the loops over
+//! fields of the object count, so the result is never above the estimate of Kubernetes.
 
 use kube_cel::cel::{
     IdedExpr,
@@ -11,7 +11,7 @@ use crate::{Expression, expression::children, json::field_schema};
 
 /// The size of the largest request. It limits the lists and maps whose schemas have no limit.
 const REQUEST_BYTES: u64 = 3 << 20;
-/// The least cost of one round of a loop, in Kubernetes' units.
+/// The minimum cost of one loop iteration, in Kubernetes' units.
 const ROUND_COST: u64 = 2;
 
 /// The variables with their schemas, the innermost last. A computed value has the schema null.

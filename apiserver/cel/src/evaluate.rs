@@ -1,4 +1,4 @@
-//! Walks the tree of an expression: names, fields, literals, and the operators that skip an operand.
+//! Evaluates the syntax tree of a CEL expression: identifiers, fields, literals, and short-circuiting operators.
 
 use std::collections::HashMap;
 
@@ -37,7 +37,7 @@ pub(crate) struct Evaluator<'a> {
     converted: HashMap<&'a str, Value>,
     /// The variables of the enclosing loops, the innermost last.
     pub(crate) locals: Vec<(&'a str, EvalResult)>,
-    /// How many of the named expressions the present expression may read.
+    /// How many of the named expressions the current expression may read.
     visible: usize,
     depth: usize,
 }

@@ -1,4 +1,4 @@
-//! Compiles an expression.
+//! Compiles a CEL expression, within limits on its size and nesting.
 
 use std::collections::HashSet;
 
@@ -47,7 +47,7 @@ impl Expression {
         Expression::parse(source, false)
     }
 
-    /// As [`Expression::compile`], for an expression that may construct an `Object` or a `JSONPatch`.
+    /// Same as [`Expression::compile`], for an expression that may construct an `Object` or a `JSONPatch`.
     ///
     /// # Errors
     /// Also when it constructs another message.

@@ -1,5 +1,5 @@
-//! Functions and operators. This module has those that the library lacks or gets wrong, and calls the library for
-//! the others.
+//! CEL functions and operators. This module implements those that the CEL library lacks or gets wrong, and delegates
+//! the rest to it.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! Converts values from and to JSON.
+//! Converts between CEL values and JSON.
 
 use std::{
     collections::HashMap,
@@ -79,7 +79,7 @@ pub(crate) fn reserved_word(field: &str) -> Option<&str> {
     RESERVED.split(' ').any(|reserved| reserved == word).then_some(word)
 }
 
-/// Whether a text has OpenAPI's format `duration`.
+/// Whether a string has OpenAPI's format `duration`.
 #[must_use]
 pub fn is_duration(text: &str) -> bool {
     duration(text).is_some()

@@ -1,7 +1,7 @@
-//! Compiles and runs expressions in CEL, the Common Expression Language, as Kubernetes does. The crate does no I/O but
-//! to read time zones.
+//! Compiles and runs expressions in CEL, the Common Expression Language, as Kubernetes does. The crate does no I/O
+//! except for reading time zones.
 //!
-//! The CEL library gives the parser, arithmetic and Kubernetes' functions. The evaluator is our own, because the
+//! The CEL library provides the parser, arithmetic and Kubernetes' functions. The evaluator is our own, because the
 //! library's has no limits, and differs from Kubernetes in errors, optional values and equality.
 //!
 //! - [`Expression`] is a compiled expression. A [`Run`] evaluates expressions within one budget.
@@ -9,7 +9,7 @@
 //! - `value.rs` has the values that the library lacks, and `json.rs` converts from and to JSON.
 //! - `messages.rs` has the values that the mutation of a policy constructs.
 //! - `quantity.rs` computes with quantities, and `url.rs` reads URLs.
-//! - `checker.rs` finds mistakes before a run, with `types.rs` and `signatures.rs`. `cost.rs` estimates the cost.
+//! - `checker.rs` type-checks an expression, with `types.rs` and `signatures.rs`. `cost.rs` estimates the cost.
 //! - [`pattern`] compiles regular expressions in Go's syntax.
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The macros: calls that declare variables. The parser turns the loops with one variable into comprehensions. The
+//! CEL macros: calls that declare variables. The parser turns the loops with one variable into comprehensions. The
 //! other macros arrive as calls.
 
 use std::{cmp::Ordering, collections::HashMap};

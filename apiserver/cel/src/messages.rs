@@ -1,4 +1,5 @@
-//! The messages that a mutation constructs: `Object{...}`, its parts such as `Object.spec{...}`, and `JSONPatch{...}`.
+//! The CEL messages that a MutatingAdmissionPolicy constructs: `Object{...}`, its parts such as `Object.spec{...}`, and
+//! `JSONPatch{...}`.
 
 use chrono::SecondsFormat;
 use kube_cel::cel::{Value, objects::Key};

@@ -24,10 +24,10 @@ pub fn compile(source: &str) -> Result<Regex, String> {
     build(source, RULE_LIMIT_BYTES).map_err(|error| describe(&error))
 }
 
-/// As [`compile`], for the keyword `pattern` of a schema.
+/// Same as [`compile`], for the keyword `pattern` of a schema.
 ///
 /// # Errors
-/// As [`compile`].
+/// Same as [`compile`].
 pub fn compile_for_schema(source: &str) -> Result<Regex, String> {
     build(source, SCHEMA_LIMIT_BYTES).map_err(|error| describe(&error))
 }
@@ -106,7 +106,7 @@ fn translate_class<'a>(tokens: &mut std::iter::Peekable<impl Iterator<Item = &'a
     }
 }
 
-/// Go's short classes have only ASCII characters, and `\<` is no word boundary.
+/// Go's short classes have only ASCII characters, and `\<` is not a word boundary.
 fn translate_escape(token: &str) -> Cow<'_, str> {
     if let Some(name) = token.strip_prefix(r"\p{^") {
         return format!(r"\P{{{name}").into();

@@ -1,5 +1,5 @@
-//! The functions of quantities. The library's arithmetic overflows, and the quantities of `minipod-proto` end at 2^63,
-//! while CEL in Kubernetes accepts larger ones.
+//! Kubernetes' CEL functions for quantities. The library's arithmetic overflows, and the quantities of `minipod-proto`
+//! are limited to 2^63, while CEL in Kubernetes accepts larger ones.
 
 use std::cmp::Ordering;
 

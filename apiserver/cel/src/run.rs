@@ -1,4 +1,4 @@
-//! Runs expressions within one budget.
+//! Evaluates CEL expressions that share one time and memory budget.
 
 use std::{
     cell::{OnceCell, RefCell},

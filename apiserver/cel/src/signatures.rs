@@ -1,4 +1,4 @@
-//! The names of all functions, the types of their results, and the arguments that they cannot take.
+//! The signatures of the CEL functions, for the type checker: their names, result types, and invalid arguments.
 
 use kube_cel::cel::common::ast::operators;
 
@@ -64,7 +64,7 @@ fn is_time(one: &Type) -> bool {
     matches!(one, Type::Scalar(scalar) if scalar.is_time())
 }
 
-/// False only if the function has surely no form for these arguments.
+/// False only if the function certainly has no overload for these arguments.
 fn accepts(name: &str, arguments: &[Type]) -> bool {
     use operators::{EQUALS, GREATER, GREATER_EQUALS, LESS, LESS_EQUALS, LOGICAL_AND, LOGICAL_NOT, LOGICAL_OR};
     match (name, arguments) {

@@ -1,4 +1,5 @@
-//! URLs as Go reads them. The library follows the browsers' standard, which refuses and rewrites more.
+//! Kubernetes' CEL functions for URLs, which parse them as Go does. The library follows the browsers' standard, which
+//! refuses and rewrites more.
 
 use std::collections::HashMap;
 
@@ -15,7 +16,7 @@ pub(crate) struct Url {
     query: String,
 }
 
-/// Whether a text is an absolute URL or an absolute path.
+/// Whether a string is an absolute URL or an absolute path.
 #[must_use]
 pub fn is_url(text: &str) -> bool {
     Url::split(text).is_some()

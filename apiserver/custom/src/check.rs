@@ -1,4 +1,4 @@
-//! Compares a custom resource with its OpenAPI schema. The messages have Kubernetes' phrases, because the tests of
+//! Validates a custom resource against its OpenAPI schema. The messages have Kubernetes' phrases, because the tests of
 //! operators look for them.
 
 use std::{cmp::Ordering, fmt::Display};
@@ -34,7 +34,7 @@ pub fn problems(compiled: &Compiled, at: Path, node: Node) -> Vec<Problem> {
         problems.extend(found);
     }
 
-    // The rules rely on right types, on required fields and on the limits of sizes.
+    // The CEL rules rely on correct types, required fields and size limits.
     if !has_wrong_shape {
         rules.check(&mut problems, at, node, false);
     }

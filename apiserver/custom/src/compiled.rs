@@ -1,4 +1,4 @@
-//! Keeps the compiled patterns and CEL rules of a schema.
+//! Caches the compiled patterns and CEL rules of a CustomResourceDefinition's schema.
 
 use std::{
     collections::HashMap,

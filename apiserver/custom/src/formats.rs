@@ -1,4 +1,4 @@
-//! The values of the keyword `format` that Kubernetes checks.
+//! The OpenAPI string formats that Kubernetes validates in custom resources.
 
 use std::net::Ipv6Addr;
 
@@ -6,7 +6,7 @@ use minipod_proto::{base64, names, v1::Time};
 
 use crate::cel;
 
-/// Whether a text has a format. Every text has a format that is not known.
+/// Whether a string matches a format. An unknown format matches every string.
 pub fn has_format(format: &str, text: &str) -> bool {
     match format.replace('-', "").as_str() {
         "bsonobjectid" => is_hex(text, &[24]),
@@ -42,7 +42,7 @@ fn is_hex(text: &str, lengths: &[usize]) -> bool {
     lengths.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Whether a text is a number without a sign that is at most `most`.
+/// Whether a string is a number without a sign that is at most `most`.
 fn is_number(text: &str, most: u32) -> bool {
     !text.starts_with('+') && text.parse::<u32>().is_ok_and(|number| number <= most)
 }

@@ -1,4 +1,4 @@
-//! The lists whose elements have an identity: the types `set` and `map`.
+//! Lists in custom resources whose elements have an identity: `x-kubernetes-list-type` `set` and `map`.
 
 use std::collections::{HashMap, HashSet};
 

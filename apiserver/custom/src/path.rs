@@ -1,10 +1,10 @@
-//! The paths of fields in problems, and the paths that a definition names.
+//! Field paths in custom resources: those in validation errors, and those that a CustomResourceDefinition specifies.
 
 use std::fmt;
 
 use serde_json::Value as Json;
 
-/// The way from the top of an object to a value. It becomes text only if the value has a problem.
+/// The path from an object's root to a value. It is formatted only if the value is invalid.
 #[derive(Clone, Copy)]
 pub enum Path<'a> {
     Root,

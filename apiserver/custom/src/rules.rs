@@ -1,4 +1,4 @@
-//! Runs the CEL rules of a schema.
+//! Runs the CEL validation rules (`x-kubernetes-validations`) of a custom resource's schema.
 
 use std::cell::OnceCell;
 

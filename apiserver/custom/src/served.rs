@@ -184,7 +184,7 @@ impl Version {
         shape::normalize_numbers(object);
     }
 
-    /// As [`Version::prune`], and sets the defaults.
+    /// Same as [`Version::prune`], and sets the defaults.
     pub fn complete(&self, object: &mut Json) {
         self.remove_unknown(&mut ProblemCollector::default(), object);
         shape::set_defaults(&self.schema, object);

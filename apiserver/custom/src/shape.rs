@@ -1,4 +1,4 @@
-//! Gives a custom resource the shape of its schema: removes unknown fields, and sets defaults.
+//! Prunes the unknown fields of a custom resource, and applies its schema's defaults.
 
 use minipod_kube_schema::{ProblemCollector, check::remove_unknown_metadata};
 use serde_json::Value as Json;

@@ -264,7 +264,7 @@ fn a_quoted_key_in_a_path_names_itself() {
     }
 }
 
-/// A panic in the library would end the API server.
+/// A panic in the library would crash the API server.
 #[test]
 fn no_expression_crashes() {
     let words: Vec<&str> = "self self.a self.?a self[?0] [?self.?a] 1 -9223372036854775808 0 1u 1.5 'ä' b'a' null [1] {1:2} true ( ) [ ] \

@@ -1,4 +1,5 @@
-//! The facts that an autoscaler needs from outside of the cache: the scale of a workload, and the values of adapters.
+//! The inputs that the HorizontalPodAutoscaler controller cannot get from the cache: a workload's scale, and values
+//! from metrics adapters.
 
 use minipod_api_types::CrossVersionObjectReference;
 use minipod_proto::{selector::LabelSelector, v1::Object};
@@ -31,7 +32,7 @@ impl From<&CrossVersionObjectReference> for Reference {
     }
 }
 
-/// A question to an adapter, within the namespace of the autoscaler.
+/// A query to a metrics adapter, within the autoscaler's namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MetricQuery {
     /// The name of the metric.
@@ -53,7 +54,7 @@ pub enum MetricSubject {
     External,
 }
 
-/// One value in the answer of an adapter.
+/// One value in the response of an adapter.
 #[derive(Debug, Clone)]
 pub struct Sample {
     /// The name of the described object; empty for an external metric.

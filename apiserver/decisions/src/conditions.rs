@@ -1,4 +1,4 @@
-//! The list `status.conditions` of an object in JSON.
+//! Reads and edits an object's `status.conditions` as JSON, for controllers.
 
 use minipod_kube_schema::{elements, text};
 use minipod_proto::v1::Time;

@@ -1,4 +1,4 @@
-//! The inputs of a controller.
+//! The inputs of a controller's reconcile pass, which is a pure function that produces a plan of writes.
 
 use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
@@ -19,7 +19,7 @@ pub struct PlanContext<'a> {
 }
 
 impl PlanContext<'_> {
-    /// The clock for timers that must survive its jumps.
+    /// The clock for timers that must survive wall clock jumps.
     pub fn timers(&self) -> Timers {
         Timers { now_ms: self.now.unix_ms(), steady_since_ms: self.steady_since_ms }
     }
@@ -29,7 +29,7 @@ impl PlanContext<'_> {
         time.unix_ms() <= self.now.unix_ms()
     }
 
-    /// As [`Self::is_past`]. If the time has not come, this asks for a new plan at that time.
+    /// Same as [`Self::is_past`]. If the time has not come, this asks for a new plan at that time.
     pub fn has_come(&self, time: Time, plan: &mut ControllerPlan) -> bool {
         if !self.is_past(time) {
             plan.wake_at(time);

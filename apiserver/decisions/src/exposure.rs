@@ -27,7 +27,7 @@ use crate::{ClusterView, SharedObject, owner::created_ms};
 pub const ADDED_AT: &str = "minipod.dev/ports-added-at";
 /// The namespace with the annotation [`BALANCER_SWITCH`].
 pub const SWITCH_NAMESPACE: &str = "kube-system";
-/// With the value `off`, the nodes do not answer for LoadBalancers. The other value is `on`.
+/// With the value `off`, the nodes do not serve LoadBalancers. The other value is `on`.
 pub const BALANCER_SWITCH: &str = "minipod.dev/load-balancer";
 /// The annotations that MetalLB and kube-vip have in place of `loadBalancerIP`. Each has a list with commas.
 const ADDRESS_ANNOTATIONS: [&str; 3] =
@@ -53,7 +53,7 @@ pub fn switches_off(namespace: &Object) -> bool {
     meta.name == SWITCH_NAMESPACE && meta.annotations.get(BALANCER_SWITCH).is_some_and(|value| value == "off")
 }
 
-/// The key of the ConfigMap with the cluster's moving addresses.
+/// The key of the ConfigMap with the cluster's virtual IPs.
 #[must_use]
 pub fn pool_key() -> String {
     format!("{}/{}", minipod_routing::NAMESPACE, pool::CONFIG_MAP)
@@ -65,7 +65,7 @@ pub fn stored_pool(view: &dyn ClusterView) -> Option<ConfigMap> {
     Object::clone(&*view.get(Kind::ConfigMap, &pool_key())?).try_into().ok()
 }
 
-/// The cluster's moving addresses.
+/// The cluster's virtual IPs.
 #[must_use]
 pub fn pool(view: &dyn ClusterView) -> Pool {
     stored_pool(view).map(|stored| pool_in(&stored, view)).unwrap_or_default()
@@ -97,7 +97,7 @@ impl fmt::Display for Port {
     }
 }
 
-/// The addresses at which a Service wants its ports.
+/// The addresses at which a Service exposes its ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExposedAt {
     /// At all addresses of all nodes, as a LoadBalancer.
@@ -115,7 +115,7 @@ impl fmt::Display for ExposedAt {
     }
 }
 
-/// The exposure of one Service. It wants each of its ports at each of its places.
+/// The exposure of one Service: it requests each of its `ports` at each of its `places`.
 #[derive(Debug, Clone, Default)]
 pub struct Exposure {
     /// The Service's key.
@@ -126,7 +126,8 @@ pub struct Exposure {
     pub ports: Vec<Port>,
     /// Its `nodePort`s, and its `healthCheckNodePort` if that has an effect.
     pub node_ports: Vec<Port>,
-    /// After [`Exposure::with_pool`]: the address that a LoadBalancer has from the pool, instead of [`ExposedAt::Nodes`].
+    /// After [`Exposure::with_pool`]: the address that a LoadBalancer has from the pool, instead of
+    /// [`ExposedAt::Nodes`].
     pub virtual_ip: Option<Ipv4Addr>,
     /// After [`Exposure::with_pool`]: the addresses that the Service does not get, each as a sentence.
     pub denied: Vec<String>,
@@ -146,7 +147,7 @@ impl Exposure {
         Exposure::with_spec(service, &Service::of(service).spec)
     }
 
-    /// As [`Exposure::of`], for a Service that is parsed already.
+    /// Same as [`Exposure::of`], for a Service that is parsed already.
     pub fn with_spec(service: &Object, spec: &ServiceSpec) -> Exposure {
         let key = service.key();
         let mut places = Vec::new();
@@ -198,7 +199,7 @@ impl Exposure {
         self.places.contains(&ExposedAt::Nodes) && (has_one || (is_younger && !pool.addresses.is_empty()))
     }
 
-    /// Whether the Service may have this moving address, apart from other Services.
+    /// Whether the Service may have this virtual IP, apart from other Services.
     pub fn may_have(&self, ip: Ipv4Addr, pool: &Pool) -> bool {
         let is_for_web =
             |port: &Port| port.protocol == "TCP" && [HTTP_PORT, HTTPS_PORT].map(u64::from).contains(&port.number);
@@ -206,7 +207,7 @@ impl Exposure {
             || (pool.is_of_gateway(ip) && pool.is_granted(ip, &self.key) && !self.ports.iter().any(is_for_web))
     }
 
-    /// The exposure in a cluster with this pool. No Service gets a moving address as an external IP.
+    /// The exposure in a cluster with this pool. No Service gets a virtual IP as an external IP.
     #[must_use]
     pub fn with_pool(mut self, pool: &Pool) -> Exposure {
         let is_moving =
@@ -241,7 +242,7 @@ impl Exposure {
         self
     }
 
-    /// The addresses among the places.
+    /// The external IPs in `places`.
     pub fn external_ips(&self) -> impl Iterator<Item = IpAddr> {
         self.places.iter().filter_map(|place| match place {
             ExposedAt::Address(ip) => Some(*ip),
@@ -249,13 +250,13 @@ impl Exposure {
         })
     }
 
-    /// Since when the Service has this port or this place, in milliseconds since 1970.
+    /// When the Service first requested this port or `ExposedAt`, in milliseconds since 1970.
     #[must_use]
     pub fn since_ms(&self, part: &dyn fmt::Display) -> i64 {
         self.added_ms.get(&part.to_string()).map_or(self.created_ms, |added_ms| self.created_ms.max(*added_ms))
     }
 
-    /// Whether the Service asks for this port at this place.
+    /// Whether the Service requests this port at these addresses.
     #[must_use]
     pub fn wants(&self, place: ExposedAt, port: &Port) -> bool {
         self.ports.contains(port) && self.places.contains(&place)
@@ -297,14 +298,15 @@ fn named_address(service: &Object, spec: &ServiceSpec) -> String {
     of_ipv4.filter(|_| spec.load_balancer_ip.is_empty()).unwrap_or(&spec.load_balancer_ip).to_owned()
 }
 
-/// Whether a Service may have a place. This is much faster than making its [`Exposure`].
+/// Whether a Service may be exposed on the nodes or at an external IP. This is much faster than making its
+/// [`Exposure`].
 #[must_use]
 pub fn may_have_places(service: &Service) -> bool {
     service.spec.may_have_external_addresses()
 }
 
-/// The Services other than `key` that have one of these [outer ports](ServiceSpec::outer_ports), in the order of their
-/// keys.
+/// The Services other than `key` that have one of these [external ports](ServiceSpec::outer_ports), in the order of
+/// their keys.
 #[must_use]
 pub fn others_with_ports(view: &dyn ClusterView, key: &str, numbers: impl IntoIterator<Item = u64>) -> Vec<Exposure> {
     let services = numbers.into_iter().flat_map(|number| view.services_with_port(number));
@@ -315,7 +317,7 @@ pub fn others_with_ports(view: &dyn ClusterView, key: &str, numbers: impl IntoIt
     others.values().filter_map(exposure).map(|other| other.with_pool(&pool)).collect()
 }
 
-/// The other Services that have a place and one of the ports of `own`.
+/// The other exposed Services that request one of the ports of `own`.
 #[must_use]
 pub fn competing_services(view: &dyn ClusterView, own: &Exposure) -> Vec<Exposure> {
     if own.places.is_empty() {

@@ -1,4 +1,4 @@
-//! A view in memory, for the tests of decisions.
+//! An in-memory `ClusterView` for tests.
 
 use std::collections::BTreeMap;
 

@@ -9,7 +9,7 @@ pub const SUCCESS: (&str, &str) = ("SuccessCriteriaMet", "Complete");
 /// See [`SUCCESS`].
 pub const FAILURE: (&str, &str) = ("FailureTarget", "Failed");
 
-/// Whether a Job has succeeded, and when it ended. `None` if it has not ended yet.
+/// Whether a Job has succeeded, and when it finished. `None` if it has not finished yet.
 pub fn outcome(status: &JobStatus) -> Option<(bool, Time)> {
     let is_final =
         |condition: &&JobCondition| [SUCCESS.1, FAILURE.1].contains(&&*condition.r#type) && condition.status == "True";

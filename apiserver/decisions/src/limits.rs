@@ -1,4 +1,5 @@
-//! Applies the LimitRanges of a namespace to a new pod or claim: first their defaults, then their bounds.
+//! Applies the LimitRanges of a namespace to a new pod or PersistentVolumeClaim (PVC): first their defaults, then their
+//! bounds.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +20,9 @@ const MAX_VIOLATIONS: usize = 10;
 
 /// An amount that is out of bounds.
 struct Violation {
-    /// Kubernetes' sentence, which programs read.
+    /// Kubernetes' wording, which clients parse.
     sentence: String,
-    /// The field, its value and the right value.
+    /// The field, its value and the expected value.
     advice: String,
 }
 
@@ -64,7 +65,7 @@ pub fn apply(object: &mut Object, ranges: &[SharedObject]) -> Result<(), String>
     check_bounds(None, object, &items)
 }
 
-/// Checks the bounds for an update, such as a claim that grows or a pod that is resized. An amount that stays as it is
+/// Checks the bounds for an update, such as a PVC that grows or a pod that is resized. An amount that stays as it is
 /// passes, because the LimitRange may be younger than the object.
 ///
 /// # Errors
@@ -120,7 +121,7 @@ fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &R
     let of = |map: &Amounts, resource: &String| map.get(resource).and_then(|text| text.parse::<Quantity>().ok());
     let shown = |amount: Option<Quantity>| amount.map_or("none".to_owned(), |amount| amount.to_string());
 
-    // A claim has no limit: its request counts against the maximum.
+    // A PVC has no limit: its request counts against the maximum.
     let upper = if item.r#type == LimitType::PersistentVolumeClaim { "request" } else { "limit" };
     let stated = |given: &ResourceRequirements, name: &String| (of(&given.requests, name), of(&given.limits, name));
     let changed = |(resource, bound): (&String, &String)| {
@@ -168,7 +169,7 @@ fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &R
     violations
 }
 
-/// The end of Kubernetes' sentence, if the limit is more than `ratio` times the request.
+/// The end of Kubernetes' wording, if the limit is more than `ratio` times the request.
 fn excess_of_ratio(ratio: Quantity, request: Option<Quantity>, limit: Option<Quantity>) -> Option<String> {
     let milli = |amount: Quantity| i128::from(amount.milli_value_ceil());
     match (request.map(milli), limit.map(milli)) {

@@ -1,4 +1,4 @@
-//! Finds a ConfigMap, a Secret or a key without which a pod does not start.
+//! Finds a missing ConfigMap, Secret or key that keeps a pod from starting.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::ClusterView;
 /// The kind and the name of an object, the keys that the pod names, and the field `optional`.
 type Need<'a> = (Kind, &'a String, Vec<&'a String>, Option<bool>);
 
-/// The message for the first one.
+/// The message for the first missing one.
 pub fn missing(pod: &Pod, view: &dyn ClusterView) -> Option<String> {
     let spec = pod.spec();
     let mounted: BTreeSet<&String> =

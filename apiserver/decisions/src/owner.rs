@@ -1,5 +1,5 @@
-//! The object that a controller works for, and the ways in which it owns other objects. Also small helpers for JSON
-//! values and names.
+//! The object that a controller reconciles, and its ownership of other objects. Also small utilities for JSON values
+//! and names.
 
 use std::sync::OnceLock;
 
@@ -32,7 +32,7 @@ pub struct StoredDocument {
 }
 
 impl StoredDocument {
-    /// `None` if the object is no document of a known kind.
+    /// `None` if the object is not a JSON-encoded object of a known kind.
     pub fn of(object: SharedObject) -> Option<StoredDocument> {
         Some(StoredDocument { kind: object.as_document()?.kind_of()?, object, json: OnceLock::new() })
     }
@@ -43,7 +43,7 @@ impl StoredDocument {
         self.json.get_or_init(|| Json::Object(fields().unwrap_or_default()))
     }
 
-    /// `None` if the object is no workload.
+    /// `None` if the object is not a workload.
     pub fn workload_fields(&self) -> Option<WorkloadFields<'_>> {
         self.object.decoded().workload()
     }

@@ -1,4 +1,4 @@
-//! The output of a controller.
+//! The output of a controller's reconcile pass: the writes and events that the API server should carry out.
 
 use minipod_proto::{
     Kind,

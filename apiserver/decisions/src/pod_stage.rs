@@ -1,5 +1,5 @@
-//! Says how far a pod is. No text of this file has a container's output, because users who may not read logs can read
-//! Deployments and problems.
+//! Classifies and describes a pod's startup progress, for rollout status and problem reports. No message here includes
+//! container output, because users who may not read logs can read Deployments and problems.
 
 use minipod_proto::{
     Phase,
@@ -16,7 +16,7 @@ const MISCONFIGURED: &str = "CreateContainerConfigError";
 /// The exit codes after SIGKILL and SIGTERM.
 const KILLED: [i32; 2] = [137, 143];
 
-/// How far a pod is.
+/// How far a pod's startup has progressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum PodStage {
@@ -27,7 +27,7 @@ pub enum PodStage {
     LacksImage,
     /// The pod names a ConfigMap, a Secret or a key that does not exist.
     Misconfigured,
-    /// A container has ended more often than it may.
+    /// A container has exited more often than allowed.
     Crashed,
     Ready,
     NoLongerReady,
@@ -35,14 +35,14 @@ pub enum PodStage {
     Ended,
 }
 
-/// The containers of the template with their statuses. Helpers have a release of their own.
+/// The containers of the template with their statuses. Injected sidecars have their own rollout.
 pub fn containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
     let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
     let own = statuses.filter(|status| pod.spec().helper(&status.name).is_none());
     own.filter_map(|status| Some((pod.spec().container(&status.name)?, status)))
 }
 
-/// Whether a container must end for the pod to start.
+/// Whether a container must exit for the pod to start.
 pub fn is_init(pod: &Pod, container: &Container) -> bool {
     !container.is_sidecar() && pod.spec().init_containers.iter().any(|init| init.name == container.name)
 }
@@ -57,12 +57,13 @@ pub fn has_begun(status: &ContainerStatus) -> bool {
     started_at(status).is_some() || terminations(status).next().is_some()
 }
 
-/// The known ends of a container, the newest first.
+/// The known terminations of a container, newest first.
 pub fn terminations(status: &ContainerStatus) -> impl Iterator<Item = &ContainerStateTerminated> {
     status.state.iter().chain(&status.last_state).filter_map(|state| state.terminated.as_ref())
 }
 
-/// How often a container has ended, and its last end by a fault of its own. A reboot or a lost lease is none.
+/// How often a container has exited, and the last termination that was its own fault. A reboot or a lost lease does not
+/// count.
 pub fn crash<'a>(
     pod: &Pod,
     spec: &Container,
@@ -77,7 +78,7 @@ pub fn crash<'a>(
     Some(((i64::from(status.restart_count) + i64::from(is_down)).max(1), end))
 }
 
-/// The end of a container in words.
+/// Describes a container's termination for users.
 pub fn describe_termination(spec: &Container, end: &ContainerStateTerminated) -> String {
     let name = &spec.name;
     let code = end.exit_code;
@@ -95,7 +96,7 @@ pub fn describe_termination(spec: &Container, end: &ContainerStateTerminated) ->
     }
 }
 
-/// The stage, its container, and its description. Each container may have ended `allowed_exits` times. `None` for a
+/// The stage, its container, and its description. Each container may have exited `allowed_exits` times. `None` for a
 /// pod that has succeeded.
 pub fn stage_of(pod: &Pod, allowed_exits: i64) -> Option<(PodStage, &str, String)> {
     let first = pod.spec().containers.first().map_or("", |container| &container.name);

@@ -1,4 +1,4 @@
-//! Makes pods from templates, and answers the questions about pods that several controllers have.
+//! Pod utilities that several controllers share: building pods from templates, readiness, deletion order and back-off.
 
 use std::{cmp::Reverse, collections::HashMap};
 
@@ -42,8 +42,8 @@ pub fn from_template(owner: &StoredDocument, template: &Json, plan: &mut Control
     Some(pod)
 }
 
-/// A template with today's defaults, and without unset fields. Two templates have the same meaning if these forms are
-/// equal, also if another version or Kubernetes has written one of them.
+/// A template with the current defaults, and without unset fields. Two templates have the same meaning if these forms
+/// are equal, even if another version or Kubernetes has written one of them.
 pub fn normalized_template(template: &Json) -> Json {
     let mut content = json!({"template": template});
     defaults::apply_to_json(Kind::PodTemplate, &mut ObjectMeta::default(), &mut content);
@@ -68,7 +68,7 @@ pub fn resolve_target_port(port: &ServicePort, pod: &Pod) -> Option<EndpointPort
     })
 }
 
-/// Whether a pod has neither ended nor been deleted.
+/// Whether a pod has neither terminated nor been deleted.
 pub fn is_active(pod: &Pod) -> bool {
     !pod.is_terminal() && !pod.is_terminating()
 }
@@ -115,9 +115,9 @@ pub fn sort_for_deletion(pods: &mut [(&Object, &Pod)]) {
     });
 }
 
-/// Whether new pods must wait because recent pods have ended. If so, this asks for a new plan at the end of the pause.
-/// Without a pause, a node that refuses the pods at once would get thousands of them. The pause doubles with each ended
-/// pod that was created in the last five minutes.
+/// Whether pod creation must back off because recent pods have terminated. If so, this requests a new plan for the end
+/// of the back-off. Without it, a node that rejects pods immediately would get thousands of them. The delay doubles
+/// with each terminated pod that was created in the last five minutes.
 pub fn waits_after_failures(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     const RECENT_MS: i64 = 5 * 60_000;
     const LONGEST_PAUSE_MS: i64 = 30_000;
@@ -130,8 +130,8 @@ pub fn waits_after_failures(owned: &[SharedObject], context: &PlanContext, plan:
     !context.has_come(due, plan)
 }
 
-/// Deletes the pods that have ended, so that new pods can replace them. Each pod stays until it is a few seconds old,
-/// which limits the rate of replacements if all new pods fail too.
+/// Deletes the pods that have terminated, so that new pods can replace them. Each pod stays until it is a few seconds
+/// old, which limits the rate of replacements if all new pods fail too.
 pub fn delete_ended(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) {
     const LEAST_AGE_S: i64 = 3;
     let mut old_enough = Vec::new();

@@ -37,12 +37,13 @@ const MAX_NAMED_CONTAINERS: usize = 16;
 /// Amounts by their names in `spec.hard`.
 type Usage = BTreeMap<String, Quantity>;
 
-/// Whether an object counts in full. An ended pod counts only against its `count/…` quota.
+/// Whether an object counts in full. A terminated pod counts only against its `count/…` quota.
 pub fn is_counted(object: &Object) -> bool {
     object.as_pod().is_none_or(|pod| !pod.is_terminal()) && !is_finished_request(object)
 }
 
-/// These do not count at all, so that they never stand in the way of a restore. The API server limits their number.
+/// Finished VolumeMoves and VolumeRestores do not count, so that they never block a restore. The API server limits
+/// their number.
 fn is_finished_request(object: &Object) -> bool {
     match object.kind_of() {
         // The API server could not remove such an object.
@@ -96,7 +97,7 @@ fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
         }
     } else if let Some(claim) = object.as_claim() {
         let size = claims::size(claim).and_then(|size| size.parse().ok()).unwrap_or(Quantity::ZERO);
-        // A user can take a request back just after the claim's disk has grown.
+        // A user can lower the request again just after the PVC's disk has grown.
         let size = claim.data().disk_bytes.map_or(size, |bytes| Quantity::from_size(bytes).max(size));
         let of_class = |name: &str| format!("{}.storageclass.storage.k8s.io/{name}", claim.class());
         usage.extend([
@@ -113,7 +114,7 @@ fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
     usage
 }
 
-/// The requests or the limits of a pod. During a resize, the larger of the wanted and the present amounts count.
+/// The requests or the limits of a pod. During a resize, the larger of the wanted and the current amounts count.
 /// Otherwise a user could lower the spec of a pod that cannot shrink, and spend the quota a second time.
 fn pod_amounts(
     pod: &Pod,
@@ -276,7 +277,7 @@ struct Excess {
     hard: Quantity,
 }
 
-/// The message for an object that does not fit. Programs read Kubernetes' sentence, which comes first.
+/// The message for an object that does not fit. Clients read Kubernetes' wording, which comes first.
 fn exceeded(quota: &str, excesses: &[Excess]) -> String {
     let list = |amount: fn(&Excess) -> Quantity| {
         excesses.iter().map(|one| format!("{}={}", one.resource, amount(one))).collect::<Vec<_>>().join(",")
@@ -319,7 +320,7 @@ pub fn refusal_of_successor(
 }
 
 /// Returns a message if a container omits a CPU or memory amount that the quota limits. Such a container could use any
-/// amount. If the quota counts an earlier state of the pod, only new versions of helpers are checked.
+/// amount. If the quota counts an earlier state of the pod, only new versions of injected sidecars are checked.
 fn missing_resources(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaSpec) -> Option<String> {
     let is_new = |name: &str| {
         let helper = pod.spec().helper(name);

@@ -1,6 +1,6 @@
 //! Lists the ServiceCIDRs that give addresses to Services, and decides the status and the finalizer of each.
 //!
-//! The ServiceCIDR `kubernetes` only shows the cluster's setting. All others are *further ranges*.
+//! The ServiceCIDR `kubernetes` only shows the cluster's setting. All others are *additional ranges*.
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
@@ -36,11 +36,11 @@ pub struct AdditionalRange {
 pub enum RangeStep {
     /// Stores this state.
     Put(Object),
-    /// Removes the object, whose last finalizer has ended.
+    /// Removes the object, whose last finalizer is gone.
     Remove(Object),
 }
 
-/// The further ranges in the order of their names. `pods` is the cluster's range of pods.
+/// The additional ranges in the order of their names. `pods` is the cluster's range of pods.
 #[must_use]
 pub fn additional_ranges(view: &dyn ClusterView, pods: Ipv4Net) -> Vec<AdditionalRange> {
     let all = view.list_typed::<ServiceCIDR>("").into_iter().filter(|stored| is_additional(stored.meta()));
@@ -52,7 +52,7 @@ pub fn additional_ranges(view: &dyn ClusterView, pods: Ipv4Net) -> Vec<Additiona
     usable.collect()
 }
 
-/// The cluster IPs that Services have in further ranges. Such a range is not reserved as a whole.
+/// The cluster IPs that Services have in additional ranges. Such a range is not reserved as a whole.
 #[must_use]
 pub fn additional_cluster_ips(view: &dyn ClusterView, pods: Ipv4Net) -> BTreeSet<Ipv4Addr> {
     let ranges = additional_ranges(view, pods);
@@ -110,7 +110,7 @@ pub fn next_step(name: &str, view: &dyn ClusterView, pods: Ipv4Net, services: Ip
     Some(RangeStep::Put(next))
 }
 
-/// The key of a Service whose cluster IP is in `network`, and in none of the ranges that last.
+/// The key of a Service whose cluster IP is in `network`, and in none of the remaining ranges.
 fn first_user(view: &dyn ClusterView, network: Ipv4Net, lasting: &[Ipv4Net]) -> Option<String> {
     let needs_it = |ip: Ipv4Addr| network.contains(&ip) && !lasting.iter().any(|other| other.contains(&ip));
     let user = view.list(Kind::Service, "").into_iter().find(|service| cluster_ip(service).is_some_and(needs_it));
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn a_deleted_range_stays_while_a_service_has_no_other_one() {
         let own = format!("name: a, {MARK}, {DELETED}, finalizers: [{PROTECTION}");
-        // The deleted range, its further finalizers, the Service's address, and the metadata of 192.0.2.0/25.
+        // The deleted range, its additional finalizers, the Service's address, and the metadata of 192.0.2.0/25.
         for (range, finalizers, address, other, want) in [
             ("192.0.2.0/24", "", "192.0.2.200", MARK, "1 False service n/s has an address"),
             ("192.0.2.0/24", "", "192.0.2.7", MARK, "removed"),

@@ -1,4 +1,5 @@
-//! Finds the PersistentVolumes of claims, and their classes and attachments. The controllers bind and attach them.
+//! Finds the PersistentVolumes of PersistentVolumeClaims (PVCs), and their classes and attachments. The controllers
+//! bind and attach them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +17,14 @@ use sha2::{Digest, Sha256};
 
 use crate::{ClusterView, SharedObject};
 
-/// The name of a volume that is reserved for this claim. Such a claim must not get an empty directory, even if
-/// its first pod comes before the binder, or the volume does not fit.
+/// The name of a volume that is reserved for this PVC. Such a PVC must not get an empty directory, even if its first
+/// pod comes before the binder, or the volume does not fit.
 #[must_use]
 pub fn reserved_for(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> Option<String> {
     reserved_volumes(claim, index, view).into_iter().next().map(|volume| volume.meta.name)
 }
 
-/// The volumes whose `claimRef` names the claim, without the dormant ones.
+/// The volumes whose `claimRef` names the PVC, without the inactive ones that an earlier release stored without effect.
 pub fn reserved_volumes(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> Vec<Volume> {
     let key = claim.key();
     let named = index.keys(StorageQuery::VolumesOfClaim, &key).filter_map(|name| volume_by_name(view, name));
@@ -36,7 +37,7 @@ pub fn inventory(view: &dyn ClusterView) -> Inventory {
     inventory_with(view.list(Kind::PersistentVolume, ""), view)
 }
 
-/// The storage of the cluster, with only those volumes that these claims have or may get.
+/// The storage of the cluster, with only those volumes that these PVCs have or may get.
 #[must_use]
 pub fn inventory_for<'a>(
     claims: impl Iterator<Item = &'a PersistentVolumeClaim>,
@@ -85,17 +86,18 @@ pub fn to_object(volume: &Volume) -> Object {
     document.into()
 }
 
-/// `None` if the object is no PersistentVolume, or cannot be read.
+/// `None` if the object is not a PersistentVolume, or cannot be read.
 pub fn read(object: &Object) -> Option<Volume> {
     Volume::read(object.as_document()?)
 }
 
-/// The present state of a volume.
+/// The current state of a volume.
 pub fn get_stored_volume(view: &dyn ClusterView, name: &str) -> Option<Volume> {
     read(&*view.get(Kind::PersistentVolume, name)?)
 }
 
-/// The present state of a volume that is not dormant. It is at least as new as each claim that was read before.
+/// The current state of a volume that is not an inactive legacy object. It is at least as new as each PVC that was read
+/// before.
 pub fn volume_by_name(view: &dyn ClusterView, name: &str) -> Option<Volume> {
     get_stored_volume(view, name).filter(|volume| !volume.is_inactive())
 }
@@ -106,7 +108,7 @@ pub fn is_out_of_service(node: &Node) -> bool {
     !node.is_ready() && node.spec().taints.iter().any(|taint| taint.key == node_loss::OUT_OF_SERVICE)
 }
 
-/// The facts by which a driver finds an attached volume on its node.
+/// The publish context with which a CSI driver finds an attached volume on its node.
 ///
 /// # Errors
 /// The message for users, while the node must not use the volume.

@@ -1,4 +1,4 @@
-//! Reads the header `Accept`, in which a client lists the forms of an answer that it can use.
+//! Content negotiation: parses the `Accept` header, in which a client lists the response formats that it can use.
 
 use tonic::codegen::http::{HeaderMap, header::ACCEPT};
 
@@ -7,12 +7,12 @@ use crate::{HttpError, response::JSON};
 /// The media type of YAML.
 pub const YAML: &str = "application/yaml";
 
-/// One form that a client accepts.
+/// One format that a client accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AcceptedFormat<'a> {
     /// The encoding, such as `application/json`.
     pub media_type: &'a str,
-    /// The kind that the answer is converted to, such as `Table`; empty for the object itself.
+    /// The kind that the response is converted to, such as `Table`; empty for the object itself.
     pub kind: &'a str,
     /// The API group of that kind.
     pub group: &'a str,
@@ -20,7 +20,7 @@ pub struct AcceptedFormat<'a> {
     pub version: &'a str,
 }
 
-/// The forms that a client accepts, in its order.
+/// The formats that a client accepts, in the order of the header.
 pub fn accepted_formats(headers: &HeaderMap) -> impl Iterator<Item = AcceptedFormat<'_>> {
     let header = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     header.split(',').map(|one| {
@@ -38,7 +38,7 @@ pub fn prefers_yaml(headers: &HeaderMap) -> bool {
         == Some(YAML)
 }
 
-/// Whether a client's first choice is Kubernetes' protobuf. Such a client decodes answers into Go's types.
+/// Whether a client's first choice is Kubernetes' protobuf. Such a client decodes responses into Go's types.
 #[must_use]
 pub fn prefers_protobuf(headers: &HeaderMap) -> bool {
     accepted_formats(headers).next().is_some_and(|offer| offer.media_type == "application/vnd.kubernetes.protobuf")

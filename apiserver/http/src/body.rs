@@ -36,7 +36,7 @@ pub async fn bytes(mut body: Body) -> Result<Bytes, HttpError> {
     match tokio::time::timeout(TIMEOUT, Limited::new(&mut body, MAX_BYTES).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            // A client of HTTP/1.1 reads the answer only after it has sent everything.
+            // A client of HTTP/1.1 reads the response only after it has sent everything.
             let mut rest = Limited::new(body, 4 * MAX_BYTES);
             let discard = async { while let Some(Ok(_)) = rest.frame().await {} };
             let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard).await;
@@ -54,7 +54,7 @@ pub struct ParsedBody {
     pub json: Json,
     /// The keys that the text has twice.
     pub duplicates: Vec<DuplicateKey>,
-    /// Whether the body was protobuf, in which no value can have a wrong type.
+    /// Whether the body was protobuf, in which no value can have the wrong type.
     pub is_typed: bool,
 }
 
@@ -68,15 +68,15 @@ impl From<manifest::Body> for ParsedBody {
 /// is an empty object.
 ///
 /// # Errors
-/// As [`bytes()`], and when the body is no such object.
+/// Same as [`bytes()`], and when the body is no such object.
 pub async fn object(request: Request<Body>, kind: &str) -> Result<Json, HttpError> {
     Ok(sent_object(request, kind).await?.json)
 }
 
-/// As [`object`], with the facts that strict decoding needs.
+/// Same as [`object`], with the details that strict decoding needs.
 ///
 /// # Errors
-/// As [`object`].
+/// Same as [`object`].
 pub async fn sent_object(request: Request<Body>, kind: &str) -> Result<ParsedBody, HttpError> {
     let (head, body) = request.into_parts();
     let body = bytes(body).await?;
@@ -113,7 +113,7 @@ pub async fn sent_object(request: Request<Body>, kind: &str) -> Result<ParsedBod
 /// Parses a body of JSON that is a patch.
 ///
 /// # Errors
-/// As [`bytes()`], and when the body is no JSON.
+/// Same as [`bytes()`], and when the body is not JSON.
 pub async fn patch(body: Body) -> Result<ParsedBody, HttpError> {
     let parsed = json::parse(&bytes(body).await?);
     let sent =

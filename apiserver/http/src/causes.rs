@@ -1,5 +1,5 @@
-//! Turns the problems of an object into the *causes* of Kubernetes' `Status`. Each cause has one of Kubernetes'
-//! reasons, and its message begins with the phrase that programs search for. Our advice follows the phrase.
+//! Turns the validation errors of an object into the *causes* of Kubernetes' `Status`. Each cause has one of
+//! Kubernetes' reasons, and its message begins with the phrase that clients search for. Our advice follows the phrase.
 
 use minipod_proto::problem::Reason;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! Reads JSON as Go does, and finds the keys that an object has twice.
+//! Parses JSON request bodies as leniently as Go does, and detects duplicate keys.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use minipod_proto::{
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value as Json};
 
-/// Parses JSON. Bytes that are no UTF-8 and halves of surrogate pairs become the replacement character.
+/// Parses JSON. Bytes that are not UTF-8 and halves of surrogate pairs become the replacement character.
 pub fn parse(bytes: &[u8]) -> Result<Body, serde_json::Error> {
     parse_exactly(bytes).or_else(|_| parse_exactly(without_lone_surrogates(&String::from_utf8_lossy(bytes)).as_bytes()))
 }
@@ -42,7 +42,7 @@ fn without_lone_surrogates(mut rest: &str) -> String {
     mended + rest
 }
 
-/// Makes a value. The path of a duplicate grows at its beginning while the reader returns to the top.
+/// Builds a value. The path of a duplicate key is prepended to as the recursion unwinds.
 struct Reader<'a>(&'a mut Vec<DuplicateKey>);
 
 impl Reader<'_> {

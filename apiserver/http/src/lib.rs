@@ -1,5 +1,14 @@
-//! The form of requests and answers in Kubernetes' HTTP API. `minipod_apiserver_auth` uses it to check a request, and
-//! `minipod_apiserver_kubernetes` to carry it out.
+//! The request and response formats of Kubernetes' HTTP API. `minipod_apiserver_auth` uses them to authorize a request,
+//! and `minipod_apiserver_kubernetes` to serve it.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `resource_request`, `query` | parse the method and the URL |
+//! | `accept` | content negotiation |
+//! | `body`, `json` | decode request bodies |
+//! | `operations` | JSON Patch |
+//! | `response`, `causes` | responses, and errors as `Status` objects |
+//! | `notes` | warnings and audit details that are collected during a request |
 #![forbid(unsafe_code)]
 
 pub mod accept;

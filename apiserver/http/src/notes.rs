@@ -1,6 +1,6 @@
-//! Collects remarks on a request that are not errors, such as warnings. The code that validates objects adds them, and
-//! the middleware in `auth/guard.rs` passes them to the caller and the audit log. They are kept in a task-local
-//! variable, so the functions in between need not pass them on.
+//! Collects *notes* while a request is handled: warnings, audit details and webhook time. The code that validates
+//! objects adds them, and the auth middleware passes them to the caller and the audit log. They are kept in a
+//! task-local variable, so the functions in between need not pass them on.
 
 use std::{
     cell::RefCell,
@@ -11,7 +11,7 @@ use std::{
 use minipod_proto::Kind;
 use serde_json::Value as Json;
 
-/// The remarks on one request.
+/// The notes on one request.
 #[derive(Debug, Default)]
 pub struct RequestNotes {
     /// Warnings for the caller.
@@ -22,7 +22,7 @@ pub struct RequestNotes {
     audit: Option<SharedAuditDetails>,
 }
 
-/// The facts for the audit log that only the code of a call knows.
+/// The details for the audit log that only the request handler knows.
 #[derive(Debug, Default)]
 pub struct AuditDetails {
     /// The violations of the Pod Security Standard named by the label `pod-security.kubernetes.io/audit`.
@@ -39,21 +39,22 @@ pub struct AuditDetails {
     pub sent: Option<Json>,
     /// Whether the log wants [`AuditDetails::response_object`].
     pub wants_response_object: bool,
-    /// Kubernetes' HTTP API: the object in the answer.
+    /// Kubernetes' HTTP API: the object in the response.
     pub response_object: Option<Json>,
 }
 
-/// The audit log shares the facts with the call, so that it has them even if the caller leaves before the answer.
+/// The audit log shares the details with the handler, so that it has them even if the caller disconnects before the
+/// response.
 #[derive(Debug, Clone)]
 pub struct SharedAuditDetails(Arc<Mutex<AuditDetails>>);
 
 impl SharedAuditDetails {
-    /// Shares these facts.
+    /// Shares these details.
     pub fn new(details: AuditDetails) -> SharedAuditDetails {
         SharedAuditDetails(Arc::new(Mutex::new(details)))
     }
 
-    /// The facts, for reading or changing.
+    /// Locks the details for reading or writing.
     pub fn lock(&self) -> MutexGuard<'_, AuditDetails> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -76,19 +77,19 @@ tokio::task_local! {
     static NOTES: RefCell<RequestNotes>;
 }
 
-/// Runs a request. Returns its result and the remarks on it. `audit` gets the facts for the audit log.
+/// Runs a request. Returns its result and the notes on it. `audit` gets the details for the audit log.
 pub async fn collect<T>(audit: Option<SharedAuditDetails>, request: impl Future<Output = T>) -> (T, RequestNotes) {
     let notes = RefCell::new(RequestNotes { audit, ..RequestNotes::default() });
     NOTES.scope(notes, async { (request.await, NOTES.with(RefCell::take)) }).await
 }
 
-/// Adds remarks to the request that this task runs. Does nothing outside of `collect`, as in the server's background
+/// Adds notes to the request that this task runs. Does nothing outside of `collect`, as in the server's background
 /// tasks.
 pub fn add(write: impl FnOnce(&mut RequestNotes)) {
     let _ = NOTES.try_with(|notes| write(&mut notes.borrow_mut()));
 }
 
-/// Adds facts about the request that this task runs. Does nothing if the audit log leaves the request out.
+/// Adds audit details about the request that this task runs. Does nothing if the audit log leaves the request out.
 pub fn audit(write: impl FnOnce(&mut AuditDetails)) {
     add(|notes| {
         if let Some(details) = &notes.audit {

@@ -1,6 +1,6 @@
 //! Runs JSON patches (RFC 6902), which clients and webhooks send.
 //!
-//! Kubernetes allows more than the RFC does, and programs rely on that. A missing member counts as null for `test` and
+//! Kubernetes allows more than the RFC does, and clients rely on that. A missing member counts as null for `test` and
 //! `copy`, `replace` adds a missing member, and a negative index counts from the end of its list.
 
 use json_patch::PatchOperation;
@@ -13,7 +13,7 @@ const MAX_OPERATIONS: usize = 10_000;
 /// Reads the operations of a patch. As in Kubernetes, a missing `value` is null.
 ///
 /// # Errors
-/// When an element is no operation.
+/// When an element is not an operation.
 pub fn parse(list: Vec<Json>) -> Result<Vec<PatchOperation>, String> {
     let operation = |(number, mut element): (usize, Json)| {
         if let Json::Object(fields) = &mut element {
@@ -32,7 +32,7 @@ pub fn run(operations: &[PatchOperation], object: Json) -> Result<Json, String> 
     run_all(operations, object).map_err(|failure| failure.message)
 }
 
-/// As [`run`], but a `test` that fails gives `None`.
+/// Same as [`run`], but a `test` that fails gives `None`.
 ///
 /// # Errors
 /// When another operation fails, or the patch exceeds a limit.

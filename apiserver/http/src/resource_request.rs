@@ -6,7 +6,7 @@ use tonic::codegen::http::{Method, Uri};
 
 use crate::Query;
 
-/// The parts of objects that have a URL of their own.
+/// The subresources of the built-in kinds.
 const SUBRESOURCES: &str = "approval attach binding ephemeralcontainers eviction exec finalize log portforward proxy resize scale status token";
 
 /// A request about objects.
@@ -18,7 +18,7 @@ pub struct ResourceRequest {
     pub api_version: String,
     /// The plural name, such as `pods`.
     pub resource: String,
-    /// The part of the object, such as `log`; empty for the whole object.
+    /// The subresource, such as `log`; empty for the whole object.
     pub subresource: &'static str,
     /// The namespace; empty for all namespaces, and for cluster-scoped objects.
     pub namespace: String,
@@ -31,7 +31,7 @@ pub struct ResourceRequest {
 }
 
 impl ResourceRequest {
-    /// The call of a request; `None` if the request is not about objects.
+    /// Parses a request; `None` if it is not about objects.
     #[must_use]
     pub fn parse(method: &Method, uri: &Uri) -> Option<ResourceRequest> {
         let (path, rest) = split_at_proxy(uri.path());
@@ -73,7 +73,7 @@ impl ResourceRequest {
         let query = Query::parse(uri.query().unwrap_or_default());
         let verb = match (method.as_str(), name.is_empty()) {
             _ if is_watch_path && !subresource.is_empty() => return None,
-            // A WebSocket request uses GET, but a user who may only read must not be able to run programs.
+            // A WebSocket request uses GET, but a user who may only read must not be able to run commands.
             ("GET", _) if is_stream(subresource) => "create",
             ("GET", _) if is_watch_path => "watch",
             ("GET", true) if query.is_on("watch") => "watch",
@@ -115,7 +115,7 @@ impl ResourceRequest {
     }
 
     /// Whether the call can last as long as its caller likes. The server of an APIService may make any call in its
-    /// group a long one.
+    /// group long-running.
     #[must_use]
     pub fn is_long(&self) -> bool {
         self.verb == "watch"
@@ -137,7 +137,7 @@ fn split_at_proxy(path: &str) -> (&str, &str) {
     split.filter(|(path, _)| path.ends_with("/proxy")).unwrap_or((path, ""))
 }
 
-/// Whether requests for this part of a pod switch to WebSocket or SPDY.
+/// Whether requests for this pod subresource switch to WebSocket or SPDY.
 fn is_stream(subresource: &str) -> bool {
     matches!(subresource, "exec" | "attach" | "portforward")
 }

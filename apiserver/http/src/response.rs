@@ -1,4 +1,4 @@
-//! Answers to HTTP requests, and errors in Kubernetes' form, which is an object of the kind `Status`.
+//! Builds the responses of Kubernetes' HTTP API, including errors, which are `Status` objects.
 
 use std::fmt::Display;
 
@@ -18,28 +18,28 @@ pub const JSON: &str = "application/json";
 /// The media type of text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The answer to an HTTP request.
+/// The response to an HTTP request.
 pub type HttpResponse = http::Response<Body>;
 
-/// An answer with this HTTP code and a body of JSON.
+/// A response with this HTTP code and a body of JSON.
 #[must_use]
 pub fn json(code: u16, value: &Json) -> HttpResponse {
     buffered(code, JSON, format!("{value}\n"))
 }
 
-/// An answer with this HTTP code and a body of text.
+/// A response with this HTTP code and a body of text.
 #[must_use]
 pub fn text(code: u16, text: &str) -> HttpResponse {
     buffered(code, TEXT, text.to_owned())
 }
 
-/// An answer with this HTTP code, and a body of this media type.
+/// A response with this HTTP code, and a body of this media type.
 pub fn buffered(code: u16, media_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
     with_body(code, media_type, Body::new(http_body_util::Full::new(body.into())))
 }
 
-/// An answer whose body is streamed in pieces. An error aborts the answer, so that the client does not mistake it for a
-/// complete one.
+/// A response whose body is streamed in chunks. An error aborts the response, so that the client does not mistake it
+/// for a complete one.
 pub fn streamed(
     media_type: &'static str,
     chunks: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
@@ -63,7 +63,7 @@ pub fn success() -> Json {
     json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
 }
 
-/// The answer to a creation that leaves no object, such as an eviction.
+/// The response to a creation that leaves no object, such as an eviction.
 #[must_use]
 pub fn created() -> HttpResponse {
     let mut status = success();
@@ -111,7 +111,7 @@ pub fn code_and_reason(code: Code) -> (u16, &'static str) {
 pub struct HttpError {
     /// The HTTP code.
     pub code: u16,
-    /// A webhook chooses its own word, or none.
+    /// Kubernetes' `reason`. A webhook may choose its own, or none.
     reason: std::borrow::Cow<'static, str>,
     /// The text for the user.
     pub message: String,
@@ -120,7 +120,7 @@ pub struct HttpError {
 }
 
 impl HttpError {
-    /// A failure with an HTTP code, and Kubernetes' word for the reason.
+    /// An error with an HTTP code and a Kubernetes `reason`.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> HttpError {
         HttpError { code, reason: reason.into(), message: message.into(), details: None }
     }
@@ -130,7 +130,7 @@ impl HttpError {
         HttpError::new(400, "BadRequest", message)
     }
 
-    /// A parameter or a header has a wrong value.
+    /// A parameter or a header has an invalid value.
     pub fn found(name: &str, value: &str, wanted: impl Display) -> HttpError {
         HttpError::bad_request(format!(
             "{name}: found {:?}: want {wanted}",
@@ -171,14 +171,14 @@ impl HttpError {
         HttpError::of_write(ApiError::Invalid(problem.to_string()), ("meta.k8s.io", kind), "")
     }
 
-    /// Adds Kubernetes' words and details to a refusal that does not name its object yet.
+    /// Adds Kubernetes' wording and details to an error that does not name its object yet.
     #[must_use]
     pub fn with_object(mut self, group: &str, plural: &str, name: &str) -> HttpError {
         let resource = with_group(plural, group);
         let object = if name.is_empty() { resource } else { format!("{resource} {name:?}") };
         self.message = match self.code {
             _ if self.details.is_some() || self.message.contains(" is forbidden: ") => return self,
-            // A webhook words its refusal itself.
+            // A webhook words its rejection itself.
             _ if self.message.starts_with("admission webhook ") => return self,
             403 => format!("{object} is forbidden: {}", self.message),
             409 => format!("Operation cannot be fulfilled on {object}: {}", self.message),
@@ -187,7 +187,7 @@ impl HttpError {
         self.with_details(details(group, plural, name))
     }
 
-    /// The same failure with one cause, by which programs tell it from others with the same code.
+    /// The same error with one cause, by which clients distinguish it from others with the same code.
     #[must_use]
     pub fn with_cause(self, reason: &str, message: &str) -> HttpError {
         self.with_details(json!({"causes": [{"reason": reason, "message": message}]}))
@@ -198,7 +198,7 @@ impl HttpError {
         self
     }
 
-    /// The failure of a server-side apply, in Kubernetes' words.
+    /// The failure of a server-side apply, in Kubernetes' wording.
     fn of_conflicts(conflicts: &[Conflict]) -> HttpError {
         let cause = |Conflict { owner, field }: &Conflict| json!({"reason": "FieldManagerConflict", "message": format!("conflict with {owner}"), "field": field});
         let lines = conflicts.chunk_by(|a, b| a.owner == b.owner).map(|some| {
@@ -245,7 +245,7 @@ impl HttpError {
         status
     }
 
-    /// The answer with the `Status`.
+    /// The response with the `Status`.
     #[must_use]
     pub fn respond(&self) -> HttpResponse {
         json(self.code, &self.status())

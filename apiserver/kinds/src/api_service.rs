@@ -1,4 +1,4 @@
-//! The strategy of APIServices.
+//! The write rules (strategy) for APIServices.
 
 use crate::KindProperties;
 

@@ -1,4 +1,5 @@
-//! The strategy of CertificateSigningRequests. An approver trusts the user in the spec, so the server writes it.
+//! The write rules (strategy) for CertificateSigningRequests. An approver trusts the user in the spec, so the server
+//! writes it.
 
 use minipod_kube_schema::{RuleError, elements, text};
 use minipod_proto::{base64, problem::Problem};
@@ -34,7 +35,7 @@ impl Strategy for CertificateRequestStrategy {
         new.copy_content(old);
     }
 
-    /// Keeps the rights to approve and to sign apart: `approval` writes only the conditions, and `status` decides
+    /// Keeps the permissions to approve and to sign apart: `approval` writes only the conditions, and `status` decides
     /// nothing. Also gives new conditions their times.
     fn prepare_subresource(
         &self,

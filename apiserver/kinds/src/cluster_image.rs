@@ -1,5 +1,5 @@
-//! The strategy of ClusterImages. A load writes the versions into the status, so an object that a client creates has no
-//! effect.
+//! The write rules (strategy) for ClusterImages. `minictl image load` writes the versions into the status, so an object
+//! that a client creates has no effect.
 
 use minipod_cluster_images::{ClusterImage, ImageVersion, is_digest, object_name};
 use minipod_proto::{names::dns_subdomain, problem::Problem};

@@ -1,4 +1,4 @@
-//! The strategy of ComponentStatuses. The server computes them, and stores none.
+//! The write rules (strategy) for ComponentStatuses. The server computes them, and stores none.
 
 use crate::KindProperties;
 

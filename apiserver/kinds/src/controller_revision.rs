@@ -1,4 +1,4 @@
-//! The strategy of ControllerRevisions.
+//! The write rules (strategy) for ControllerRevisions.
 
 use crate::KindProperties;
 

@@ -1,4 +1,4 @@
-//! The strategy of CronJobs.
+//! The write rules (strategy) for CronJobs.
 
 use minipod_decisions::timetable;
 use minipod_proto::problem::Problem;

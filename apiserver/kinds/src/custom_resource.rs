@@ -1,4 +1,5 @@
-//! The strategy of all custom kinds. Their definitions have the defaults, and say whether the status is a subresource.
+//! The write rules (strategy) for all custom kinds. Their definitions have the defaults, and say whether the status is
+//! a subresource.
 
 use minipod_kube_schema::RuleError;
 use serde_json::Value as Json;

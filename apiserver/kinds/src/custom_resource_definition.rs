@@ -1,4 +1,4 @@
-//! The strategy of CustomResourceDefinitions.
+//! The write rules (strategy) for CustomResourceDefinitions.
 
 use minipod_apiserver_custom::definition;
 use minipod_kube_schema::RuleError;
@@ -34,7 +34,7 @@ impl Strategy for DefinitionStrategy {
         definition::problems(old.map(ObjectDraft::to_json).as_ref(), &new.to_json())
     }
 
-    /// The objects of the custom kind go first.
+    /// The objects of the custom kind are deleted first.
     fn needs_cleanup(&self, _: &ObjectDraft) -> bool {
         true
     }

@@ -1,4 +1,4 @@
-//! The strategy of DaemonSets.
+//! The write rules (strategy) for DaemonSets.
 
 use crate::{Generation, KindProperties};
 

@@ -1,4 +1,5 @@
-//! The strategy of Deployments, and the rules for the annotations of guarded releases.
+//! The write rules (strategy) for Deployments, including the annotations for guarded rollouts, which observe new pods
+//! and roll back on failure.
 
 use minipod_api_types::rollout_sources::{self, COPIES, PINNED_IMAGES};
 use minipod_proto::{
@@ -18,7 +19,7 @@ impl Strategy for DeploymentStrategy {
         generation: Generation::CountsSpecAndAnnotations,
         immutable: &["spec.selector"],
         status_metadata: &[MetadataField::Annotations, MetadataField::Finalizers],
-        // `kubectl rollout undo` sends the records of a ReplicaSet too.
+        // `kubectl rollout undo` sends the server-managed annotations of a ReplicaSet too.
         server_annotations: &[RECORD, READY_LIMIT, COPIES, PINNED_IMAGES],
         ..KindProperties::DEFAULT
     };
@@ -36,7 +37,8 @@ impl Strategy for DeploymentStrategy {
     }
 }
 
-/// The wrong annotations for releases. One that is stored already is no problem, so that the object can still change.
+/// Validates the rollout annotations. An invalid one that is already stored is tolerated, so that the object can still
+/// be updated.
 pub(crate) fn rollout_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
     let mut problems = all_rollout_problems(new);
     if !problems.is_empty() {
@@ -50,7 +52,7 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
     let meta = object.meta();
     match object.kind_of() {
         Some(Kind::Deployment) => {}
-        // The owner of such a workload would rely on a guard that does not exist.
+        // The owner of such a workload would rely on a safeguard that does not exist.
         Some(Kind::StatefulSet | Kind::DaemonSet) if meta.annotations.contains_key(RELEASE) => {
             return vec![Problem::forbidden(releases::path_of(RELEASE), "only Deployments have guarded releases")];
         }
@@ -73,7 +75,7 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
     problems
 }
 
-/// A warning for each annotation of a Deployment whose name is nearly one of those for releases.
+/// A warning for each annotation of a Deployment that looks like a misspelled rollout annotation.
 #[must_use]
 pub fn misspelled_rollout_annotations(object: &ObjectDraft) -> Vec<String> {
     let is_deployment = object.kind_of() == Some(Kind::Deployment);

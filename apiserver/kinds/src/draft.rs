@@ -1,4 +1,5 @@
-//! An object on its way through the steps of a write.
+//! The mutable form of an object while it passes through defaulting, admission and validation. An object is either a
+//! protobuf message, such as a Pod, or a `Document`, whose content is JSON text.
 
 use std::{borrow::Cow, sync::OnceLock};
 
@@ -11,13 +12,13 @@ use minipod_proto::{
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-/// An [`Object`] whose content, if it is a document, is parsed at the first use and printed at the last moment. So the
+/// An [`Object`] whose JSON content, if any, is parsed on first use and serialized as late as possible, so that the
 /// steps of a write share one parse.
 #[derive(Debug, Clone)]
 pub struct ObjectDraft {
-    /// The text of a document is empty unless `is_printed`.
+    /// The text of a JSON-encoded object is empty unless `is_printed`.
     object: Object,
-    /// `None` for a protobuf object, and for a text that is no JSON object.
+    /// `None` for a protobuf object, and for a string that is not a JSON object.
     parsed: OnceLock<Option<Json>>,
     is_printed: bool,
 }
@@ -53,7 +54,7 @@ impl ObjectDraft {
         self.object.meta()
     }
 
-    /// The metadata. An empty object becomes a document of an unknown kind.
+    /// The metadata. An empty object becomes a JSON-encoded object of an unknown kind.
     pub fn meta_mut(&mut self) -> &mut ObjectMeta {
         self.object.kind.get_or_insert_with(|| object::Kind::Document(Document::default()));
         self.object.meta_mut().expect("only an empty object lacks metadata")
@@ -69,24 +70,24 @@ impl ObjectDraft {
         self.object.as_pod_mut()
     }
 
-    /// The object, unless it is a document.
+    /// The object, unless it is a JSON-encoded object.
     pub fn as_protobuf_mut(&mut self) -> Option<&mut Object> {
         Some(&mut self.object).filter(|object| object.as_document().is_none())
     }
 
-    /// The fields of a document without `apiVersion`, `kind` and `metadata`. The result is null for a protobuf object,
-    /// and for a text that is no JSON object.
+    /// The fields of a JSON-encoded object without `apiVersion`, `kind` and `metadata`. The result is null for a
+    /// protobuf object, and for a string that is not a JSON object.
     pub fn content(&self) -> &Json {
         let parse = || self.object.as_document()?.fields().ok().map(Json::Object);
         self.parsed.get_or_init(parse).as_ref().unwrap_or(&Json::Null)
     }
 
-    /// The content in the type of its kind. A wrong value is 0, false or empty in it.
+    /// The content in the type of its kind. An invalid value is 0, false or empty in it.
     pub fn typed<T: KindContent>(&self) -> T {
         self.typed_with_faults().value
     }
 
-    /// As [`ObjectDraft::typed`], with the wrong values.
+    /// Same as [`ObjectDraft::typed`], with the invalid values.
     pub fn typed_with_faults<T: KindContent>(&self) -> ParsedContent<T> {
         ParsedContent::of_json(self.content().clone())
     }
@@ -124,7 +125,7 @@ impl ObjectDraft {
         }
     }
 
-    /// As [`minipod_api_types::has_new_spec`].
+    /// Same as [`minipod_api_types::has_new_spec`].
     pub fn has_new_spec(&self, old: &ObjectDraft) -> bool {
         minipod_api_types::has_new_spec(&old.without_content(), &self.without_content())
             || (self.meta().generation == 0 && old.content()["spec"] != self.content()["spec"])
@@ -150,7 +151,7 @@ impl ObjectDraft {
     /// Reads the object into a type that has its JSON form.
     ///
     /// # Errors
-    /// As [`Document::read`].
+    /// Same as [`Document::read`].
     pub fn read<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
         match self.object.as_document() {
             Some(unreadable) if self.content().is_null() => unreadable.read(),
@@ -158,17 +159,17 @@ impl ObjectDraft {
         }
     }
 
-    /// The object for rules that do not look at the content of a document. Its text may be missing.
+    /// The object for rules that do not look at the content of a JSON-encoded object. Its text may be missing.
     pub fn maybe_without_text(&self) -> &Object {
         &self.object
     }
 
-    /// As [`ObjectDraft::maybe_without_text`]. The caller must not change the text.
+    /// Same as [`ObjectDraft::maybe_without_text`]. The caller must not change the text.
     pub(crate) fn maybe_without_text_mut(&mut self) -> &mut Object {
         &mut self.object
     }
 
-    /// The object with an empty text, so that a function that would parse the text looks only at the rest.
+    /// The object with an empty string, so that a function that would parse the text looks only at the rest.
     pub(crate) fn without_content(&self) -> Cow<'_, Object> {
         let Some(Document { api_version, kind, metadata, collection, .. }) = self.object.as_document() else {
             return Cow::Borrowed(&self.object);
@@ -181,8 +182,8 @@ impl ObjectDraft {
         )
     }
 
-    /// Changes the content, and sets the schema's defaults in the result. A text that is no JSON object stays as it is,
-    /// and validation refuses it.
+    /// Changes the content, and sets the schema's defaults in the result. A string that is not a JSON object stays as
+    /// it is, and validation refuses it.
     pub fn edit_content(&mut self, edit: impl FnOnce(&mut Json)) {
         let Some(kind) = self.kind_of() else { return };
         let Some(mut content) = self.take_content() else { return };
@@ -191,8 +192,8 @@ impl ObjectDraft {
         self.set_content(content);
     }
 
-    /// As [`ObjectDraft::edit_content`], for code that needs the JSON form of the whole object. Changes of the metadata
-    /// are lost.
+    /// Same as [`ObjectDraft::edit_content`], for code that needs the JSON form of the whole object. Changes of the
+    /// metadata are lost.
     pub fn edit_json(&mut self, edit: impl FnOnce(&mut Json)) {
         if self.content().is_object() {
             let mut json = self.to_json();
@@ -202,7 +203,7 @@ impl ObjectDraft {
         }
     }
 
-    /// As [`defaults::apply`].
+    /// Same as [`defaults::apply`].
     pub(crate) fn set_schema_defaults(&mut self) {
         if self.kind_of() != Some(Kind::Custom) {
             self.edit_content(|_| {});
@@ -215,7 +216,7 @@ impl ObjectDraft {
         self.clone()
     }
 
-    /// A copy with the schema's defaults. An earlier release may have stored a document with fewer defaults.
+    /// A copy with the schema's defaults. An earlier release may have stored a JSON-encoded object with fewer defaults.
     pub(crate) fn with_schema_defaults(&self) -> ObjectDraft {
         let mut copy = self.parsed_copy();
         copy.set_schema_defaults();
@@ -230,13 +231,13 @@ impl ObjectDraft {
         });
     }
 
-    /// As [`Document::set_content`]: it sorts the keys, so that equal content has equal text.
+    /// Same as [`Document::set_content`]: it sorts the keys, so that equal content has equal text.
     pub(crate) fn set_content(&mut self, mut json: Json) {
         json.sort_all_objects();
         self.set_parsed(json);
     }
 
-    /// As [`ObjectDraft::set_content`], for the kinds of documents.proto. Their stored text has unsorted keys.
+    /// Same as [`ObjectDraft::set_content`], for the kinds of documents.proto. Their stored text has unsorted keys.
     pub(crate) fn set_unsorted_content(&mut self, json: Json) {
         self.set_parsed(json);
         if self.content().as_object().is_some_and(|fields| fields.is_empty()) {
@@ -244,7 +245,7 @@ impl ObjectDraft {
         }
     }
 
-    /// Takes the content of another document, with the spelling of its text.
+    /// Takes the content of another JSON-encoded object, with its exact text.
     pub(crate) fn copy_content(&mut self, from: &ObjectDraft) {
         self.parsed.clone_from(&from.parsed);
         self.set_text(from.text().map(str::to_owned));

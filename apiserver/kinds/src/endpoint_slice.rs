@@ -1,4 +1,4 @@
-//! The strategy of EndpointSlices.
+//! The write rules (strategy) for EndpointSlices.
 
 use minipod_api_types::service_traffic::{HEADLESS, TRAFFIC_MARKER, has_traffic_marker};
 use minipod_proto::{sleep::WAKE_TIMEOUT, sleep_ignore::OF_SLICE};
@@ -21,8 +21,8 @@ impl Strategy for EndpointSliceStrategy {
         ..KindProperties::DEFAULT
     };
 
-    /// Gives the label [`HEADLESS`] its effect. Only a client's write does so, because the controller also copies the
-    /// label from a Service on which it has no effect yet.
+    /// Activates the label [`HEADLESS`]. Only a client's write does so, because the controller also copies the label
+    /// from a Service on which it has no effect yet.
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         let counts = context.client.is_some() || old.is_some_and(|old| has_traffic_marker(old.meta()));
         let meta = new.meta_mut();

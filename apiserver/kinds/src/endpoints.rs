@@ -1,4 +1,4 @@
-//! The strategy of Endpoints.
+//! The write rules (strategy) for Endpoints.
 
 use crate::KindProperties;
 

@@ -1,4 +1,4 @@
-//! The strategy of Events.
+//! The write rules (strategy) for Events.
 
 use crate::KindProperties;
 

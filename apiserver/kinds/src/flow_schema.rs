@@ -1,4 +1,4 @@
-//! The strategy of FlowSchemas.
+//! The write rules (strategy) for FlowSchemas.
 
 use crate::{Generation, KindProperties};
 

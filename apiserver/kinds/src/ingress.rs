@@ -1,4 +1,5 @@
-//! The strategy of Ingresses. The write chain has the rules that need the classes and the other Ingresses.
+//! The write rules (strategy) for Ingresses. The write chain has the rules that need the classes and the other
+//! Ingresses.
 
 use crate::{Generation, KindProperties};
 

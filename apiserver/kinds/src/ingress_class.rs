@@ -1,4 +1,4 @@
-//! The strategy of IngressClasses.
+//! The write rules (strategy) for IngressClasses.
 
 use crate::{Generation, KindProperties};
 

@@ -1,4 +1,4 @@
-//! The strategy of IPAddresses.
+//! The write rules (strategy) for IPAddresses.
 
 use crate::KindProperties;
 

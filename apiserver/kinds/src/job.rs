@@ -1,4 +1,4 @@
-//! The strategy of Jobs.
+//! The write rules (strategy) for Jobs.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use crate::{Generation, KindProperties, ObjectDraft, WriteContext, strategy::Str
 const TEMPLATE: &str = "spec.template";
 const UID: &str = "batch.kubernetes.io/controller-uid";
 const OLD_UID: &str = "controller-uid";
-/// A queue may change these parts of a suspended Job's template, and the resources of its containers. Each part has a
-/// JSON pointer to its parent.
+/// A job queue controller may change these parts of a suspended Job's template, and the resources of its containers.
+/// Each part has a JSON pointer to its parent.
 const SCHEDULING_DIRECTIVES: [(&str, &str); 6] = [
     ("/spec/template/metadata", "labels"),
     ("/spec/template/metadata", "annotations"),
@@ -113,7 +113,7 @@ fn has(job: &Json, wanted: &str) -> bool {
     conditions.iter().any(|condition| condition["type"] == wanted && condition["status"] == "True")
 }
 
-/// Whether a Job is suspended, and its controller has no pod with the present template left to stop.
+/// Whether a Job is suspended, and its controller has no pod with the current template left to stop.
 fn is_fully_suspended(job: &Json) -> bool {
     let status = &job["status"];
     job["spec"]["suspend"] == true

@@ -1,4 +1,4 @@
-//! The strategy of Leases.
+//! The write rules (strategy) for Leases.
 
 use crate::KindProperties;
 

@@ -1,10 +1,16 @@
-//! The rules by which objects are written: defaults, the fields that belong to the server, and validation. The rules
-//! look at no other object and do no I/O. The write chain in minipod-apiserver-write calls them.
+//! The per-kind rules for writing objects: defaults, server-owned fields, and validation. The rules read no other
+//! object and do no I/O. The write chain (the admission pipeline in minipod-apiserver-write) calls them on an
+//! [`ObjectDraft`].
 //!
-//! Each kind has a [`Strategy`] in a file with the kind's name, and `strategy_of` lists them all. For a kind without
-//! code of its own, its [`KindProperties`] are the strategy. Kinds with the same rules share a file, such as Sidecar and
-//! ClusterSidecar. The folders `storage` and `claim_data` have families of kinds. The folder `shared` has the rules for
-//! all kinds. The rules work on an [`ObjectDraft`].
+//! As in Kubernetes' API server, the rules of a kind are called its [`Strategy`]. Each is in a file named after the
+//! kind, and `strategy_of` lists them all. For a kind without code of its own, its [`KindProperties`] are the strategy.
+//! Kinds with the same rules share a file, such as Sidecar and ClusterSidecar.
+//!
+//! | directory | content |
+//! |---|---|
+//! | `shared` | the rules for all kinds |
+//! | `storage` | PersistentVolumes, storage.k8s.io and resource.k8s.io |
+//! | `claim_data` | the kinds that move, back up and restore volume data |
 #![forbid(unsafe_code)]
 
 mod alarm_target;
@@ -164,7 +170,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
     }
 }
 
-/// The facts of a kind, from its strategy.
+/// The properties of a kind, from its strategy.
 pub fn properties_of(kind: Kind) -> &'static KindProperties {
     strategy_of(kind).properties()
 }
@@ -177,7 +183,7 @@ pub fn kind_of(object: &Object) -> Result<Kind, RuleError> {
     object.kind_of().ok_or_else(|| Problem::new("object", "missing, or of a kind that is not known here").into())
 }
 
-/// Sets the defaults of an object, and gives its values their normal form. A second call changes nothing. Values of a
+/// Sets the defaults of an object, and gives its values their normal form. A second call changes nothing. Values of the
 /// wrong type stay as they are, and [`validate()`] refuses them.
 pub fn set_defaults(new: &mut ObjectDraft, context: &WriteContext) {
     let Some(kind) = new.kind_of() else { return };

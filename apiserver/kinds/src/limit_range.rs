@@ -1,4 +1,4 @@
-//! The strategy of LimitRanges.
+//! The write rules (strategy) for LimitRanges.
 
 use crate::KindProperties;
 

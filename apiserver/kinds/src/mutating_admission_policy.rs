@@ -1,4 +1,5 @@
-//! The strategy of MutatingAdmissionPolicies and their bindings. No release has stored them without effect.
+//! The write rules (strategy) for MutatingAdmissionPolicies and their bindings. Unlike validating policies, they need
+//! no activation, because no release stored them without effect.
 
 use minipod_apiserver_policies as policies;
 use minipod_proto::problem::Problem;

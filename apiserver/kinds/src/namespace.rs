@@ -1,4 +1,4 @@
-//! The strategy of namespaces.
+//! The write rules (strategy) for namespaces.
 
 use minipod_api_types::inactive::{NAMESPACE_CONTENTS, enforce_finalizers, has_inactive_finalizers};
 use minipod_kube_schema::RuleError;
@@ -44,8 +44,8 @@ impl Strategy for NamespaceStrategy {
 
     fn prepare_update(&self, old: &Namespace, new: &mut Namespace, context: &WriteContext) {
         new.status.clone_from(&old.status);
-        // The spec has only the finalizers, which the subresource `finalize` changes. Dormant ones may be dropped by
-        // the write that would give them their effect.
+        // The spec has only the finalizers, which the subresource `finalize` changes. Those that an earlier release
+        // stored without effect may be dropped by the write that would activate them.
         if !has_inactive_finalizers(old) {
             new.spec.clone_from(&old.spec);
         }
@@ -87,7 +87,7 @@ impl Strategy for NamespaceStrategy {
         problems
     }
 
-    /// The objects in the namespace go first.
+    /// The objects in the namespace are deleted first.
     fn needs_cleanup(&self, _: &Namespace) -> bool {
         true
     }

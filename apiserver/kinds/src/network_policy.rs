@@ -1,4 +1,4 @@
-//! The strategy of NetworkPolicies.
+//! The write rules (strategy) for NetworkPolicies.
 
 use crate::{Generation, KindProperties};
 

@@ -1,4 +1,4 @@
-//! The strategy of nodes.
+//! The write rules (strategy) for nodes.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{

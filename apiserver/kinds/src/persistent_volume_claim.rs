@@ -1,4 +1,5 @@
-//! The strategy of PersistentVolumeClaims.
+//! The write rules (strategy) for PersistentVolumeClaims (PVCs). A PVC is backed either by a PersistentVolume, or by a
+//! *directory* that the built-in provisioner creates on a node.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{Resource, claim_data, claims, problem::Problem, v1::PersistentVolumeClaim as Claim};
@@ -17,7 +18,7 @@ impl Strategy for ClaimStrategy {
     type Resource = Claim;
     const PROPERTIES: KindProperties = KindProperties {
         subresources: &[Subresource::Status],
-        // The annotations say where a claim's data is.
+        // The annotations say where a PVC's data is.
         status_metadata: &[MetadataField::Labels, MetadataField::Finalizers],
         returns_deleted_object: true,
         ..KindProperties::DEFAULT
@@ -43,13 +44,14 @@ impl Strategy for ClaimStrategy {
         protect(claim.meta_mut(), claims::PROTECTION);
     }
 
-    /// Keeps what a manifest lacks when a client sends it again: the volume, the place of the data, and the finalizer.
+    /// Keeps what a manifest lacks when a client sends it again: the volume, the location of the data, and the
+    /// finalizer.
     fn prepare_update(&self, old: &Claim, new: &mut Claim, _: &WriteContext) {
         if let (Some(old), Some(new)) = (&old.spec, &mut new.spec) {
             if new.volume_name.is_empty() {
                 new.volume_name.clone_from(&old.volume_name);
             }
-            // An earlier release gave a directory to a claim with an empty class, and its manifest still has that.
+            // An earlier release gave a directory to a PVC with an empty class, and its manifest still has that.
             if new.storage_class_name.is_empty() {
                 new.storage_class_name.clone_from(&old.storage_class_name);
                 new.empty_storage_class_name.clone_from(&old.empty_storage_class_name);
@@ -61,7 +63,7 @@ impl Strategy for ClaimStrategy {
         let is_protected = |claim: &Claim| claim.meta().finalizers.iter().any(|name| name == claims::PROTECTION);
         if is_protected(old) {
             protect(new.meta_mut(), claims::PROTECTION);
-            // Only a deleted claim can lose the finalizer.
+            // Only a deleted PVC can lose the finalizer.
             if !is_protected(new) {
                 new.meta_mut().annotations.insert(UNPROTECTED.to_owned(), "true".to_owned());
             }
@@ -93,14 +95,14 @@ impl Strategy for ClaimStrategy {
         old.map(|_| Problem::forbidden("spec", rule)).into_iter().collect()
     }
 
-    /// The data on the claim's node goes first.
+    /// The data on the PVC's node is deleted first.
     fn needs_cleanup(&self, claim: &Claim) -> bool {
         claim.node().is_some()
     }
 }
 
-/// No client moves a directory. In any other claim, a client may set or remove the selected node, but that must not
-/// turn the claim into a directory, nor give a pod a reservation on that node.
+/// No client moves a directory. In any other PVC, a client may set or remove the selected node, but that must not turn
+/// the PVC into a directory, nor give a pod a reservation on that node.
 fn keep_data_location(old: &Claim, new: &mut Claim) {
     let stored = &old.meta().annotations;
     let sent = &mut new.meta_mut().annotations;

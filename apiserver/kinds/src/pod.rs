@@ -1,4 +1,4 @@
-//! The strategy of pods, and the merge of their status.
+//! The write rules (strategy) for Pods, and the merging of status updates from nodes and clients.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{
@@ -53,7 +53,7 @@ impl Strategy for PodStrategy {
             pod.set_condition("PodScheduled", "False", GATED_REASON, GATED_MESSAGE, context.now);
         }
 
-        // This is no default, because stored pods and templates keep a negative value.
+        // This is not part of defaulting, because stored pods and templates keep a negative value.
         if let Some(seconds @ ..0) = &mut pod.spec_mut().termination_grace_period_seconds {
             *seconds = 1;
         }
@@ -84,10 +84,10 @@ impl Strategy for PodStrategy {
             Subresource::EphemeralContainers => {
                 new.spec_mut().ephemeral_containers.clone_from(&write.sent.spec().ephemeral_containers);
             }
-            // Validation refuses every change but that of the resources.
+            // Validation rejects all changes except those to resources.
             Subresource::Resize => new.spec.clone_from(&write.sent.spec),
             _ => {
-                // Only the node reports on helpers.
+                // Only the node reports on injected sidecars.
                 let sent = PodStatus { helpers: new.status().helpers.clone(), ..write.sent.status().clone() };
                 new.status = Some(merge_status(new, sent));
             }
@@ -97,14 +97,14 @@ impl Strategy for PodStrategy {
     }
 
     /// Containers may be running on a node. Unless the deletion is forced, the pod stays until the node's agent reports
-    /// their end.
+    /// that they have stopped.
     fn needs_cleanup(&self, pod: &Pod) -> bool {
         let is_forced = pod.meta().deletion_grace_period_seconds == Some(0);
         pod.node_name().is_some() && !pod.is_terminal() && !is_forced
     }
 }
 
-/// Checks the rules that only the new pods of clients must follow.
+/// Checks the rules that apply only to pods created by clients, not by controllers.
 ///
 /// # Errors
 /// When the pod breaks one.
@@ -112,7 +112,7 @@ pub fn check_pod_of_client(pod: &Pod) -> Result<(), Problems> {
     Problems::from(validate::pod_of_client(pod)).into_result()
 }
 
-/// A pod without the fields that it has got since its creation.
+/// A copy of a pod without the fields that were set after its creation.
 pub fn as_new(pod: &Pod) -> Pod {
     let mut new = Pod { status: None, ..pod.clone() };
     new.meta_mut().resource_version.clear();
@@ -152,8 +152,8 @@ fn merge_status(pod: &Pod, mut reported: PodStatus) -> PodStatus {
         reported.qos_class.clone_from(&old.qos_class);
     }
 
-    // Only the API server knows that a pod is bound, and that somebody has chosen to end it. A status without these
-    // conditions does not remove them.
+    // Only the API server knows that a pod is bound, and that somebody has chosen to terminate it. A status without
+    // these conditions does not remove them.
     for kind in [minipod_proto::disruption::DISRUPTION_TARGET, "PodScheduled"] {
         if let Some(ours) = pod.condition(kind)
             && !reported.conditions.iter().any(|condition| condition.r#type == kind)

@@ -1,4 +1,5 @@
-//! The strategy of PodDisruptionBudgets. Evictions do not depend on the status, and the server corrects its counts.
+//! The write rules (strategy) for PodDisruptionBudgets. Evictions do not depend on the status, and the server corrects
+//! its counts.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};

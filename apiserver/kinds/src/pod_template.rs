@@ -1,4 +1,4 @@
-//! The strategy of PodTemplates.
+//! The write rules (strategy) for PodTemplates.
 
 use crate::{Generation, KindProperties};
 

@@ -1,4 +1,4 @@
-//! The strategy of PriorityClasses.
+//! The write rules (strategy) for PriorityClasses.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{Resource, problem::Problem, v1::PriorityClass};

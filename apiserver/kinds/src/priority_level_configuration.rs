@@ -1,4 +1,4 @@
-//! The strategy of PriorityLevelConfigurations.
+//! The write rules (strategy) for PriorityLevelConfigurations.
 
 use crate::{Generation, KindProperties};
 

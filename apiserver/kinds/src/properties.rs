@@ -1,26 +1,28 @@
-//! The plain facts in which kinds differ. The values are those of Kubernetes, unless a field gives a reason.
+//! The static properties in which kinds differ, such as their subresources and immutable fields. The values match
+//! Kubernetes, unless a field explains otherwise.
 
 use crate::{MetadataField, Subresource};
 
-/// The facts of one kind. The shared rules and both transports ask [`crate::facts_of`] for them.
+/// The properties of one kind. The shared write rules and the gRPC and HTTP APIs get them from
+/// [`crate::properties_of`].
 pub struct KindProperties {
     /// The changes that `metadata.generation` counts.
     pub generation: Generation,
-    /// The fields of a document that no update can change, as paths such as `spec.selector`.
+    /// The fields of a JSON-encoded object that no update can change, as paths such as `spec.selector`.
     /// [`crate::Strategy::refuse_change`] makes exceptions.
     pub immutable: &'static [&'static str],
-    /// The subresources besides those of the marks `Status` and `Scale` in minipod-proto's table of kinds.
+    /// The subresources besides those of the flags `Status` and `Scale` in minipod-proto's table of kinds.
     pub subresources: &'static [Subresource],
     /// The metadata that a write of the status changes too.
     pub status_metadata: &'static [MetadataField],
-    /// The annotations in which minipod keeps records of its own. No client can write them.
+    /// The annotations that the server manages. Clients cannot write them.
     pub server_annotations: &'static [&'static str],
-    /// As `server_annotations`, for labels.
+    /// The labels that the server manages.
     pub server_labels: &'static [&'static str],
     /// Whether a new object gets `managedFields`. These are often larger than their object. So a kind with thousands of
     /// objects, or with a change every few seconds, gets them only at the first server-side apply.
     pub has_field_owners: bool,
-    /// Whether minipod-kube-schema has further rules for a kind whose fields are in documents.proto.
+    /// Whether minipod-kube-schema has additional rules for a kind whose fields are in documents.proto.
     pub has_rules_in_schema: bool,
     /// Whether an update creates an object that does not exist.
     pub is_created_by_update: bool,
@@ -36,7 +38,7 @@ pub struct KindProperties {
 }
 
 impl KindProperties {
-    /// The facts of most kinds.
+    /// The properties of most kinds.
     pub const DEFAULT: KindProperties = KindProperties {
         generation: Generation::Absent,
         immutable: &[],

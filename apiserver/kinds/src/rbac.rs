@@ -1,4 +1,4 @@
-//! The strategy of roles and their bindings. The crate minipod-identity has their types and rules.
+//! The write rules (strategy) for roles and their bindings. The crate minipod-identity has their types and rules.
 
 use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, policy::impersonation, validate};
 use minipod_proto::problem::Problem;

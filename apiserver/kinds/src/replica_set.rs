@@ -1,4 +1,4 @@
-//! The strategy of ReplicaSets.
+//! The write rules (strategy) for ReplicaSets.
 
 use crate::{Generation, KindProperties};
 

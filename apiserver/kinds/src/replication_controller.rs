@@ -1,4 +1,4 @@
-//! The strategy of ReplicationControllers.
+//! The write rules (strategy) for ReplicationControllers.
 
 use crate::{Generation, KindProperties};
 

@@ -1,7 +1,7 @@
-//! The strategy of ResourceQuotas.
+//! The write rules (strategy) for ResourceQuotas.
 //!
-//! An earlier release stored some of them without effect. The write of a client gives them their effect. The write of a
-//! controller does not, because nobody has looked at the object then.
+//! An earlier release stored some of them without effect. A client's write activates them. A controller's write does
+//! not, because nobody has reviewed the object then.
 
 use minipod_api_types::{ResourceQuota, inactive};
 

@@ -1,4 +1,4 @@
-//! The strategy of RuntimeClasses.
+//! The write rules (strategy) for RuntimeClasses.
 
 use crate::KindProperties;
 

@@ -1,4 +1,5 @@
-//! The strategy of Secrets. The write of a client gives a [`inactive`] one its effect.
+//! The write rules (strategy) for Secrets. One that an earlier release stored without effect ([`dormant`]) is activated
+//! by a client's write.
 
 use minipod_api_types::inactive;
 use minipod_proto::{Resource, v1::Secret};

@@ -1,6 +1,7 @@
-//! The strategy of Services. The write chain chooses their addresses afterwards, because that needs the store.
+//! The write rules (strategy) for Services. The write chain chooses their addresses afterwards, because that needs the
+//! datastore.
 //!
-//! The changes are made in JSON, because a value of a wrong type must stay until validation refuses it.
+//! The changes are made in JSON, because a value of the wrong type must stay until validation refuses it.
 
 use minipod_api_types::{
     Service, ServiceType, inactive,
@@ -74,7 +75,7 @@ impl Strategy for ServiceStrategy {
         mark_traffic(Some(old), new, context);
     }
 
-    /// Balancers outside keep checking the port that they have seen first.
+    /// External load balancers keep probing the health check port that they saw first.
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let Some(old) = old.filter(|old| service_traffic::has_traffic_marker(old.meta())) else { return Vec::new() };
         let [stored, sent] = [old, new].map(|service| service.typed::<Service>().spec.health_check_node_port);
@@ -107,7 +108,7 @@ pub(crate) fn annotation_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) 
     wrong.map(|range| Problem::invalid(&field, range, rule)).collect()
 }
 
-/// Earlier releases stored a wish to share an address without effect, and an upgrade must open no port.
+/// Earlier releases stored a request to share an address without effect, and an upgrade must open no port.
 fn mark_sharing(new: &mut ObjectDraft, context: &WriteContext) {
     if context.client.is_some() && sharing_key(new.meta()).is_some() {
         inactive::enforce(new.meta_mut());
@@ -116,8 +117,9 @@ fn mark_sharing(new: &mut ObjectDraft, context: &WriteContext) {
 
 /// Sets or removes [`service_traffic::TRAFFIC_MARKER`].
 ///
-/// The API server itself writes the Service of a Gateway. Such a write counts if it changes the wishes, because then a
-/// user has changed the Gateway. The health port is an exception: it comes and goes with the cluster's pool.
+/// The API server itself writes the Service of a Gateway. Such a write counts if it changes the traffic settings,
+/// because then a user has changed the Gateway. The health port is an exception: it comes and goes with the cluster's
+/// virtual IP pool.
 fn mark_traffic(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
     let content = new.typed_with_faults::<Service>();
     let settings = service_traffic::rules_needing_marker(new.meta(), &content);

@@ -1,4 +1,4 @@
-//! The strategy of ServiceAccounts.
+//! The write rules (strategy) for ServiceAccounts.
 
 use crate::{KindProperties, Subresource};
 

@@ -1,4 +1,4 @@
-//! The strategy of ServiceCIDRs.
+//! The write rules (strategy) for ServiceCIDRs.
 
 use minipod_api_types::inactive;
 

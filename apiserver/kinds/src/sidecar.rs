@@ -1,4 +1,5 @@
-//! The strategy of Sidecars and ClusterSidecars.
+//! The write rules (strategy) for Sidecars and ClusterSidecars, which inject a container into the pods that they
+//! select.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ use crate::{
     Generation, KindProperties, ObjectDraft, WriteContext, shared::validation::check_by_schema, strategy::Strategy,
 };
 
-/// Each pod has a copy of the template, and two during a release.
+/// Each pod has a copy of the template, and two during a rollout.
 const MAX_TEMPLATE_BYTES: usize = 128 << 10;
 /// Each file is a mount.
 const MAX_FILES: usize = 100;
@@ -36,7 +37,7 @@ impl Strategy for SidecarStrategy {
     /// Notes a new revision in the status. An invalid spec gets none, so that its problems are not reported twice.
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if let Some(old) = old {
-            // Another spelling of the same template is no new revision.
+            // Another spelling of the same template is not a new revision.
             new.keep_spelling(old);
         }
         if let Some(mut sidecar) = read(new).filter(|_| check_by_schema(Rules::All, old, new).is_ok()) {
@@ -74,7 +75,7 @@ fn read(sidecar: &ObjectDraft) -> Option<Sidecar> {
     sidecar.read().ok()
 }
 
-/// Gives a problem of the example pod its path in the Sidecar.
+/// Translates the field path of a problem in the sample pod to the corresponding path in the Sidecar.
 fn at_sidecar(problem: Problem) -> Problem {
     Problem::new(problem.path.replacen("spec.initContainers[0]", "spec.container", 1), problem.message)
 }
@@ -86,7 +87,7 @@ fn unsupported_fields(sidecar: &ObjectDraft) -> Option<Vec<Problem>> {
     Some(manifest::from_value(Kind::Pod, pod).err()?.list.into_iter().map(at_sidecar).collect())
 }
 
-/// The problems that the helper would have in any pod.
+/// The problems that the injected sidecar would have in any pod.
 fn problems_in_a_pod(template: &Template) -> Vec<Problem> {
     let helper = Container { restart_policy: "Always".to_owned(), ..template.container.clone() };
     let mut of_pod: BTreeSet<&String> = used_volumes(&template.container).collect();
@@ -136,7 +137,7 @@ fn check_scope(sidecar: &Sidecar, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Refuses the settings by which a helper would affect the app.
+/// Refuses the settings by which an injected sidecar would affect the app.
 fn check_container(template: &Template, problems: &mut Vec<Problem>) {
     let Container { restart_policy, restart_policy_rules, .. } = &template.container;
     let always = "want none: a helper always starts again, and alone";

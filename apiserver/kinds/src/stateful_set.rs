@@ -1,4 +1,4 @@
-//! The strategy of StatefulSets.
+//! The write rules (strategy) for StatefulSets.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{claim_class, problem::Problem};
@@ -24,7 +24,7 @@ impl Strategy for StatefulSetStrategy {
         ..KindProperties::DEFAULT
     };
 
-    /// These are no defaults of the schema, because a write of the status would then change a stored spec.
+    /// These are not defaults of the schema, because a write of the status would then change a stored spec.
     fn set_defaults(&self, set: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_none() {
             return;

@@ -1,4 +1,4 @@
-//! The interface between the rules that all kinds share, and those of one kind.
+//! The `Strategy` trait: the hooks with which one kind extends the write rules that all kinds share.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 
 use crate::{KindProperties, ObjectDraft, Subresource};
 
-/// The facts of a write that a strategy needs besides the object.
+/// What a strategy needs to know about a write besides the object.
 #[derive(Clone, Copy, Default)]
 pub struct WriteContext<'a> {
     /// The time of the write.
@@ -28,7 +28,7 @@ pub struct WriteContext<'a> {
 
 /// The write of a subresource, such as the status.
 pub struct SubresourceWrite<'a, Resource> {
-    /// The part that the write changes.
+    /// The subresource that is written.
     pub subresource: Subresource,
     /// The stored object.
     pub old: &'a Resource,
@@ -44,7 +44,7 @@ pub struct SubresourceWrite<'a, Resource> {
 pub trait Strategy: Sync {
     /// The Rust type of the kind's objects.
     type Resource: ObjectVariant;
-    /// The plain facts of the kind.
+    /// The static properties of the kind.
     const PROPERTIES: KindProperties = KindProperties::DEFAULT;
 
     /// [`Strategy::PROPERTIES`], for the table of all strategies.
@@ -64,8 +64,8 @@ pub trait Strategy: Sync {
     /// Runs after each of the two methods above, for a rule that holds in both. `old` is `None` for a new object.
     fn prepare_write(&self, _old: Option<&Self::Resource>, _new: &mut Self::Resource, _context: &WriteContext) {}
 
-    /// Copies the fields of a subresource into `new`, a copy of the stored object. A document of a kind with the mark
-    /// `Status` has its new status already.
+    /// Copies the fields of a subresource into `new`, a copy of the stored object. A JSON-encoded object of a kind with
+    /// the flag `Status` has its new status already.
     fn prepare_subresource(
         &self,
         _write: SubresourceWrite<Self::Resource>,
@@ -105,13 +105,14 @@ impl Strategy for KindProperties {
     }
 }
 
-/// The type in which a strategy sees its objects: a message of core.proto, or [`ObjectDraft`] for a document.
+/// The type in which a strategy sees its objects: a message of core.proto, or [`ObjectDraft`] for a JSON-encoded
+/// object.
 pub trait ObjectVariant: Clone {
     /// `None` if the object has another type.
     fn of(draft: &ObjectDraft) -> Option<&Self>;
-    /// As [`ObjectVariant::of`].
+    /// Same as [`ObjectVariant::of`].
     fn of_mut(draft: &mut ObjectDraft) -> Option<&mut Self>;
-    /// As [`ObjectVariant::of`], for an object that no write changes.
+    /// Same as [`ObjectVariant::of`], for an object that no write changes.
     fn of_stored(object: &Object) -> Option<Cow<'_, Self>>;
 }
 

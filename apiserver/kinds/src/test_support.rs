@@ -1,4 +1,5 @@
-//! For tests: the rules as functions of objects. Each call parses and prints, so a test can look at every state.
+//! Test wrappers that apply the write rules to an `Object` instead of a draft. Each call parses and serializes, so a
+//! test can inspect every intermediate state.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::v1::Object;

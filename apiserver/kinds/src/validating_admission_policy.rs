@@ -1,7 +1,7 @@
-//! The strategy of ValidatingAdmissionPolicies and their bindings.
+//! The write rules (strategy) for ValidatingAdmissionPolicies and their bindings.
 //!
-//! An earlier release stored some of them without effect. The write of a client gives them their effect. The write of a
-//! controller does not, because nobody has looked at the object then.
+//! An earlier release stored some of them without effect. A client's write activates them. A controller's write does
+//! not, because nobody has reviewed the object then.
 
 use minipod_api_types::inactive::{enforce, is_enforced};
 use minipod_apiserver_policies as policies;
@@ -33,7 +33,7 @@ impl Strategy for ValidatingAdmissionPolicyStrategy {
     }
 }
 
-/// Gives an object its effect. An invalid one, which an earlier release has stored without effect, stays without it.
+/// Activates an object. An invalid one that an earlier release stored without effect stays inactive.
 fn prepare(old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
     if !is_enforced(new.meta())
         && (old.is_some_and(|old| is_enforced(old.meta())) || policies::validate(None, &new.to_json()).is_empty())

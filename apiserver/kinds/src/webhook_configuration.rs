@@ -1,4 +1,4 @@
-//! The strategy of MutatingWebhookConfigurations and ValidatingWebhookConfigurations.
+//! The write rules (strategy) for MutatingWebhookConfigurations and ValidatingWebhookConfigurations.
 
 use minipod_apiserver_policies::validate_webhooks;
 use minipod_proto::problem::Problem;

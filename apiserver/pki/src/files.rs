@@ -17,7 +17,7 @@ use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 use crate::PkiError;
 use crate::keyring::Keyring;
 
-/// Files that the operator has named with flags.
+/// Files that the operator specified with flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProvidedFiles {
     /// `--ca-cert`
@@ -26,7 +26,7 @@ pub struct ProvidedFiles {
     pub authority_key: PathBuf,
     /// `--secrets-key`
     pub secrets_keys: PathBuf,
-    /// `--token-key`. Without it, the server takes the cluster's key from the store.
+    /// `--token-key`. Without it, the server takes the cluster's key from the datastore.
     pub token_key: Option<PathBuf>,
 }
 
@@ -77,7 +77,7 @@ impl PkiDirectory {
         }))
     }
 
-    /// Reads the keys for Secrets.
+    /// Reads the Secret encryption keys.
     ///
     /// # Errors
     /// When their file exists and cannot be read.
@@ -85,8 +85,8 @@ impl PkiDirectory {
         self.existing(SECRETS_KEYS).map_or_else(|| Ok(Keyring::default()), |path| read_keys(&path))
     }
 
-    /// Writes the files durably, readable only by their owner. It never destroys a key: keys for Secrets are added to
-    /// the existing ones, and other files that differ are first renamed to `NAME.oldN`.
+    /// Writes the files durably, readable only by their owner. It never destroys a key: Secret encryption keys are
+    /// added to the existing ones, and other files that differ are first renamed to `NAME.oldN`.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -94,7 +94,8 @@ impl PkiDirectory {
         self.write_locked(files, &self.lock()?)
     }
 
-    /// As [`PkiDirectory::write`], but does nothing if the directory has a CA. Another server may have just written one.
+    /// Same as [`PkiDirectory::write`], but does nothing if the directory has a CA. Another server may have just
+    /// written one.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -104,7 +105,7 @@ impl PkiDirectory {
         if has_one { Ok(()) } else { self.write_locked(files, &lock) }
     }
 
-    /// Adds keys for Secrets to their file, durably.
+    /// Adds Secret encryption keys to their file, durably.
     ///
     /// # Errors
     /// When the file cannot be read or written.
@@ -193,7 +194,7 @@ impl PkiDirectory {
     }
 }
 
-/// Makes the files of a new cluster.
+/// Creates the files of a new cluster.
 ///
 /// # Errors
 /// When the system has no randomness.

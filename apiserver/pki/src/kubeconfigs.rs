@@ -50,8 +50,8 @@ pub fn renew(
     Ok(())
 }
 
-/// Makes the existing files name the cluster's API servers, which have these URLs. The server of this machine stays
-/// the first one, and the certificates stay too.
+/// Makes the existing files list the cluster's API servers, which have these URLs. The server of this machine stays the
+/// first one, and the certificates stay too.
 ///
 /// # Errors
 /// When a file cannot be written.

@@ -1,9 +1,16 @@
 //! The cluster's certificate authority (CA) on this API server, and this server's own certificate.
 //!
-//! All API servers of a cluster share four files: the CA's certificate, the CA's key, the keys that encrypt Secrets,
-//! and the key that signs the tokens of service accounts. The first server makes them. The store has only the CA's
-//! certificate and an encrypted copy of the key for tokens. A server that lacks the files gets them from another API
-//! server, see `minipod_apiserver_members::cluster_keys`.
+//! All API servers of a cluster share four files: the CA certificate, the CA key, the keys that encrypt Secrets, and
+//! the key that signs service account tokens. The first server generates them. The datastore holds only the CA
+//! certificate and an encrypted copy of the token key. A server that lacks the files gets them from another API server,
+//! see `minipod_apiserver_members::cluster_keys`.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `files` | reads and writes the shared files |
+//! | `keyring` | encryption of Secrets at rest |
+//! | `kubeconfigs` | the kubeconfigs of the administrator and the scheduler |
+//! | `serving` | this server's serving certificate |
 #![forbid(unsafe_code)]
 
 mod files;
@@ -41,17 +48,17 @@ pub struct Pki {
     /// The shared files as they were when this server started. [`PkiSlot::shared`] also has the keys of later
     /// rotations.
     pub shared: SharedFiles,
-    /// The certificate that this server shows to clients.
+    /// The certificate that this server presents to clients.
     pub own: Arc<OwnCertificate>,
     /// Checks the certificates of clients.
     pub clients: Arc<ClientCertificates>,
-    /// Signs and checks the tokens of service accounts.
+    /// Signs and checks the service account tokens.
     pub tokens: TokenKey,
     /// The last result of [`Pki::front_proxy`], and when it was issued.
     front_proxy: Mutex<Option<(Arc<OwnCertificate>, SystemTime)>>,
 }
 
-/// The front proxy's certificate is replaced after this time, which is a small part of its life.
+/// The front proxy's certificate is replaced after this time, which is a small part of its lifetime.
 const FRONT_PROXY_RENEWAL: Duration = Duration::from_secs(3_600);
 
 /// Why the shared files cannot be used.
@@ -63,10 +70,10 @@ pub enum PkiError {
     /// The certificates cannot be used for TLS.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The key for tokens cannot be made or used.
+    /// The token signing key cannot be made or used.
     #[error(transparent)]
     Tokens(#[from] TokenKeyError),
-    /// A key for Secrets cannot be made or read.
+    /// A Secret encryption key cannot be made or read.
     #[error("secrets.key: {0}")]
     Secrets(#[from] KeyError),
 }
@@ -83,7 +90,7 @@ impl Pki {
         Ok(Pki { authority, shared, own, clients, tokens, front_proxy: Mutex::default() })
     }
 
-    /// The certificate that this server shows to the servers of APIServices.
+    /// The client certificate that this server presents to aggregated API servers (APIServices).
     ///
     /// # Errors
     /// When the CA cannot issue it.
@@ -123,20 +130,21 @@ pub fn tls_certificates(
     Ok((own, ClientCertificates::of(authority.certificate())?))
 }
 
-/// The place where this server's parts find the [`Pki`] once it exists.
+/// A shared handle through which the server's components get the [`Pki`] once it exists.
 #[derive(Clone, Default)]
 pub struct PkiSlot {
     pki: watch::Sender<Option<Arc<Pki>>>,
-    /// The keys for Secrets. A server may have them without the CA.
+    /// The Secret encryption keys. A server may have them without the CA.
     pub keys: SharedKeyring,
-    /// The revision up to which this server has removed replaced values from the files of its embedded store. A
-    /// rotation of the key for Secrets waits until this reaches the rotation's revision, so that no old value of a
-    /// Secret stays on the disk.
+    /// The revision up to which this server has removed replaced values from the files of its embedded datastore. A
+    /// rotation of the Secret encryption key waits until this reaches the rotation's revision, so that no old value of
+    /// a Secret stays on the disk.
     pub purged_revision: watch::Sender<i64>,
 }
 
 impl PkiSlot {
-    /// The shared files, with all keys for Secrets that this server has now. A file that this server lacks is empty.
+    /// The shared files, with all Secret encryption keys that this server has now. A file that this server lacks is
+    /// empty.
     #[must_use]
     pub fn shared(&self) -> SharedFiles {
         let files = self.get().map(|pki| pki.shared.clone()).unwrap_or_default();
@@ -172,7 +180,7 @@ impl PkiSlot {
 pub struct PkiSettings {
     /// The directory of the shared files and of `admin.conf`; empty: the server has none.
     pub dir: PathBuf,
-    /// Shared files that the operator has named.
+    /// Shared files that the operator specified.
     pub given: Option<ProvidedFiles>,
     /// Additional names and addresses for this server's certificate.
     pub names: Vec<String>,

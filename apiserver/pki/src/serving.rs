@@ -1,4 +1,4 @@
-//! The certificate that this API server shows to clients.
+//! Issues the API server's TLS serving certificate.
 
 use std::{collections::BTreeSet, net::SocketAddr, time::SystemTime};
 

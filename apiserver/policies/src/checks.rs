@@ -1,4 +1,4 @@
-//! The checks that policies, bindings and webhook configurations share: rules, conditions and names.
+//! The checks that admission policies, bindings and webhook configurations share: rules, conditions and names.
 
 use std::collections::HashSet;
 
@@ -28,7 +28,7 @@ pub(crate) fn new_problems(old: Option<&Json>, new: &Json, find: impl Fn(&Json) 
     found
 }
 
-/// The problems of one object, at most [`MAX_PROBLEMS`].
+/// Collects the problems of one object, at most [`MAX_PROBLEMS`].
 #[derive(Default)]
 pub(crate) struct Validator(pub Vec<Problem>);
 
@@ -45,7 +45,7 @@ impl Validator {
         }
     }
 
-    /// Checks a text that must be present and have a form.
+    /// Checks that a required string is present and well-formed.
     pub fn name(&mut self, path: String, name: &str, form: impl Fn(&str) -> names::Check) {
         if name.is_empty() {
             self.add(Problem::required(path, ""));

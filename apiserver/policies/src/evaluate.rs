@@ -1,4 +1,5 @@
-//! Runs the expressions of a policy or a webhook for one request. Call these functions within `on_large_stack`.
+//! Runs the CEL expressions of a validating admission policy or a webhook for one request. Call these functions within
+//! `on_large_stack`.
 
 use minipod_api_types::{
     FailurePolicy, MatchCondition, PolicyValidation, PolicyVariable, ValidationAction, ValidationReason,
@@ -16,13 +17,13 @@ const MAX_MESSAGE_BYTES: usize = 5 << 10;
 /// Maximum size of the value of an audit annotation, as in Kubernetes.
 const MAX_ANNOTATION_BYTES: usize = 10 << 10;
 
-/// The facts that expressions can read.
+/// The data that expressions can read.
 pub struct Input<'a> {
     /// The field `request` of an `AdmissionReview`, with `object` and `oldObject`.
     pub request: &'a Json,
     /// The Namespace of the object; null if the object has none.
     pub namespace: &'a Json,
-    /// Answers the questions of `authorizer`.
+    /// Performs the checks of the CEL variable `authorizer`.
     pub authorize: &'a dyn Fn(&AccessRequest) -> Decision,
 }
 
@@ -64,12 +65,12 @@ pub struct AdmissionDecision {
     pub annotations: Vec<(String, String)>,
 }
 
-/// The refusal of a request.
+/// The rejection of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Denial {
     /// The HTTP code.
     pub code: u16,
-    /// Kubernetes' word for the code, such as `Invalid`.
+    /// Kubernetes' `reason` for the code, such as `Invalid`.
     pub reason: String,
     /// Names the policy, the binding and the reason.
     pub message: String,

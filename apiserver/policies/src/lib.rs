@@ -1,5 +1,5 @@
-//! The decisions of admission policies and their bindings. The crate does no I/O: the caller supplies the request, the
-//! parameters and the namespace, and carries out the [`AdmissionDecision`] or the [`Patch`].
+//! Evaluates and validates admission policies and their bindings. The crate does no I/O: the caller supplies the
+//! request, the parameters and the namespace, and carries out the [`AdmissionDecision`] or the [`Patch`].
 //!
 //! | file | what it does |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Decides which requests a policy, a binding or a webhook is about.
+//! Matches requests against the rules and selectors of an admission policy, a binding or a webhook.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use minipod_proto::{problem::Problem, selector::LabelSelector, v1};
 /// The labels of an object.
 pub type Labels = BTreeMap<String, String>;
 
-/// The facts of a request that a rule looks at.
+/// The request attributes that a rule matches on.
 #[derive(Debug, Clone, Copy)]
 pub struct Attributes<'a> {
     /// `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
@@ -78,7 +78,7 @@ impl RequestFilter {
     }
 
     /// The position of the first of `versions` that the rules are about. `versions` has the request as the client sent
-    /// it, and then the same request in the other versions of its kind. No rules stand for all requests.
+    /// it, and then the same request in the other versions of its kind. An empty list of rules matches all requests.
     pub fn matching_version<'a>(&self, versions: impl Iterator<Item = Attributes<'a>> + Clone) -> Option<usize> {
         let mut versions = versions.take(if self.rules.match_policy == MatchPolicy::Exact { 1 } else { usize::MAX });
         let is_excluded = |request: Attributes| {

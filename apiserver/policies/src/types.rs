@@ -1,5 +1,5 @@
-//! Reads a policy, a binding and a webhook into the forms in which they are used. These have the generated spec, its
-//! parsed selectors and its compiled expressions.
+//! Parses an admission policy, a binding and a webhook into the forms in which they are used. These have the generated
+//! spec, its parsed selectors and its compiled expressions.
 
 use std::{collections::HashMap, sync::OnceLock, time::Duration};
 
@@ -31,7 +31,7 @@ impl Policy {
     /// Reads a policy from the JSON of the whole object.
     ///
     /// # Errors
-    /// When a field has a wrong type or value.
+    /// When a field has the wrong type or value.
     pub fn read(object: &Json) -> Result<Policy, Problem> {
         let spec = content::<ValidatingAdmissionPolicy>(object)?.spec;
         check_failure_policy(&spec.failure_policy)?;
@@ -59,7 +59,7 @@ impl MutatingPolicy {
     /// Reads a mutating policy from the JSON of the whole object.
     ///
     /// # Errors
-    /// When a field has a wrong type or value.
+    /// When a field has the wrong type or value.
     pub fn read_mutating(object: &Json) -> Result<MutatingPolicy, Problem> {
         let spec = content::<MutatingAdmissionPolicy>(object)?.spec;
         check_failure_policy(&spec.failure_policy)?;
@@ -99,7 +99,7 @@ impl Binding {
     /// Reads a binding from the JSON of the whole object.
     ///
     /// # Errors
-    /// When a field has a wrong type or value.
+    /// When a field has the wrong type or value.
     pub fn read(object: &Json) -> Result<Binding, Problem> {
         let spec = content::<ValidatingAdmissionPolicyBinding>(object)?.spec;
         let is_unknown =
@@ -135,8 +135,8 @@ impl Webhook {
     /// Reads an element of the list `webhooks`.
     ///
     /// # Errors
-    /// When a field has a wrong type or value. A wrong `clientConfig` is no error: the call fails, and the webhook's
-    /// `failurePolicy` decides.
+    /// When a field has the wrong type or value. A wrong `clientConfig` is not an error: the call fails, and the
+    /// webhook's `failurePolicy` decides.
     pub fn read(element: &Json, is_mutating: bool) -> Result<Webhook, Problem> {
         let mut spec = AdmissionWebhook::default();
         let mut type_errors = Vec::new();

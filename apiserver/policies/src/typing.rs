@@ -1,5 +1,5 @@
-//! Says which variables an expression may read, and which result it must have. Call these functions within
-//! `on_large_stack`.
+//! Type-checks the CEL expressions of admission policies and webhooks: which variables each may read, and which result
+//! type it must have. Call these functions within `on_large_stack`.
 
 use minipod_api_types::{ParamKind, PolicyVariable};
 use minipod_apiserver_cel::{Declaration, Expression};
@@ -25,7 +25,7 @@ pub(crate) struct Scope<'a> {
 pub(crate) enum ResultType {
     Any,
     Bool,
-    /// Or null, whose type the check does not tell.
+    /// A string or null, which the checker cannot tell apart.
     Text,
     /// The `Object` of an apply configuration.
     Object,

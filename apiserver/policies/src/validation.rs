@@ -1,4 +1,4 @@
-//! Finds the problems of a policy or a binding that a client writes.
+//! Validates an admission policy or a binding that a client writes.
 
 use minipod_api_types::{
     MatchCondition, MatchResources, Mutation, ParamKind, ParamRef, ParameterNotFoundAction, PatchType,
@@ -119,7 +119,7 @@ impl Validator {
             self.mutation(&format!("spec.mutations[{index}]"), mutation, scope);
         }
 
-        // The schema refuses an unknown word.
+        // The schema refuses an unknown value.
         let has_reinvocation = spec.reinvocation_policy != PolicyReinvocation::Unset;
         self.require("spec.reinvocationPolicy".into(), has_reinvocation, "want Never or IfNeeded");
     }

@@ -43,7 +43,7 @@ pub enum Frame {
         /// Whether the client sends nothing more on this stream.
         is_last: bool,
     },
-    /// The client ends both directions of the stream with this id.
+    /// The client closes both directions of the stream with this id.
     Reset(u32),
     /// A ping with its id. The server answers with the same id, see [`ping`].
     Ping(u32),
@@ -61,7 +61,7 @@ impl Headers {
     }
 }
 
-/// The client has broken the protocol. The connection cannot go on.
+/// The client violated the protocol. The connection cannot continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("SPDY: {0}")]
 pub struct ProtocolError(&'static str);

@@ -33,7 +33,7 @@ pub struct PendingEvent {
     pub component: String,
     /// The node of that component; empty for the control plane.
     pub host: String,
-    /// Whether a pod is about to start, whose own writes should reach the store first.
+    /// Whether a pod is about to start, whose own writes should reach the datastore first.
     pub precedes_start: bool,
 }
 
@@ -75,7 +75,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Makes a recorder and its queue.
+    /// Creates a recorder and its queue.
     pub fn new(metrics: &Metrics) -> (Recorder, Queue) {
         let (queue, receiver) = mpsc::channel(QUEUE);
         let dropped =
@@ -88,7 +88,8 @@ impl Recorder {
         self.record(PendingEvent { host: node.to_owned(), ..PendingEvent::new(Kind::Pod, report, Reporter::Agent) });
     }
 
-    /// Records an event about the work of a node on a pod or a claim, which the API server has learned from a report.
+    /// Records an event about the work of a node on a pod or a PersistentVolumeClaim (PVC), which the API server has
+    /// learned from a report.
     pub fn of_node_work(&self, node: &str, kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) {
         let event = PendingEvent::new(kind, report((&meta.namespace, &meta.name, &meta.uid), what), Reporter::Agent);
         self.record(PendingEvent { host: node.to_owned(), ..event });
@@ -99,8 +100,8 @@ impl Recorder {
         self.without_namespace((Kind::Node, &meta.name, &meta.uid), what);
     }
 
-    /// As [`Recorder::of_node`], about a part of the cluster that has no object. An event must name an object, so this
-    /// event names the Namespace `default`, in which it is stored.
+    /// Same as [`Recorder::of_node`], about a part of the cluster that has no object. An event must name an object, so
+    /// this event names the Namespace `default`, in which it is stored.
     pub fn of_cluster(&self, what: (&str, &str, String)) {
         self.without_namespace((Kind::Namespace, NODES_NAMESPACE, ""), what);
     }
@@ -109,18 +110,18 @@ impl Recorder {
         self.record(PendingEvent::new(kind, report((NODES_NAMESPACE, name, uid), what), Reporter::ApiServer));
     }
 
-    /// As [`Recorder::of_node`], about a pod.
+    /// Same as [`Recorder::of_node`], about a pod.
     pub fn of_pod(&self, meta: &ObjectMeta, what: (&str, &str, String)) {
         let report = report((&meta.namespace, &meta.name, &meta.uid), what);
         self.record(PendingEvent::new(Kind::Pod, report, Reporter::ApiServer));
     }
 
-    /// As [`Recorder::of_node`], about a workload or another object that one of the built-in controllers manages.
+    /// Same as [`Recorder::of_node`], about a workload or another object that one of the built-in controllers manages.
     pub fn of_controlled(&self, kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) {
         self.record(PendingEvent::of_controlled(kind, meta, what));
     }
 
-    /// As [`Recorder::of_controlled`], also for a custom resource in a namespace.
+    /// Same as [`Recorder::of_controlled`], also for a custom resource in a namespace.
     pub fn of_object(&self, object: &Object, what: (&str, &str, String)) {
         let Some(kind) = object.kind_of() else { return };
         let custom = object.as_document().filter(|_| kind == Kind::Custom);
@@ -131,7 +132,7 @@ impl Recorder {
     /// Records that a pod was bound.
     pub fn scheduled(&self, item: &Item, scheduler: &str) {
         let binding = format!("{}/{} to {}", item.namespace, item.pod, item.node);
-        // Programs read Kubernetes' sentence, and scripts for earlier releases read ours.
+        // Clients read Kubernetes' wording, and scripts for earlier releases read ours.
         let what = ("Normal", "Scheduled", format!("Successfully assigned {binding} - bound {binding}"));
         let event = PendingEvent::of_scheduler((&item.namespace, &item.pod, &item.uid), scheduler, what);
         self.record(PendingEvent { precedes_start: true, ..event });
@@ -143,7 +144,7 @@ impl Recorder {
         self.record(PendingEvent::of_scheduler((namespace, pod, uid), scheduler, what));
     }
 
-    /// Records that a pod was ended to free resources for a pod with a higher priority.
+    /// Records that a pod was preempted to free resources for a pod with a higher priority.
     pub fn preempted(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
         let what = ("Normal", "Preempted", message.to_owned());
         self.record(PendingEvent::of_scheduler((namespace, pod, uid), scheduler, what));

@@ -1,9 +1,10 @@
-//! Checks and stores the writes that reach an API server.
+//! The API server's write path: admits creates, updates and deletes, and commits them to the datastore. Start reading
+//! at `WriteChain::create` in `chain/create.rs`.
 //!
 //! | module | what it does |
 //! |---|---|
 //! | [`request`], [`resource`] | describe a write |
-//! | [`chain`] | leads every write through the same steps |
+//! | [`chain`] | the write chain, which runs every write through the same admission steps |
 //! | [`admission`] | the built-in steps that look at other objects, such as quotas |
 //! | [`registry`] | stores an object if it has not changed meanwhile |
 //! | [`extensions`] | custom kinds, webhooks and admission policies |

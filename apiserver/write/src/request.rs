@@ -30,7 +30,8 @@ pub enum Origin {
     Controller,
     /// A controller that changes only the owners or the finalizers of an object.
     Bookkeeping,
-    /// The controller of Sidecars, which asks whether a running pod could be created with a new helper.
+    /// The Sidecar controller's dry run, which checks whether a running pod could be created with a new injected
+    /// sidecar.
     Trial,
     /// An agent that registers its node.
     Node,
@@ -63,7 +64,7 @@ impl Operation {
 /// A write without its object.
 #[derive(Clone)]
 pub struct WriteRequest<'a> {
-    /// The sort of the sender.
+    /// The category of the sender.
     pub origin: Origin,
     /// The sender, as roles, webhooks and policies see it.
     pub user: &'a User,
@@ -71,7 +72,7 @@ pub struct WriteRequest<'a> {
     pub operation: Operation,
     /// The kind, in the version that the sender uses.
     pub resource: ApiResource,
-    /// The part of the object.
+    /// The subresource, if any.
     pub subresource: Subresource,
     /// A dry run passes all steps, and stores nothing.
     pub dry_run: bool,
@@ -111,7 +112,7 @@ impl<'a> WriteRequest<'a> {
         WriteRequest { origin: Origin::Server, field_manager: SERVER_MANAGER, ..request }
     }
 
-    /// The same request for a part of the object.
+    /// The same request for a subresource.
     #[must_use]
     pub fn with_subresource(self, subresource: Subresource) -> Self {
         WriteRequest { subresource, ..self }
@@ -140,8 +141,8 @@ impl<'a> WriteRequest<'a> {
         std::iter::once(self.clone()).chain(whole)
     }
 
-    /// The facts that rules look at, as if the request were for `resource`. `name` is the name of the object, if it is
-    /// known.
+    /// The attributes that admission rules match on, as if the request were for `resource`. `name` is the name of the
+    /// object, if it is known.
     pub(crate) fn attributes<'r>(&self, resource: &'r ApiResource, name: Option<&'r str>) -> Attributes<'r> {
         Attributes {
             operation: self.operation.name(),

@@ -125,7 +125,7 @@ impl ApiResource {
         self.encode_json(object.to_json())
     }
 
-    /// As [`ApiResource::encode`], for the JSON form of the stored object.
+    /// Same as [`ApiResource::encode`], for the JSON form of the stored object.
     pub(crate) fn encode_json(&self, mut json: Json) -> Json {
         match self {
             ApiResource::EventsV1 => rename_fields(&mut json, EVENT_FIELDS.map(|(new, core)| (core, new))),
@@ -157,10 +157,10 @@ impl ApiResource {
         trail.problems
     }
 
-    /// Makes an object from its JSON, whose unknown fields must already be removed.
+    /// Creates an object from its JSON, whose unknown fields must already be removed.
     ///
     /// # Errors
-    /// The values of a wrong type, and the fields that minipod does not support.
+    /// The values of the wrong type, and the fields that minipod does not support.
     pub fn decode(&self, mut json: Json) -> Result<Object, Problems> {
         match self {
             ApiResource::EventsV1 => rename_fields(&mut json, EVENT_FIELDS),

@@ -1,10 +1,10 @@
-//! The audit log: who has asked for what, and with which outcome. Each line is an Event of `audit.k8s.io/v1`.
+//! The API server's audit log: who requested what, and with which outcome. Each line is an Event of `audit.k8s.io/v1`.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `targets.rs` | finds the objects of a request, and keeps the content of Secrets out |
 //! | `policy.rs` | decides how much the log says about each object |
-//! | `record.rs` | follows a request to its end, and makes the events |
+//! | `record.rs` | tracks a request until it completes, and builds the events |
 //! | `file.rs` | appends to the file, and rotates it |
 
 mod file;
@@ -33,13 +33,13 @@ pub struct AuditArgs {
     /// Write an audit log into this file; - is standard output.
     #[arg(long, env = "MINIPOD_AUDIT_LOG_PATH", value_name = "FILE")]
     pub audit_log_path: Option<PathBuf>,
-    /// The size in MiB at which the server begins a new file for the audit log. 0: never.
+    /// The size in MiB at which the audit log is rotated. 0: never.
     #[arg(long, env = "MINIPOD_AUDIT_LOG_MAXSIZE", value_name = "MIB", default_value_t = 100)]
     pub audit_log_maxsize: u32,
-    /// How many old files of the audit log the server keeps. 0: all.
+    /// How many rotated audit log files to keep. 0: all.
     #[arg(long, env = "MINIPOD_AUDIT_LOG_MAXBACKUP", value_name = "COUNT", default_value_t = 10)]
     pub audit_log_maxbackup: usize,
-    /// A Policy of audit.k8s.io/v1, which says what gets into the audit log [default: every request, without objects].
+    /// An audit.k8s.io/v1 Policy that selects what is logged [default: every request, without objects].
     #[arg(long, env = "MINIPOD_AUDIT_POLICY_FILE", value_name = "FILE", requires = "audit_log_path")]
     pub audit_policy_file: Option<PathBuf>,
 }
@@ -77,7 +77,7 @@ impl AuditLog {
         Ok(Some(AuditLog { policy, out: Mutex::new(out), is_failing: AtomicBool::new(false) }))
     }
 
-    /// Writes one event synchronously. There is no queue, so no event is lost when the process ends.
+    /// Writes one event synchronously. There is no queue, so no event is lost when the process exits.
     fn write(&self, event: &serde_json::Value) {
         let line = format!("{event}\n");
         let written = lock(&self.out).write_all(line.as_bytes());

@@ -21,7 +21,7 @@ pub enum Stage {
     RequestReceived,
     ResponseStarted,
     ResponseComplete,
-    /// Policies may name this stage. It has no events, because a panic ends the server.
+    /// Policies may name this stage. It has no events, because a panic aborts the server.
     Panic,
 }
 

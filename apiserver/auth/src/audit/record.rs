@@ -1,4 +1,4 @@
-//! Writes the audit events of one request, from its authorization (by [`crate::guard`]) to the end of its answer.
+//! Writes the audit events of one request, from its authorization (by [`crate::guard`]) to the end of its response.
 //! Each *target*, an object that the request is about, gets its own events.
 
 use std::{
@@ -32,21 +32,22 @@ use crate::{Peer, PeerCredentials, body::PREFIX_BYTES, check::AuthCheck};
 
 /// Maximum number of objects that are logged for one request. The services refuse a request with more objects.
 const MAX_TARGETS: usize = 8_192;
-/// Maximum number of objects that are logged for a refused request, so that a user without rights cannot flood the log
-/// with a few requests.
+/// Maximum number of objects that are logged for a refused request, so that a user without permissions cannot flood the
+/// log with a few requests.
 const MAX_REFUSED_TARGETS: usize = 8;
-/// Texts that come from the caller, such as names, are truncated to this many characters.
+/// Strings that come from the caller, such as names, are truncated to this many characters.
 const MAX_CHARS: usize = 1_024;
 
-/// A request that has not ended. Dropping it writes the last events, so a caller who leaves early is in the log too.
+/// A request in progress. Dropping it writes the final events, so a caller who disconnects early is logged too.
 pub struct AuditRecord {
     log: Arc<AuditLog>,
     /// The fields that all events of the request have.
     common: Json,
     entries: Vec<Entry>,
-    /// Whether the call is a long one, such as a watch. Such a call gets an additional event when its answer begins.
+    /// Whether the call is long-running, such as a watch. Such a call gets an additional event when its response
+    /// starts.
     is_long: bool,
-    /// The present value of `responseStatus`.
+    /// The current value of `responseStatus`.
     status: Json,
     response_type: ResponseType,
     response: Vec<u8>,
@@ -55,7 +56,8 @@ pub struct AuditRecord {
 
 /// A target that the policy wants in the log.
 struct Entry {
-    /// The target's position in the request. In the answer to `CreateMany`, the target's result has the same position.
+    /// The target's position in the request. In the response to `CreateMany`, the target's result has the same
+    /// position.
     index: usize,
     target: Target,
     level: Level,
@@ -66,13 +68,13 @@ struct Entry {
 enum ResponseType {
     Object,
     CreateResults,
-    /// The log does not read this answer.
+    /// The log does not read this response.
     Other,
 }
 
 impl AuditLog {
-    /// Begins the record of a request; `None` if the policy logs nothing of the request. `refusal` is the guard's
-    /// error, if the guard has refused the request.
+    /// Starts the record of a request; `None` if the policy logs nothing for it. `refusal` is the error with which the
+    /// auth middleware rejected the request, if it did.
     pub(crate) fn begin(
         self: &Arc<Self>,
         head: &Parts,
@@ -169,8 +171,8 @@ fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal
 }
 
 impl AuditRecord {
-    /// Records the status of the answer. If a gRPC answer has its status in the trailers, this wraps the body, so that
-    /// the last events are written when the body ends. Otherwise they are written at once.
+    /// Records the status of the response. If a gRPC response has its status in the trailers, this wraps the body, so
+    /// that the last events are written when the body ends. Otherwise they are written at once.
     pub fn follow(mut self: Box<Self>, response: Response<Body>, is_grpc: bool) -> Response<Body> {
         if !is_grpc {
             self.status = json!({"metadata": {}, "code": response.status().as_u16()});
@@ -205,7 +207,7 @@ impl AuditRecord {
         event["stage"] = json!(stage);
         event["stageTimestamp"] = json!(now());
 
-        // Prefer the name in the answer: with `generateName`, the request has none.
+        // Prefer the name in the response: with `generateName`, the request has none.
         let name = response.map(|object| &object.meta().name).or(result.map(|result| &result.name));
         let details = self.details.lock();
         self.describe(&mut event, &entry.target, name.filter(|name| !name.is_empty()), &details);
@@ -297,7 +299,7 @@ fn now() -> MicroTime {
     Time::from(minipod_clock::now()).into()
 }
 
-/// The body of a gRPC answer. It passes the data and the final status from the trailers to the record.
+/// The body of a gRPC response. It passes the data and the final status from the trailers to the record.
 struct AuditedBody {
     body: Body,
     record: Option<Box<AuditRecord>>,

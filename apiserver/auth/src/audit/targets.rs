@@ -1,5 +1,5 @@
-//! Finds the objects that a request is about (its *targets*), for the audit log. This file decides whether the
-//! content of a request or an answer may reach the log, and keeps Secrets out.
+//! Finds the objects that a request is about (its *targets*), for the audit log. This file decides whether the content
+//! of a request or a response may reach the log, and keeps Secrets out.
 
 use minipod_proto::{
     Kind,
@@ -13,7 +13,8 @@ use crate::permissions::{Permission, of_object};
 /// An object that a request is about.
 #[derive(Default)]
 pub struct Target {
-    /// The right that the request needs, which names the verb and the object. `None`: the request is not about objects.
+    /// The permission that the request needs, which names the verb and the object. `None`: the request is not about
+    /// objects.
     pub permission: Option<Permission>,
     pub is_dry_run: bool,
     object: Option<Object>,
@@ -33,7 +34,7 @@ impl Target {
     }
 }
 
-/// Makes one target for each right that a request needs. Without rights, it makes one empty target.
+/// Creates one target for each permission that a request needs. Without permissions, it makes one empty target.
 pub fn of_permissions(permissions: Vec<Permission>) -> Vec<Target> {
     if permissions.is_empty() {
         return vec![Target::default()];
@@ -41,8 +42,8 @@ pub fn of_permissions(permissions: Vec<Permission>) -> Vec<Target> {
     permissions.into_iter().map(|permission| Target { permission: Some(permission), ..Target::default() }).collect()
 }
 
-/// Reads the targets from the message of a call of the service Objects. `right` is the first right that the call needs.
-/// `None` if the message adds nothing to [`of_permissions`].
+/// Reads the targets from the message of a call of the service Objects. `right` is the first permission that the call
+/// needs. `None` if the message adds nothing to [`of_permissions`].
 pub fn of_message(call: &str, message: &[u8], permission: &Permission) -> Option<Vec<Target>> {
     let target_with_object = |object: Object, is_dry_run| {
         let permission = Permission {

@@ -29,8 +29,8 @@ pub fn has_issuer(claims: &Json, issuer: &str) -> bool {
 }
 
 fn groups<'a>(claims: &'a Json, claim: &str) -> Result<Vec<&'a str>, String> {
-    // A distributed claim (OpenID Connect Core, section 5.6.2) is only the address of the groups. A login without them
-    // would get denials that nobody can explain.
+    // A distributed claim (OpenID Connect Core, section 5.6.2) is only the address of the groups. A user authenticated
+    // without them would get denials that nobody can explain.
     if claims[claim].is_null() && !claims["_claim_names"][claim].is_null() {
         return Err(format!(
             "the token's claim {claim}: found only a reference in _claim_names: want the groups in the token; let the \

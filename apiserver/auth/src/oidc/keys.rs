@@ -17,14 +17,14 @@ use tonic::Status;
 use super::jwt::{Jwt, Key};
 use crate::{FlagError, public_endpoints::ISSUER};
 
-/// Shortest pause between two fetches, so that forged tokens cannot flood the provider.
+/// Minimum interval between two fetches, so that forged tokens cannot flood the provider.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(2);
 /// The age at which the server fetches the keys again, so that it stops accepting a key that the provider has
 /// withdrawn.
 const MAX_AGE: Duration = Duration::from_secs(300);
-/// Time limit for each answer of the provider.
+/// Time limit for each response of the provider.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum size of an answer of the provider. One key takes about 2 KiB.
+/// Maximum size of a response of the provider. One key takes about 2 KiB.
 const LIMIT_BYTES: usize = 1 << 20;
 
 /// The keys of a provider.

@@ -1,4 +1,4 @@
-//! Logins with the ID tokens of an OpenID Connect provider. Flags and claims are those of Kubernetes.
+//! Authentication with the ID tokens of an OpenID Connect provider. Flags and claims are those of Kubernetes.
 //!
 //! `jwt.rs` reads a token and checks its signature, `keys.rs` fetches the provider's keys, and `claims.rs` finds the
 //! user.
@@ -30,24 +30,23 @@ pub struct OidcArgs {
         requires = "oidc_client_id"
     )]
     pub oidc_issuer: Option<String>,
-    /// The client that these tokens must be for.
+    /// The client ID that these tokens must be issued for.
     #[arg(long, env = "MINIPOD_OIDC_CLIENT_ID", value_name = "ID", requires = "oidc_issuer")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub oidc_client_id: Option<String>,
-    /// The CA of the provider's certificate, or its self-signed certificate, PEM [default: the authorities of this
-    /// machine].
+    /// The CA of the provider's certificate, or its self-signed certificate, PEM [default: the system's trusted CAs].
     #[arg(long, env = "MINIPOD_OIDC_CA_FILE", value_name = "FILE", requires = "oidc_issuer")]
     pub oidc_ca_file: Option<PathBuf>,
     /// The claim with the user's name [default: sub].
     #[arg(long, env = "MINIPOD_OIDC_USERNAME_CLAIM", value_name = "CLAIM", requires = "oidc_issuer")]
     pub oidc_username_claim: Option<String>,
-    /// The text before each user's name; - for none [default: the issuer and #, but none for the claim email].
+    /// The prefix for user names; - for none [default: the issuer and #, but none for the claim email].
     #[arg(long, env = "MINIPOD_OIDC_USERNAME_PREFIX", value_name = "TEXT", requires = "oidc_issuer")]
     pub oidc_username_prefix: Option<String>,
     /// The claim with the user's groups.
     #[arg(long, env = "MINIPOD_OIDC_GROUPS_CLAIM", value_name = "CLAIM", requires = "oidc_issuer")]
     pub oidc_groups_claim: Option<String>,
-    /// The text before each group's name.
+    /// The prefix for group names.
     #[arg(long, env = "MINIPOD_OIDC_GROUPS_PREFIX", value_name = "TEXT", requires = "oidc_groups_claim")]
     pub oidc_groups_prefix: Option<String>,
     /// A claim that each token must have, with this value; may be given several times.
@@ -61,7 +60,7 @@ fn required_claim(text: &str) -> Result<(String, String), &'static str> {
     Ok((claim.to_owned(), value.to_owned()))
 }
 
-/// The OpenID Connect provider whose tokens this server accepts as logins.
+/// The OpenID Connect provider whose tokens this server accepts.
 pub struct Provider {
     args: OidcArgs,
     keys: Keys,

@@ -4,8 +4,8 @@
 //! anything. So a cgroup with a UUID in its path counts as a pod's cgroup.
 //!
 //! On machines with cgroup version 2 alone, the kernel tells the id of the socket's cgroup. The id is the inode of the
-//! cgroup's folder, and a search finds the folder. Where version 1 is in use, the id says nothing about the cgroups of
-//! pods. There, a search in /proc finds the processes that have the socket open.
+//! cgroup's directory, and a search finds the directory. Where version 1 is in use, the id says nothing about the
+//! cgroups of pods. There, a search in /proc finds the processes that have the socket open.
 
 use std::{
     collections::BTreeSet,
@@ -21,8 +21,8 @@ use minipod_component_base::lock;
 use minipod_fs::mountinfo;
 use minipod_socket_owner::ClientSocket;
 
-/// Id of the topmost cgroup. Kernels before 5.15 can give this id to sockets of all cgroups, once something has used
-/// the controllers net_cls or net_prio of version 1. So for this id, the search in /proc decides.
+/// Id of the root cgroup. Kernels before 5.15 can give this id to sockets of all cgroups, once something has used the
+/// controllers net_cls or net_prio of version 1. So for this id, the search in /proc decides.
 const ROOT_CGROUP_ID: u64 = 1;
 
 /// Caches the ids of cgroups that are outside of pods. An entry never becomes wrong: the kernel does not reuse an id,
@@ -35,7 +35,7 @@ const MAX_OUTSIDE: usize = 1000;
 /// Whether the process that has the socket is outside of all pods. False if the API server cannot see that process.
 ///
 /// # Errors
-/// When /proc cannot be read, or the process ends meanwhile.
+/// When /proc cannot be read, or the process exits meanwhile.
 pub(super) fn is_outside_of_pods(socket: &ClientSocket) -> io::Result<bool> {
     let own_cgroups = fs::read_to_string("/proc/self/cgroup")?;
     match socket.cgroup {
@@ -54,7 +54,7 @@ fn has_only_version_2(cgroups: &str) -> bool {
 /// the uid with `_` in place of `-`.
 fn has_pod_uid(path: &str) -> bool {
     // Terminals, tmux and snap put a UUID into the names of their systemd scopes (`vte-spawn-UUID.scope`), and `sudo`
-    // stays in such a scope. These UUIDs are no pod uids, so scopes are skipped.
+    // stays in such a scope. These UUIDs are not pod uids, so scopes are skipped.
     path.split('/').filter(|name| !name.ends_with(".scope")).any(|name| name.as_bytes().windows(36).any(is_uuid))
 }
 
@@ -83,15 +83,15 @@ pub(super) fn is_outside_by_id(id: u64) -> io::Result<bool> {
     Ok(found)
 }
 
-/// The folders where cgroup version 2 is mounted. A mount that shows only a pod's cgroup is left out, because the paths
-/// in it lack the pod's uid.
+/// The directories where cgroup version 2 is mounted. A mount that shows only a pod's cgroup is left out, because the
+/// paths in it lack the pod's uid.
 fn cgroup2_mounts(mounts: &[u8]) -> Vec<PathBuf> {
     let of_version_2 = mountinfo::parse(mounts).filter(|mount| mount.file_system == b"cgroup2");
     of_version_2.filter(|mount| !has_pod_uid(&mount.root().to_string_lossy())).map(|mount| mount.point()).collect()
 }
 
-/// Searches for the cgroup `id` in the folder `top` and below, but not in the cgroups of pods. A cgroup that disappears
-/// during the search counts as not found.
+/// Searches for the cgroup `id` in the directory `top` and below, but not in the cgroups of pods. A cgroup that
+/// disappears during the search counts as not found.
 fn has_cgroup_outside_of_pods(top: &Path, id: u64) -> bool {
     if fs::metadata(top).is_ok_and(|top| top.ino() == id) {
         return true;
@@ -141,15 +141,15 @@ fn is_in_pod(cgroups: &str) -> bool {
     cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).any(has_pod_uid)
 }
 
-/// The file `cgroup` of a process, if the process has the socket open. `process` is its folder in /proc.
+/// The file `cgroup` of a process, if the process has the socket open. `process` is its directory in /proc.
 fn cgroups_of_holder(process: &Path, socket: &OsStr) -> io::Result<Option<String>> {
-    // This fails for a process that has ended. Without root's rights, it also fails for the processes of other users.
+    // This fails for a process that has exited and, without root privileges, for the processes of other users.
     let Ok(files) = fs::read_dir(process.join("fd")) else { return Ok(None) };
     let is_socket = |file: &PathBuf| fs::read_link(file).is_ok_and(|target| target == socket);
     let Some(file) = files.flatten().map(|file| file.path()).find(is_socket) else { return Ok(None) };
 
-    // The process may end, and a new process may get its PID. An open file in /proc stays tied to its process, and
-    // cannot be read after that process has ended. So open the file first, and then check again that the PID has the
+    // The process may exit, and a new process may get its PID. An open file in /proc stays tied to its process, and
+    // cannot be read after that process has exited. So open the file first, and then check again that the PID has the
     // socket.
     let Ok(mut cgroup) = File::open(process.join("cgroup")) else { return Ok(None) };
     if !is_socket(&file) {

@@ -1,7 +1,7 @@
-//! Decides who may use the *plain port*, the API server's loopback port without TLS and login: only processes of root
-//! that are not in a pod.
+//! Decides who may use the plaintext port, the API server's loopback port without TLS or authentication: only processes
+//! of root that are not in a pod.
 //!
-//! Call [`admits`] once, right after `accept`, and keep the answer for the life of the connection. The kernel names
+//! Call [`admits`] once, right after `accept`, and keep the result for the lifetime of the connection. The kernel names
 //! the owner of the client's socket, `cgroup` finds out whether the client's process is in a pod, and `decide` is the
 //! rule.
 //!
@@ -17,7 +17,7 @@ use std::{io, net::IpAddr};
 use minipod_socket_owner::{ClientSocket, client_socket};
 use tokio::{net::TcpStream, task};
 
-/// The plain port does not serve this client. The text is for the client.
+/// The plaintext port does not serve this client. The text is for the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the plain port serves only processes of root outside of pods, and {0}; use the secure port (https://…:6443) with \
@@ -39,8 +39,8 @@ enum Reason {
     Unknown(String),
 }
 
-/// Decides whether the plain port serves the client of an accepted connection. With cgroup version 1, the check reads
-/// the open files of all processes, which takes milliseconds. So do not let other clients wait for it.
+/// Decides whether the plaintext port serves the client of an accepted connection. With cgroup version 1, the check
+/// reads the open files of all processes, which takes milliseconds. So do not let other clients wait for it.
 ///
 /// # Errors
 /// When the client is not a process of root outside of pods, and whenever that is uncertain.

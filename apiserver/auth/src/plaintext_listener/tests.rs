@@ -1,4 +1,5 @@
-//! Tests of the rule, and of real connections. The latter need root, bash and a writable /sys/fs/cgroup.
+//! Tests of the plaintext port's access rule. Those with real connections need root, bash and a writable
+//! /sys/fs/cgroup.
 
 use std::{
     fs,
@@ -100,7 +101,7 @@ async fn the_cgroup_of_version_2_is_found_by_its_id() {
         let _client = connect(&listener, 0, Some(&group));
         let id = socket_of(&accept(&listener).await).cgroup.expect("Linux 5.7 or later tells the cgroup");
         assert_eq!(id, fs::metadata(&group.dir).expect("the cgroup is there").ino());
-        // The second answer for a cgroup outside of pods comes from the cache.
+        // The second result for a cgroup outside of pods comes from the cache.
         for _ in 0..2 {
             assert_eq!(cgroup::is_outside_by_id(id).expect("read the mounts"), is_outside, "{name}");
         }
@@ -151,7 +152,7 @@ fn mounted(kind: &str, controller: &str) -> Option<PathBuf> {
     mounts.find(is_it)?.0.split(' ').nth(4).map(PathBuf::from)
 }
 
-/// A cgroup in a cgroup of this test, and its folder. Dropping the value removes both.
+/// A cgroup in a cgroup of this test, and its directory. Dropping the value removes both.
 struct Group {
     dir: PathBuf,
 }
@@ -167,7 +168,7 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         for dir in self.dir.ancestors().take(2) {
-            // A process leaves its cgroup a moment after its parent has collected it.
+            // A process leaves its cgroup a moment after its parent has reaped it.
             for _ in 0..100 {
                 if fs::remove_dir(dir).is_ok() {
                     break;

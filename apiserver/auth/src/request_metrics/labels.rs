@@ -6,7 +6,7 @@ use tonic::codegen::http::{Method, header::CONTENT_TYPE, request::Parts};
 /// The paths without objects that appear in the label `subresource`.
 const PATHS: [&str; 6] = ["/api", "/apis", "/healthz", "/livez", "/readyz", "/version"];
 
-/// The labels of a request, without the code of its answer.
+/// The labels of a request, without the code of its response.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Labels {
     pub verb: &'static str,
@@ -15,7 +15,7 @@ pub(super) struct Labels {
     pub is_dry_run: bool,
     /// Whether the caller decides how long the request lasts.
     pub is_long: bool,
-    /// `GROUP/VERSION/RESOURCE/SUBRESOURCE`, as the caller has written it. One text needs only one allocation.
+    /// `GROUP/VERSION/RESOURCE/SUBRESOURCE`, as the caller has written it. A single string needs only one allocation.
     pub target: String,
 }
 
@@ -59,8 +59,8 @@ impl Labels {
         }
     }
 
-    /// The labels of a call of gRPC. The service stands for the resource, because the kind is in the encoded message.
-    /// `None` for the services that wait for nodes or repair the store, whose time says nothing about this server.
+    /// The labels of a gRPC call. The service stands for the resource, because the kind is in the encoded message.
+    /// `None` for the services that wait for nodes or repair the datastore, whose time says nothing about this server.
     pub fn of_grpc(path: &str) -> Option<Labels> {
         let call = path.strip_prefix("/minipod.v1.")?;
         let (_, method) = call.split_once('/').filter(|(service, _)| matches!(*service, "Objects" | "Scheduling"))?;

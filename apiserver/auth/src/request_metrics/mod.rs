@@ -25,7 +25,7 @@ const DURATIONS_S: &[f64] = &[
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0,
     45.0, 60.0,
 ];
-/// From 0 over half an hour to 360 days.
+/// Buckets for certificate lifetimes: 0, then half an hour up to 360 days.
 const LIFETIMES_S: &[f64] = &[
     0.0, 1800.0, 3600.0, 7200.0, 21600.0, 43200.0, 86400.0, 172800.0, 345600.0, 604800.0, 2592000.0, 7776000.0,
     15552000.0, 31104000.0,
@@ -34,7 +34,7 @@ const LIFETIMES_S: &[f64] = &[
 const MAX_SERIES: usize = 2_000;
 /// Longer than the group, the version and the resource of any valid definition together.
 const MAX_TARGET_BYTES: usize = 400;
-/// Kubernetes' code for a request that has ended without an answer.
+/// Kubernetes' code for a request that has ended without a response.
 const TERMINATED: u16 = 504;
 
 pub(super) struct RequestMetrics {
@@ -84,7 +84,7 @@ impl RequestMetrics {
         RequestMetrics { registry, known: RwLock::default(), reading, mutating, certificates }
     }
 
-    /// Begins to follow a request that has arrived at `begun`.
+    /// Starts observing a request that arrived at `begun`.
     pub fn observe(&self, head: &Parts, call: Option<&ResourceRequest>, begun: Instant) -> Observation<'_> {
         if let Some(Peer { credentials: PeerCredentials::Certificate(certificate), .. }) = head.extensions.get() {
             self.certificates.observe(certificate.not_after.duration_since(minipod_clock::now()).unwrap_or_default());
@@ -159,7 +159,7 @@ impl Drop for GaugeGuard {
     }
 }
 
-/// A request that waits for its answer. It is dropped without one if the caller gives up.
+/// A request that waits for its response. It is dropped without one if the caller gives up.
 pub(super) struct Observation<'a> {
     metrics: &'a RequestMetrics,
     /// `None` if the request is recorded already, or not at all.
@@ -170,7 +170,7 @@ pub(super) struct Observation<'a> {
 }
 
 impl Observation<'_> {
-    /// Records the answer. A watch or a log counts as open until its body is dropped.
+    /// Records the response. A watch or a log counts as open until its body is dropped.
     pub fn finish(mut self, response: HttpResponse) -> HttpResponse {
         let of_grpc =
             response.headers().get("grpc-status").map(|it| code_and_reason(Code::from_bytes(it.as_bytes())).0);

@@ -18,7 +18,7 @@ use crate::{
 /// Kubernetes' limit for the estimated cost of one expression.
 const COST_LIMIT: u64 = 10_000_000;
 
-/// The facts about a schema that follow from the schemas around it.
+/// What a schema inherits from the schemas that enclose it.
 #[derive(Clone, Copy)]
 struct SchemaContext {
     is_root: bool,

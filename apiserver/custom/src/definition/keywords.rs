@@ -1,4 +1,4 @@
-//! The keywords that a schema may have, and the types of their values.
+//! The keywords that a CustomResourceDefinition's schema may use, and the types of their values.
 
 use minipod_kube_schema::ProblemCollector;
 use serde_json::Value as Json;
@@ -83,7 +83,7 @@ pub fn each_schema(
     }
 }
 
-/// Checks the type of a keyword's value. Go clients cannot list definitions if one has a wrong type. The error
+/// Checks the type of a keyword's value. Go clients cannot list definitions if one has the wrong type. The error
 /// describes the expected type.
 pub fn check_type(keyword: &str, value: &Json) -> Result<(), &'static str> {
     let is_list_of = |is_element: fn(&Json) -> bool| value.as_array().is_some_and(|list| list.iter().all(is_element));

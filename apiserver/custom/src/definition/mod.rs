@@ -26,7 +26,7 @@ pub use self::{
 };
 use crate::{cel, embedded::is_rfc1035_label, path::Path};
 
-/// The annotation with which a definition in a domain of Kubernetes names its review.
+/// The annotation with which a definition in a Kubernetes-owned API group links to its API review.
 const APPROVAL: &str = "api-approved.kubernetes.io";
 const WANT_WORD: &str = "want at most 63 lower case letters, digits and '-', with a letter first";
 
@@ -61,7 +61,7 @@ fn without_stored(mut found: Vec<Problem>, stored: impl FnOnce() -> Option<Vec<P
     found
 }
 
-/// The problems outside the single versions.
+/// The problems that are not specific to one version.
 fn outer_problems(definition: &Json) -> Vec<Problem> {
     let spec = &definition["spec"];
     let group = text(&spec["group"]);

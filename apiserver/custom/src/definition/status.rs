@@ -1,4 +1,5 @@
-//! Computes the status of a definition. The API server does this within the write, so a kind is served at once.
+//! Computes the status of a CustomResourceDefinition. The API server does this within the write, so a kind is served at
+//! once.
 
 use minipod_kube_schema::{elements, text};
 use serde_json::{Value as Json, json};

@@ -1,4 +1,4 @@
-//! Checks one version of a definition.
+//! Validates one entry of a CustomResourceDefinition's `spec.versions`.
 
 use std::collections::HashSet;
 

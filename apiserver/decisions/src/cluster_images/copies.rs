@@ -1,4 +1,5 @@
-//! Decides which nodes keep a version of an image, and the conditions that say how safe the image is.
+//! Decides which nodes hold a replica of each version of a cluster image (one from `minictl image load`), and computes
+//! the conditions `Available` and `Redundant`. The API types call such a *holder* a `keeper`.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,14 @@ use minipod_proto::{
 
 use crate::ClusterView;
 
-/// How well a node can keep copies. The best state comes first.
+/// How suitable a node is for holding replicas, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HolderState {
     /// Ready, and not cordoned.
     Healthy,
     /// Ready, and cordoned a short time ago, perhaps for a reboot.
     Cordoned,
-    /// Ready, and cordoned for long. Its copies move to a fit node, if there is one.
+    /// Ready, but cordoned for a long time. Its replicas move to a healthy node, if there is one.
     Leaving,
     /// Not ready for a short time. Its copies still count, so that a reboot copies nothing.
     Unavailable,
@@ -31,7 +32,7 @@ pub enum HolderState {
 pub type HolderStates = BTreeMap<String, HolderState>;
 
 impl HolderState {
-    /// `is_overdue`: the node has not been fit for longer than a reboot takes.
+    /// `is_overdue`: the node has been cordoned or not ready for longer than a reboot takes.
     #[must_use]
     pub fn of(node: &Node, is_overdue: bool) -> HolderState {
         match (node.is_ready(), node.spec().unschedulable, is_overdue) {
@@ -44,7 +45,7 @@ impl HolderState {
         }
     }
 
-    /// Whether the node answers now.
+    /// Whether the node can currently serve requests.
     #[must_use]
     pub fn is_reachable(self) -> bool {
         self <= HolderState::Leaving
@@ -69,8 +70,9 @@ pub fn is_fetchable(view: &dyn ClusterView, node: &Node, name: &str) -> bool {
     image.is_some_and(|image| image.false_condition(AVAILABLE).is_none() && !image.named_by(name).is_empty())
 }
 
-/// The versions for a node's table. While the image is not available, the node learns of no whole copy but its own. So
-/// it does not collect its unpacked image, which may be the last usable form.
+/// The versions for the image table that is sent to a node. While the image is unavailable, the node is told of no
+/// intact replica but its own. This keeps it from garbage-collecting its unpacked image, which may be the last usable
+/// form.
 #[must_use]
 pub fn versions_for_node(node: &str, image: &ClusterImage) -> Vec<ImageVersion> {
     let mut versions = image.status.versions.clone();
@@ -84,7 +86,7 @@ fn count(nodes: &[String], states: &HolderStates, is_counted: fn(HolderState) ->
     nodes.iter().filter(|node| states.get(*node).copied().is_some_and(is_counted)).count()
 }
 
-/// The nodes of which one should get a copy now. Empty if the version has enough copies, or no keeper could give one.
+/// The candidates for the next replica. Empty if the version has enough replicas, or no holder can supply one.
 #[must_use]
 pub fn candidate_holders(version: &ImageVersion, states: &HolderStates) -> Vec<String> {
     let staying = count(&version.nodes, states, |state| state == HolderState::Healthy || state.is_temporary());
@@ -99,7 +101,7 @@ pub fn candidate_holders(version: &ImageVersion, states: &HolderStates) -> Vec<S
     fitting.map(|(node, _)| node.clone()).filter(|node| !version.nodes.contains(node)).collect()
 }
 
-/// Releases the keepers that are not needed, and sets the conditions.
+/// Releases the holders that are not needed, and sets the conditions.
 pub fn reconcile_status(status: &mut ClusterImageStatus, states: &HolderStates, now: Time) {
     status.versions.iter_mut().for_each(|version| release_surplus_holders(version, states));
     for (kind, wanted) in [(AVAILABLE, 1), (REDUNDANT, WANTED_COPIES)] {
@@ -108,7 +110,7 @@ pub fn reconcile_status(status: &mut ClusterImageStatus, states: &HolderStates, 
             (Some(version), _) => {
                 ("False", if wanted == 1 { "NoCopy" } else { "TooFewCopies" }, describe_copies(version, states))
             }
-            // A keeper is away, and may come back.
+            // A holder is unavailable, and may come back.
             (None, Some(_)) => continue,
             (None, None) => ("True", "Kept", String::new()),
         };
@@ -129,7 +131,7 @@ pub fn reconcile_status(status: &mut ClusterImageStatus, states: &HolderStates, 
     }
 }
 
-/// A node that is released deletes its copy. So a lost node stays a keeper until others have taken its place.
+/// A node that is released deletes its copy. So a lost node stays a holder until others have taken its place.
 fn release_surplus_holders(version: &mut ImageVersion, states: &HolderStates) {
     if count(&version.nodes, states, |state| state <= HolderState::Cordoned) >= WANTED_COPIES {
         let mut best = version.nodes.clone();

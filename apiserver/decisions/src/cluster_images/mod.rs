@@ -1,9 +1,10 @@
-//! The decisions about images that belong to the cluster. minipod-apiserver-images performs them.
+//! Decisions about cluster images: images from `minictl image load`, which are replicated to several nodes (their
+//! *holders*). minipod-apiserver-images carries the decisions out.
 //!
 //! | file | decides |
 //! |---|---|
 //! | `copies.rs` | which nodes keep a version, and the conditions that say how safe it is |
-//! | `timers.rs` | when a keeper is overdue, and when an older version goes |
+//! | `timers.rs` | when a holder is overdue, and when an older version is removed |
 //! | `versions.rs` | the versions after a load or a removal, and which older ones are still needed |
 
 mod copies;

@@ -19,7 +19,8 @@ fn names(letters: &str) -> Vec<String> {
     letters.chars().map(String::from).collect()
 }
 
-/// The states of the nodes a, b, c and so on, each by its first letter. `x` is a lost node, and `-` a deleted one.
+/// The states of the nodes a, b, c and so on, one letter each: `f` healthy, `c` cordoned, `l` leaving, `a` unavailable,
+/// `x` lost, `-` deleted.
 fn states(letters: &str) -> HolderStates {
     let state = |letter| match letter {
         'f' => Some(HolderState::Healthy),
@@ -32,7 +33,7 @@ fn states(letters: &str) -> HolderStates {
     ('a'..).zip(letters.chars()).filter_map(|(node, letter)| Some((node.to_string(), state(letter)?))).collect()
 }
 
-/// `ab/c`: a and b have whole copies, and c a damaged one.
+/// `ab/c`: a and b have intact copies, and c a damaged one.
 fn kept_by(nodes: &str) -> ImageVersion {
     let (whole, damaged) = nodes.split_once('/').unwrap_or((nodes, ""));
     ImageVersion { nodes: names(whole), damaged_nodes: names(damaged), ..ImageVersion::default() }
@@ -40,7 +41,7 @@ fn kept_by(nodes: &str) -> ImageVersion {
 
 #[test]
 fn copies_follow_the_nodes() {
-    // The nodes, the keepers, who may get a copy, the keepers that stay, and the conditions Available and Redundant.
+    // The nodes, the holders, who may get a copy, the holders that stay, and the conditions Available and Redundant.
     for (nodes, holders, next, staying, conditions) in [
         ("fff", "ab", "", "ab", "True True"),
         ("f", "a", "", "a", "True False"),
@@ -83,7 +84,7 @@ fn copies_follow_the_nodes() {
 #[test]
 fn an_absent_holder_is_replaced_after_five_minutes_in_a_row() {
     let mut timers = ImageTimers::default();
-    // The second, the nodes, and who may get a copy.
+    // Columns: the time in seconds, the node states, and the candidates for a replica.
     for (second, nodes, next) in [
         (0, "aff", ""),
         (299, "aff", ""),
@@ -104,7 +105,7 @@ fn an_absent_holder_is_replaced_after_five_minutes_in_a_row() {
 fn a_node_counts_on_no_copy_of_lost_holders() {
     let mut image = ClusterImage::new("web:1");
     image.status.versions.push(kept_by("ab"));
-    // The nodes, and the keepers in the tables of a and of c. The last row is after a restart of the API server.
+    // The nodes, and the holders in the tables of a and of c. The last row is after a restart of the API server.
     for (nodes, reported) in
         [("aaf", ["ab", "ab"]), ("xxf", ["a", ""]), ("fxf", ["ab", "ab"]), ("xxf", ["a", ""]), ("aaf", ["a", ""])]
     {
@@ -216,7 +217,7 @@ fn an_older_version_goes_ten_minutes_after_its_last_user() {
     let mut timers = ImageTimers::default();
     let images = [loaded("a b c")];
 
-    // The second, the versions that objects name, and the loads that go.
+    // Columns: the time in seconds, the versions that objects refer to, and the loads that are removed.
     for (second, named, due) in [
         (0, "b", &[][..]),
         (599, "", &[]),

@@ -1,5 +1,5 @@
-//! Decides when a keeper is overdue, and when an older version goes. `now` is the monotonic time since the server's
-//! start, so a restart only makes it wait longer.
+//! Timers for cluster images: when a replica holder has been unhealthy for too long (*overdue*), and when an older
+//! version is removed. `now` is the monotonic time since the server started, so a restart only prolongs the wait.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -13,10 +13,10 @@ use super::{
     versions::unneeded,
 };
 
-/// An older version stays this long after the last object has named it. A client that loads a version and then names it
-/// in a workload has this time, and so has one that replaces a workload.
+/// How long an older version is kept after the last reference to it. A client has this time between loading a version
+/// and using it in a workload, or while it replaces a workload.
 pub const OLD_VERSION_GRACE: Duration = Duration::from_secs(600);
-/// A node that is not fit for so many grace periods is overdue: 5 minutes by default, which is enough for a reboot.
+/// A node that is unhealthy for this many grace periods is overdue: 5 minutes by default, which is enough for a reboot.
 const OVERDUE_GRACE_PERIODS: u32 = 20;
 
 /// The name of a ClusterImage, and the id and the load of one of its versions.
@@ -28,7 +28,7 @@ pub fn version_key(name: &str, version: &ImageVersion) -> VersionKey {
     (name.to_owned(), version.id.clone(), version.load)
 }
 
-/// Since when nodes have been cordoned or not ready, and since when no object has named older versions.
+/// Since when nodes have been cordoned or not ready, and since when no object has referred to older versions.
 #[derive(Debug, Default)]
 pub struct ImageTimers {
     unhealthy_since: HashMap<String, Duration>,
@@ -36,12 +36,13 @@ pub struct ImageTimers {
 }
 
 impl ImageTimers {
-    /// Forgets how long a node has been unfit, because its state has changed.
+    /// Forgets how long a node has been unhealthy, because its state has changed.
     pub fn forget_node(&mut self, node: &str) {
         self.unhealthy_since.remove(node);
     }
 
-    /// Gives the overdue nodes their lasting states. `node_grace` is the time after which a silent node is not ready.
+    /// Moves overdue nodes to their long-term states. `node_grace` is the time after which an unreachable node is not
+    /// ready.
     pub fn mark_overdue(&mut self, mut states: HolderStates, node_grace: Duration, now: Duration) -> HolderStates {
         self.unhealthy_since.retain(|node, _| states.get(node).is_some_and(|state| state.is_temporary()));
         for (node, state) in states.iter_mut().filter(|(_, state)| state.is_temporary()) {

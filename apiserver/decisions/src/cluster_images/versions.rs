@@ -1,4 +1,5 @@
-//! Decides which versions an image has.
+//! Maintains the versions of a cluster image. A *load* is one `minictl image load`, which adds a version for each of
+//! its architectures.
 
 use std::collections::HashSet;
 
@@ -7,7 +8,8 @@ use minipod_proto::{images, v1::Object};
 
 /// The length of `sha256:` with its hex digits.
 const DIGEST_BYTES: usize = 71;
-/// Each build of an unchanged image may make another index. A version remembers so many digests, the newest ones.
+/// Each rebuild of an unchanged image may produce a different index. A version remembers this many of the newest
+/// digests.
 const MAX_MANIFESTS: usize = 32;
 
 /// Makes the versions of one load current. Each names the nodes that have its copy. A version replaces the current one
@@ -62,8 +64,8 @@ pub fn remove_named(image: &mut ClusterImage, reference: &str) -> Vec<ImageVersi
     removed
 }
 
-/// The digests that a running pod or a document names. The whole text of a document counts, so that each earlier
-/// revision of a workload or a Sidecar keeps its image.
+/// The digests that a running pod or a JSON-encoded object refers to. The whole JSON text is searched, so that each
+/// earlier revision of a workload or a Sidecar keeps its image.
 #[must_use]
 pub fn digests_in(object: &Object) -> Vec<String> {
     let mut texts: Vec<&str> = object.meta().annotations.values().map(String::as_str).collect();

@@ -1,4 +1,5 @@
-//! Finds the users of claims.
+//! Finds the pods that use a PersistentVolumeClaim (PVC), including *placeholders*: the pods that a workload scaled to
+//! zero by sleep will create when it wakes.
 
 use minipod_api_types::template;
 use minipod_proto::{
@@ -9,13 +10,13 @@ use minipod_proto::{
 use super::pods::{complete, workloads_with_sleep};
 use crate::{ClusterView, SharedObject};
 
-/// The users of the claims of one namespace: the pods that have not ended, and the stand-ins.
+/// The consumers of one namespace's PVCs: the pods that have not terminated, and the placeholders.
 pub struct ClaimUsers<'a> {
     view: &'a dyn ClusterView,
     listed: Vec<SharedObject>,
-    /// The users that no call has taken yet.
+    /// The consumers that `take` has not returned yet.
     rest: Vec<Pod>,
-    /// The workloads whose stand-ins are not made yet.
+    /// The workloads whose placeholders are not made yet.
     unread: Vec<SharedObject>,
 }
 
@@ -29,7 +30,7 @@ impl<'a> ClaimUsers<'a> {
         ClaimUsers { view, listed, rest, unread: workloads_with_sleep(view, namespace) }
     }
 
-    /// The users of a claim, without those that an earlier call has returned.
+    /// The consumers of a PVC, without those that an earlier call has returned.
     pub fn take(&mut self, claim: &str) -> Vec<Pod> {
         let likely: Vec<SharedObject> = self.unread.extract_if(.., |workload| may_use(workload, claim)).collect();
         let real: Vec<&Pod> = self.listed.iter().filter_map(|object| object.as_pod()).collect();
@@ -41,8 +42,8 @@ impl<'a> ClaimUsers<'a> {
     }
 }
 
-/// The pod of each workload whose template names one of these claims of a namespace. Such a workload need not be a
-/// user: it may be scaled down, or wait for its schedule.
+/// The pod of each workload whose template names one of these PVCs of a namespace. Such a workload need not be a
+/// consumer: it may be scaled down, or wait for its schedule.
 #[must_use]
 pub fn idle_templates(view: &dyn ClusterView, claims: &[Claim]) -> Vec<Pod> {
     let namespace = claims.first().map_or("", Resource::namespace);
@@ -54,8 +55,8 @@ pub fn idle_templates(view: &dyn ClusterView, claims: &[Claim]) -> Vec<Pod> {
     workloads.filter(|workload| templates::is_current(workload)).filter_map(pod_of).collect()
 }
 
-/// The workload with the depth `Stop` that keeps a claim after its deletion, as `KIND/NAME`. It does so in every state,
-/// so that no visitor and no rollout ends the wait. A claim without data has nothing to protect.
+/// The scale-to-zero workload that protects a deleted PVC from removal, as `KIND/NAME`. It does so in every sleep
+/// state, so that neither a wake-up nor a rollout lifts the protection. A PVC without data has nothing to protect.
 #[must_use]
 pub fn stopped_holder(view: &dyn ClusterView, claim: &Claim) -> Option<String> {
     claim.status.as_ref().filter(|status| status.phase == claims::BOUND)?;
@@ -67,7 +68,7 @@ pub fn stopped_holder(view: &dyn ClusterView, claim: &Claim) -> Option<String> {
     Some(format!("{}/{}", holder.kind_of()?.name().to_lowercase(), holder.meta().name))
 }
 
-/// The only node on which a stand-in can run, because of its template or its data.
+/// The only node on which a placeholder can run, because of its template or its data.
 #[must_use]
 pub fn node_of(view: &dyn ClusterView, placeholder: &Pod) -> Option<String> {
     let of_claim = |name: &str| {
@@ -77,7 +78,7 @@ pub fn node_of(view: &dyn ClusterView, placeholder: &Pod) -> Option<String> {
     placeholder.node_name().map(str::to_owned).or_else(|| claims::of_pod(placeholder).into_iter().find_map(of_claim))
 }
 
-/// A namespace may have hundreds of workloads, so this test comes before the making of their pods.
+/// A namespace may have hundreds of workloads, so this cheap check runs before their pods are built.
 fn may_use(workload: &SharedObject, claim: &str) -> bool {
     let is_of_set = claim.rsplit_once('-').is_some_and(|(stem, _)| stem.ends_with(&workload.meta().name));
     is_of_set || workload.decoded().workload().is_some_and(|fields| template::references_claim(fields.template, claim))

@@ -1,4 +1,4 @@
-//! Finds the images that a node has to keep, although none of its pods may use them.
+//! Finds the images that a node must not garbage-collect, even if none of its pods uses them.
 
 use std::collections::HashSet;
 
@@ -22,7 +22,7 @@ pub fn named_among(view: &dyn ClusterView, references: Vec<String>) -> Vec<Strin
     among(references, kinds.flat_map(|kind| view.list(kind, "")).flat_map(|object| images::keys_in(&object)))
 }
 
-/// The references that a workload needs to wake on this node, or that a Sidecar's release needs to go back.
+/// The references that a workload needs to wake on this node, or that a Sidecar's rollout needs to roll back.
 #[must_use]
 pub fn needed_among(view: &dyn ClusterView, node: &str, references: Vec<String>) -> Vec<String> {
     let labels = view.get(Kind::Node, node).map(|node| node.meta().labels.clone()).unwrap_or_default();
@@ -31,7 +31,7 @@ pub fn needed_among(view: &dyn ClusterView, node: &str, references: Vec<String>)
             && node_of(view, pod).is_none_or(|only| only == node || has_standby_on(view, pod, node))
     };
 
-    // A real pod replaces no stand-in here: after the next stop, its successor may get another node.
+    // A real pod replaces no placeholder here: after the next stop, its successor may get another node.
     let stopped = workloads_with_sleep(view, "").into_iter().filter(|workload| templates::may_stop(workload));
     let of_stopped = stopped.flat_map(|workload| {
         let pods = templates::pods_of(&workload).into_iter().filter(may_run_here).collect();

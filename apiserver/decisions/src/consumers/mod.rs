@@ -1,8 +1,8 @@
-//! Answers "who uses this?". The users of a thing are real pods, and the *stand-ins* of stopped workloads: the pods
-//! that these will get when they wake.
+//! Finds the consumers of PersistentVolumeClaims and images. These are real pods, and the *placeholders* of workloads
+//! that sleep has scaled to zero: the pods that these will get when they wake.
 //!
-//! [`minipod_proto::templates`] makes a stand-in from its workload alone. This module adds the parts that come from
-//! other objects: the helpers, and the former template below a StatefulSet's partition.
+//! [`minipod_proto::templates`] makes a placeholder from its workload alone. This module adds the parts that come from
+//! other objects: the injected sidecars, and the former template below a StatefulSet's partition.
 
 mod claims;
 mod images;

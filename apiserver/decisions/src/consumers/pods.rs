@@ -1,4 +1,4 @@
-//! Makes the stand-ins of workloads.
+//! Builds *placeholder* pods: the pods that a workload scaled to zero by sleep will create when it wakes.
 
 use minipod_api_types::{ControllerRevision, KindContent, StatefulSet};
 use minipod_proto::{
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::{ClusterView, SharedObject, owner::count_to_usize, sidecar::Injectors};
 
-/// As [`templates::pods_of`], with helpers.
+/// Same as [`templates::pods_of`], with injected sidecars.
 #[must_use]
 pub fn pods_of(workload: &Object, view: &dyn ClusterView) -> Vec<Pod> {
     complete(templates::pods_of(workload), view)
@@ -21,7 +21,7 @@ pub fn first_pod_of(workload: &Object, view: &dyn ClusterView) -> Option<Pod> {
     complete(Vec::from_iter(templates::first_pod_of(workload)), view).pop()
 }
 
-/// The workloads that ask for sleep, in any state. The empty namespace stands for all.
+/// The workloads that have enabled sleep, in any state. The empty namespace stands for all.
 #[must_use]
 pub fn workloads_with_sleep(view: &dyn ClusterView, namespace: &str) -> Vec<SharedObject> {
     let all = templates::SLEEPING_KINDS.into_iter().flat_map(|kind| view.with_sleep_enabled(kind, namespace));
@@ -37,7 +37,7 @@ pub fn placeholder_pods(view: &dyn ClusterView, namespace: &str) -> Vec<Pod> {
     complete(templates::stand_ins(workloads.iter().map(|workload| &**workload), &real), view)
 }
 
-/// Adds to stand-ins the parts that come from other objects than their workloads.
+/// Adds to placeholders the parts that come from other objects than their workloads.
 pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn ClusterView) -> Vec<Pod> {
     for neighbours in pods.chunk_by_mut(|left, right| left.namespace() == right.namespace()) {
         for siblings in neighbours.chunk_by_mut(|left, right| left.meta().controller() == right.meta().controller()) {
@@ -57,7 +57,7 @@ pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn ClusterView) -> Vec<Pod> {
     pods
 }
 
-/// The pods of a stand-in's StatefulSet that keep the template from before its update.
+/// The pods of a placeholder's StatefulSet that keep the template from before its update.
 fn below_partition(placeholder: &Pod, view: &dyn ClusterView) -> Option<Vec<Pod>> {
     let (_, name) = templates::workload_of(placeholder).filter(|(kind, _)| *kind == Kind::StatefulSet)?;
     let key_of = |name: &str| format!("{}/{name}", placeholder.namespace());

@@ -1,4 +1,5 @@
-//! Lets the gateway of a node count as a pod, so that the rules of NetworkPolicies can name it as a peer.
+//! Represents a node's gateway (the built-in ingress proxy) as a pod, so that NetworkPolicy rules can select it as a
+//! peer.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 

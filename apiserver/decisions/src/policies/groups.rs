@@ -1,5 +1,6 @@
-//! Keeps the members of the groups. Equal rules share a group. A changed pod is compared only with the groups of its
-//! namespace, and with those that choose namespaces by labels.
+//! Maintains the *groups* of NetworkPolicies: the sets of pod addresses that the peers of a rule select. Equal rules
+//! share a group. A changed pod is compared only with the groups of its namespace, and with those that choose
+//! namespaces by labels.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -81,7 +82,7 @@ struct Group {
     users: usize,
     /// The members, by the key of their pod.
     by_pod: HashMap<String, Vec<u64>>,
-    /// The number of pods behind each member. For a moment the store may show two pods with one address.
+    /// The number of pods behind each member. For a moment the datastore may show two pods with one address.
     counts: HashMap<u64, usize>,
 }
 
@@ -181,7 +182,7 @@ impl Groups {
         id
     }
 
-    /// Ends one use of a group. The id 0 is no group.
+    /// Drops one reference to a group. The id 0 means no group.
     pub fn release(&mut self, id: u64) {
         let Some(group) = self.by_id.get_mut(&id) else { return };
         group.users -= 1;

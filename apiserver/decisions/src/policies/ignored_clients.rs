@@ -1,5 +1,6 @@
-//! Keeps a named group for each set of pods that a sleeping workload ignores. The addresses go only to the nodes, so a
-//! client's new address costs no write, and the workload's team does not learn it.
+//! Maintains a named address group for each set of pods whose traffic does not count as activity for a workload's
+//! sleep. The addresses go only to the nodes, so a client's new address causes no write, and the workload's owners do
+//! not learn it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

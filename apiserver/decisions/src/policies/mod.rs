@@ -34,14 +34,14 @@ pub use verdict::{Connection, ConnectionEnd, NamespacePolicies};
 
 use crate::ClusterView;
 
-/// The address by which policies know a pod. A pod has none if it has ended or uses the network of its node.
+/// The address by which policies know a pod. A pod has none if it has terminated or uses the network of its node.
 #[must_use]
 pub fn address_of(pod: &Pod) -> Option<Ipv4Addr> {
     pod.status().pod_ip.parse().ok().filter(|_| !pod.is_terminal() && !pod.spec().host_network)
 }
 
-/// Follows the policies, pods, gateways and namespaces, and collects the changes for the nodes. Each call reads the
-/// present state of one object, so calls may come late or twice.
+/// Tracks the policies, pods, gateways and namespaces, and collects the changes for the nodes. Each call reads the
+/// current state of one object, so calls may come late or twice.
 #[derive(Default)]
 pub struct Resolver {
     policies: BTreeMap<String, SelectingPolicy>,

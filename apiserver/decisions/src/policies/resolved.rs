@@ -1,5 +1,5 @@
-//! Makes the form that agents of version 0.1.1 need. It has only addresses and numbers, and repeats the peers of a rule
-//! for each port. So an agent gets only the policies of its own pods.
+//! Resolves NetworkPolicies into the legacy form that agents of version 0.1.1 need. It has only addresses and numbers,
+//! and repeats the peers of a rule for each port. So an agent gets only the policies of its own pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +65,7 @@ fn own_ports(rule: &Rule, pods: &[&Pod]) -> BTreeSet<u64> {
     members
 }
 
-/// One permit for each block and port of a rule. `room` is the number of addresses that the policy may still have.
+/// One permit for each block and port of a rule. `remaining` is the number of addresses that the policy may still have.
 fn permits(set: &PolicySet, rule: &Rule, named_ports: &BTreeSet<u64>, remaining: &mut usize) -> Vec<Permit> {
     let mut peers: Vec<(Vec<String>, &[String])> =
         rule.blocks.iter().map(|block| (vec![block.cidr.clone()], block.except.as_slice())).collect();

@@ -71,7 +71,7 @@ fn is_readable(policy: &ParsedContent<NetworkPolicy>, path: &str) -> bool {
     !policy.type_errors.iter().any(|fault| fault.is_within(path))
 }
 
-/// Whether the policy limits the traffic in a direction. Validation accepts the empty word, which names no direction.
+/// Whether the policy limits the traffic in a direction. Validation accepts the empty string, which names no direction.
 fn isolates(policy: &ParsedContent<NetworkPolicy>, direction: &NetworkPolicyType) -> bool {
     let spec = &policy.value.spec;
     let has_unknown_word = spec.policy_types.iter().any(|word| matches!(word, NetworkPolicyType::Unknown(_)));
@@ -84,7 +84,7 @@ fn isolates(policy: &ParsedContent<NetworkPolicy>, direction: &NetworkPolicyType
     }
 }
 
-/// The place of a rule in its policy.
+/// The position of a rule in its policy.
 struct RuleLocation<'a> {
     policy: &'a ParsedContent<NetworkPolicy>,
     namespace: &'a str,
@@ -137,7 +137,7 @@ fn peer(namespace: &str, given: &NetworkPolicyPeer) -> Option<Peer> {
     Some(Peer { namespaces, pods })
 }
 
-/// `None` if a number is no port.
+/// `None` if a number is not a port.
 fn port(given: &NetworkPolicyPort) -> Option<Port> {
     let protocol = given.protocol().to_owned();
     let end = u16::try_from(given.end_port()).ok()?;

@@ -1,4 +1,4 @@
-//! Tests of the groups, and of the form for agents of version 0.1.1.
+//! Tests of NetworkPolicy address groups, and of the legacy form for agents of version 0.1.1.
 
 use minipod_proto::{
     policies::{Member, PolicySet},
@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use super::*;
 use crate::{SharedObject, fake::Objects};
 
-/// A store, its resolver, and a node that gets the changes.
+/// A datastore, its resolver, and a node that gets the changes.
 #[derive(Default)]
 struct Cluster {
     objects: Objects,
@@ -169,7 +169,7 @@ fn any_changes_lead_to_what_a_new_server_finds() {
     assert!(steps_with_members > 1_000, "{steps_with_members}");
 }
 
-/// A rule with so many exceptions, and as many ports.
+/// A rule with this many exceptions, and as many ports.
 fn large_rule(count: u32) -> Json {
     let except: Vec<String> = (0..count).map(|n| format!("{}/32", Ipv4Addr::from_bits(0x0a00_0000 + n))).collect();
     let ports: Vec<Json> = (1..=count).map(|port| json!({"port": port, "protocol": "TCP"})).collect();

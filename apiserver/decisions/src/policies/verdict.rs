@@ -1,4 +1,4 @@
-//! Decides whether the NetworkPolicies of a namespace let one TCP connection pass. `minictl why` shows the answer.
+//! Decides whether the NetworkPolicies of a namespace let one TCP connection pass. `minictl why` shows the result.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
@@ -12,7 +12,7 @@ use minipod_proto::{
 use super::{gateway, groups::Query, spec};
 use crate::ClusterView;
 
-/// The number of TCP in IP.
+/// The IP protocol number of TCP.
 const TCP: u8 = 6;
 
 /// One end of a connection.
@@ -93,7 +93,7 @@ impl NamespacePolicies {
         NamespacePolicies { policies, groups }
     }
 
-    /// The keys of the policies that keep the connection from its receiver, a pod of this namespace. Empty: it passes.
+    /// The keys of the policies that block ingress to the receiver, a pod of this namespace. Empty: allowed.
     #[must_use]
     pub fn blocking_ingress(&self, connection: Connection) -> Vec<&str> {
         let isolating: Vec<_> = self.selecting(connection.to).filter(|policy| policy.isolates_ingress).collect();
@@ -104,7 +104,7 @@ impl NamespacePolicies {
         isolating.into_iter().map(|policy| policy.key.as_str()).collect()
     }
 
-    /// The keys of the policies that keep the connection in its sender, a pod of this namespace. Empty: it passes.
+    /// The keys of the policies that block egress from the sender, a pod of this namespace. Empty: allowed.
     #[must_use]
     pub fn blocking_egress(&self, connection: Connection) -> Vec<&str> {
         let isolating: Vec<_> = self.selecting(connection.from).filter(|policy| policy.isolates_egress).collect();

@@ -1,31 +1,33 @@
-//! Says what one pod shows about a new version.
+//! Evaluates what a single updated pod shows about the new version in a guarded rollout.
 
 use minipod_proto::v1::{Container, Pod, Probe, Time};
 
-/// The waiting reasons that fail a release before its deadline. One failed pull may be the registry's fault.
+/// The waiting reasons that fail a rollout before its deadline. One failed pull may be the registry's fault.
 pub const LACKS_IMAGE: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
 /// An app may exit this often at its start, for example until its database is there.
 pub const ALLOWED_STARTUP_EXITS: i64 = 2;
-/// A program without a probe is ready as soon as it runs, even if it crashes in the next moment.
+/// A container without a probe is ready as soon as it runs, even if it crashes in the next moment.
 const MIN_OBSERVATION_S: i64 = 1;
-/// A longer pause is for the whole step. It would be multiplied if each batch of a workload waited for it.
+/// A longer observation period applies to the step as a whole. It would be multiplied if each batch of a workload
+/// waited for it.
 const MAX_PAUSE_OF_POD_S: i64 = 10;
 
-/// The settings of a release.
+/// The settings of a rollout.
 #[derive(Debug, Clone, Copy)]
 pub struct RolloutRules {
-    /// The released thing in messages, such as `the helper`.
+    /// How messages refer to what is being rolled out, such as `the helper` for an injected sidecar.
     pub subject: &'static str,
-    /// The shortest watch of a step.
+    /// The minimum observation period of a step.
     pub pause_s: i64,
     /// How long a changed pod may be unready.
     pub deadline_s: i64,
-    /// Whether pods have run with an earlier version. If not, an app that fails from its start blames nothing.
+    /// Whether pods have run with an earlier version. If not, an app that fails from the start does not count against
+    /// the new version.
     pub has_predecessor: bool,
 }
 
 impl RolloutRules {
-    /// How long a step is watched from the time when its pods are ready. Their probes may need longer.
+    /// How long a step is observed once its pods are ready. Their probes may need longer.
     pub fn observation_s(&self) -> i64 {
         self.pause_s.max(MIN_OBSERVATION_S)
     }
@@ -34,7 +36,7 @@ impl RolloutRules {
 /// The state of the app before the change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PriorHealth {
-    /// It worked, so harm has begun with the change.
+    /// It worked, so any failure began with the change.
     Healthy,
     /// It was unready or kept crashing.
     Unhealthy,
@@ -45,7 +47,7 @@ pub enum PriorHealth {
 /// The results of a pod's probes with the new version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProbeResults {
-    /// All have passed as often as they may fail.
+    /// Each probe has succeeded as many times as its failure threshold.
     Passed,
     /// None has failed so far. The node reports the result.
     Running,
@@ -55,11 +57,11 @@ pub enum ProbeResults {
     Unreported,
 }
 
-/// The present state of a changed pod. No `since` may lie in the future.
+/// The current state of an updated pod. No `since` may be in the future.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum UpdatedPodState {
-    /// The node is at work, and the new version has not had its chance yet.
+    /// The node is still applying the update, so the new version cannot be evaluated yet.
     Changing { since: Time },
     /// The new version is not ready.
     Unready { since: Time, why: String },
@@ -67,14 +69,14 @@ pub enum UpdatedPodState {
     AppDown { since: Time, what: String },
     /// The pod is ready with the new version alone.
     Up { since: Time, probes: ProbeResults },
-    /// The result needs no more time.
+    /// The result is final.
     Settled(PodFinding),
 }
 
-/// The meaning of one pod for the release.
+/// What one pod shows about the rollout.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PodFinding {
-    /// The result is open until this time, or until the node reports more.
+    /// The result is undecided until this time, or until the node reports more.
     Pending(Option<Time>),
     /// The new version works here.
     Verified,
@@ -82,13 +84,13 @@ pub enum PodFinding {
     Broken(String),
     /// The app has failed.
     AppFailed(String),
-    /// The pod has ended with a failure, as pods of Jobs may do.
+    /// The pod has terminated with a failure, as pods of Jobs may do.
     PodFailed,
-    /// The pod shows nothing.
+    /// The pod allows no conclusion.
     Inconclusive,
 }
 
-/// The facts about one pod that has the new version.
+/// The observations about one pod that has the new version.
 #[derive(Debug, Clone)]
 pub struct PodEvidence<'a> {
     /// The pod.
@@ -97,12 +99,12 @@ pub struct PodEvidence<'a> {
     pub workload: String,
     /// The state of the app before the change.
     pub before: PriorHealth,
-    /// The present state.
+    /// The current state.
     pub state: UpdatedPodState,
 }
 
 impl PodEvidence<'_> {
-    /// Applies the deadline and the watch to the pod's state.
+    /// Applies the deadline and the observation period to the pod's state.
     pub fn finding(&self, rules: &RolloutRules, now: Time) -> PodFinding {
         let RolloutRules { subject, deadline_s, .. } = *rules;
         let open = |since: &Time, seconds: i64| {
@@ -116,7 +118,7 @@ impl PodEvidence<'_> {
             UpdatedPodState::Changing { since } => open(since, deadline_s).unwrap_or(PodFinding::Inconclusive),
             UpdatedPodState::Unready { since, why } => open(since, deadline_s)
                 .unwrap_or_else(|| PodFinding::Broken(format!("{subject} is not ready after {deadline_s} s: {why}"))),
-            // The new version may be the cure.
+            // The new version may be the fix.
             UpdatedPodState::AppDown { since, .. } if self.before == PriorHealth::Unhealthy => {
                 open(since, probes_s().min(deadline_s)).unwrap_or(PodFinding::Inconclusive)
             }
@@ -126,7 +128,7 @@ impl PodEvidence<'_> {
             UpdatedPodState::Up { since, probes: ProbeResults::Passed } if self.before != PriorHealth::Unhealthy => {
                 open(since, pause_s).unwrap_or(PodFinding::Verified)
             }
-            // The node leaves the probes of a sick container out.
+            // The node omits the probes of a container that was already unhealthy.
             UpdatedPodState::Up { since, probes: ProbeResults::Passed | ProbeResults::Unreported } => {
                 open(since, pause_s.max(probes_s())).unwrap_or(PodFinding::Verified)
             }

@@ -1,11 +1,12 @@
-//! Judges a release by its pods, and decides how many of them may change at a time. The caller knows what is released,
-//! and turns each changed pod into [`PodEvidence`].
+//! The analysis behind guarded rollouts, which observe each updated pod and roll back on failure. Evaluates a new
+//! version by its pods, and decides how many may be updated at a time. The caller knows what is being rolled out (a
+//! Deployment or a Sidecar), and turns each changed pod into [`PodEvidence`].
 //!
 //! | file | what it decides |
 //! |---|---|
 //! | `evidence.rs` | what one pod shows about the new version |
 //! | `verdict.rs` | what all changed pods show together |
-//! | `pace.rs` | whether one more pod that serves may change |
+//! | `pace.rs` | whether one more serving pod may be updated |
 
 mod evidence;
 mod pace;

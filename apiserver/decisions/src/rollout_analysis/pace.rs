@@ -1,6 +1,6 @@
-//! Decides whether one more pod that serves may get a change that can make it unready.
+//! Paces a rollout: decides whether one more serving pod may get an update that can make it unready.
 //!
-//! The view may be behind the store. So the write of the change checks the disruption budgets again.
+//! The view may lag behind the datastore, so the write of the update checks the disruption budgets again.
 
 use std::collections::HashMap;
 
@@ -14,12 +14,12 @@ use crate::{ClusterView, owner::count_to_usize};
 
 const DEFAULT_LIMIT: Amount = Amount::Percent(25);
 
-/// The part that a pod has in the limit of its workload.
+/// How a pod counts against its workload's limit of concurrent updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateSlot {
     /// The pod does not count against the limit.
     Free,
-    /// The pod is changing, or is not proved yet.
+    /// The pod is being updated, or is not verified yet.
     Taken,
     /// No other pod of the workload may change now.
     Blocking,
@@ -47,7 +47,7 @@ struct Budget {
     standing: Standing,
 }
 
-/// The room for changes in one plan.
+/// Tracks how many more pods one plan may update.
 pub struct RolloutPacer<'a> {
     view: &'a dyn ClusterView,
     limit: Amount,
@@ -57,7 +57,7 @@ pub struct RolloutPacer<'a> {
 }
 
 impl<'a> RolloutPacer<'a> {
-    /// `limit` is for each workload, and is a quarter by default. `pods` has the workload and the seat of each pod.
+    /// `limit` is for each workload, and is a quarter by default. `pods` has the workload and the slot of each pod.
     pub fn new(
         view: &'a dyn ClusterView,
         limit: Option<Amount>,

@@ -1,4 +1,4 @@
-//! Says what all changed pods show together.
+//! Combines the findings of all updated pods into the verdict on a guarded rollout.
 
 use std::collections::HashMap;
 
@@ -11,13 +11,13 @@ use super::evidence::{PodEvidence, PodFinding, PriorHealth, RolloutRules, Update
 
 /// A single pod may fail for its own reasons.
 const MIN_FAILED_PODS: usize = 2;
-/// Harm counts if it hits at least one in this many changed replicas of an app.
+/// App failures count if they affect at least one in this many updated replicas.
 const APP_FAILURE_ONE_IN: usize = 4;
 
 /// The result for the pods that have the new version so far.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RolloutVerdict {
-    /// The result is open.
+    /// The result is undecided.
     Wait(PendingVerdict),
     /// The version works.
     Verified,
@@ -27,18 +27,18 @@ pub enum RolloutVerdict {
     Inconclusive,
 }
 
-/// A result that is open.
+/// An undecided result.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct PendingVerdict {
     /// The next time at which the result may change without a report.
     pub until: Option<Time>,
-    /// Whether a pod is not ready with the new version yet. Otherwise all are only watched.
+    /// Whether a pod is not ready with the new version yet. Otherwise all are in their observation period.
     pub is_changing: bool,
 }
 
 type EvaluatedPod<'a> = (&'a PodEvidence<'a>, PodFinding);
 
-/// Judges a new version. `has_candidates` says whether running pods can still get it.
+/// Evaluates a new version. `has_candidates` says whether running pods can still get it.
 pub fn evaluate(evidence: &[&PodEvidence], has_candidates: bool, rules: &RolloutRules, now: Time) -> RolloutVerdict {
     let all: Vec<EvaluatedPod> = evidence.iter().map(|it| (*it, it.finding(rules, now))).collect();
     if let Some((_, cause)) = culprit(&all, has_candidates, rules) {
@@ -66,8 +66,8 @@ fn culprit<'a>(all: &[EvaluatedPod<'a>], has_candidates: bool, rules: &RolloutRu
     fault(all, has_candidates, rules).or_else(|| failed_pods(all))
 }
 
-/// Whether the release has to wait for any of these pods. Sick and new apps hold it only while no other pod shows more,
-/// because a large cluster always has some.
+/// Whether the rollout has to wait for any of these pods. Unhealthy and new apps delay it only while no other pod is
+/// more conclusive, because a large cluster always has some.
 pub fn wait(evidence: &[&PodEvidence], rules: &RolloutRules, now: Time) -> Option<PendingVerdict> {
     let has_healthy_baseline =
         evidence.iter().any(|it| stayed_healthy(it) || it.finding(rules, now) == PodFinding::Verified);

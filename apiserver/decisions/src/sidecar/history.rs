@@ -9,10 +9,10 @@ use minipod_proto::{
 const CHANGE_CAUSE: &str = "kubernetes.io/change-cause";
 const MAX_CAUSE_CHARS: usize = 256;
 const MAX_REVISIONS: usize = 10;
-/// With the spec and the annotation of `apply`, the object stays well below the store's limit.
+/// With the spec and the annotation of `apply`, the object stays well below the datastore's limit.
 const MAX_HISTORY_BYTES: usize = 512 << 10;
 
-/// Begins a release if the spec has another template than `old`, which is `None` for a new object.
+/// Starts a rollout if the spec has another template than `old`, which is `None` for a new object.
 pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
     let Sidecar { metadata, spec, status, .. } = sidecar;
     // These two settings may be the cause of a failure.
@@ -59,7 +59,7 @@ pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
     status.watch_until = None;
     status.updated_pods = 0;
 
-    // A client that waits for `Ready` must not see the condition of the last release.
+    // A client that waits for `Ready` must not see the condition of the last rollout.
     status.conditions.clear();
     status.message.clear();
 }
@@ -75,17 +75,17 @@ fn trim(status: &mut Status) {
     }
 }
 
-/// Why the release of the newest revision has failed, if it has.
+/// Why the rollout of the newest revision has failed, if it has.
 pub fn failure(status: &Status) -> Option<&str> {
     status.find(status.revision).map(|revision| revision.failure.as_str()).filter(|failure| !failure.is_empty())
 }
 
-/// The newest revision, while it is neither proved nor has failed.
+/// The newest revision, while it has neither been verified nor failed.
 pub fn unverified(status: &Status) -> Option<&Revision> {
     status.find(status.revision).filter(|revision| !revision.released && revision.failure.is_empty())
 }
 
-/// The revision that all pods shall have in the end. `None` if the first release is rolled back.
+/// The revision that all pods shall have in the end. `None` if the first rollout is rolled back.
 pub fn wanted(sidecar: &Sidecar) -> Option<&Revision> {
     let status = &sidecar.status;
     let goes_back = failure(status).is_some() && sidecar.spec.rollout.auto_rollback;

@@ -1,4 +1,5 @@
-//! Decides which helpers a pod gets from Sidecars and ClusterSidecars. The controllers have their releases.
+//! Decides which containers Sidecar and ClusterSidecar objects inject into a pod. The API types call an injected
+//! sidecar a `helper` (`PodHelper`, `spec.helpers`). Their rollouts are in the controllers crate.
 
 pub mod history;
 pub mod selection;
@@ -29,16 +30,16 @@ pub struct FailedSidecarChange {
     pub at: Time,
 }
 
-/// A question to admission: does it refuse a new pod only because of the revision?
+/// The input of an admission dry run that finds out whether a new pod is rejected only because of a Sidecar revision.
 #[derive(Debug)]
 pub struct TemplateTrial {
     /// The pod with the revision.
     pub with: Pod,
     /// The pod as it would be after a rollback.
     pub without: Pod,
-    /// Whether the quotas must have room for the pod. Otherwise it would replace a pod that they count already.
+    /// Whether the quotas must have capacity for the pod. Otherwise it would replace a pod that they count already.
     pub needs_quota: bool,
-    /// The workload or the pod that the answer is about.
+    /// The workload or the pod that the result is about.
     pub subject: TrialSubject,
 }
 
@@ -54,7 +55,7 @@ pub struct TrialSubject {
 }
 
 impl TrialSubject {
-    /// The present state of a workload.
+    /// The current state of a workload.
     pub fn of_workload(kind: Kind, workload: &Object) -> TrialSubject {
         let meta = workload.meta();
         let name = format!("the pods of {kind} {}", workload.key());

@@ -1,4 +1,4 @@
-//! Finds the pods of a Sidecar, and gives a new pod its helpers.
+//! Finds the pods that a Sidecar object selects, and injects its container into new pods.
 
 use minipod_proto::{
     Kind, Resource,
@@ -71,8 +71,8 @@ pub struct Injector {
 }
 
 impl Injector {
-    /// New pods get the stable revision, so that a broken release does not keep apps from starting. In the last step
-    /// they get the new one. Otherwise a stream of new pods would keep the release from ending.
+    /// New pods get the stable revision, so that a broken rollout does not keep apps from starting. In the last step
+    /// they get the new one. Otherwise a stream of new pods would keep the rollout from finishing.
     pub fn of(sidecar: &Sidecar) -> Injector {
         let Sidecar { spec, status, metadata, .. } = sidecar;
         // A revision that no node has taken yet may fit on none.
@@ -86,7 +86,7 @@ impl Injector {
         Injector { selection: Selection::of(sidecar), helper: revision.map(|it| versions::of(sidecar, it, false)) }
     }
 
-    /// Adds the helper to a new pod, if the Sidecar selects it.
+    /// Adds the injected sidecar to a new pod, if the Sidecar selects it.
     ///
     /// # Errors
     /// The warning for the pod's author, when the pod is skipped.
@@ -117,10 +117,10 @@ impl Injectors {
         self
     }
 
-    /// Gives a pod the helpers that it would get if it were created now.
+    /// Gives a pod the injected sidecars that it would get if it were created now.
     pub fn add_sidecars(&self, pod: &mut Pod, view: &dyn ClusterView) {
         for injector in &self.0 {
-            // A skipped pod starts without that helper.
+            // A skipped pod starts without that injected sidecar.
             _ = injector.inject(pod, view, Time::default());
         }
     }

@@ -1,4 +1,4 @@
-//! Reads `spec.rollout`.
+//! Parses a Sidecar's `spec.rollout` into rollout steps and settings.
 
 use minipod_proto::{
     sidecars::{Rollout, Sidecar},
@@ -32,7 +32,7 @@ impl StepSize {
         }
     }
 
-    /// The number of pods, out of so many.
+    /// The number of pods in this step, out of a total of `pods`.
     pub fn of(self, pods: usize) -> usize {
         match self {
             StepSize::Pods(count) => count.min(pods),
@@ -41,7 +41,7 @@ impl StepSize {
     }
 }
 
-/// The settings for the judge.
+/// The settings for the rollout analysis.
 pub fn rules(sidecar: &Sidecar) -> RolloutRules {
     let rollout = &sidecar.spec.rollout;
     let status = &sidecar.status;
@@ -53,7 +53,7 @@ pub fn rules(sidecar: &Sidecar) -> RolloutRules {
     }
 }
 
-/// The steps of a release. Only the last one is 100%.
+/// The steps of a rollout. Only the last one is 100%.
 pub fn of(rollout: &Rollout) -> Vec<StepSize> {
     rollout
         .steps

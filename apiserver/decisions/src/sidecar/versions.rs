@@ -1,5 +1,8 @@
-//! Changes the list of a pod's helpers. An outgoing version stays in the list until the node reports its end, so that
-//! the ledger counts it and the node keeps its Secrets.
+//! Edits `spec.helpers`, the list of a pod's injected sidecars and their versions. An outgoing version stays in the
+//! list until the node reports that it has terminated, so that the node's resource ledger counts it and the node keeps
+//! its Secrets.
+//!
+//! A version is *on trial* during its observation period, in which the pod does not count as healthy.
 
 use minipod_proto::{
     Resource, defaults,
@@ -15,10 +18,11 @@ use crate::owner::{hash_for_name, name_with_suffix};
 
 /// The longest name of a container or a volume.
 const MAX_NAME_CHARS: usize = 63;
-/// The length of the suffix that tells the versions of a helper apart.
+/// The length of the suffix that tells the versions of an injected sidecar apart.
 const SUFFIX_CHARS: usize = 6;
 
-/// The reasons why a pod does not get a revision.
+/// Why a pod does not get a revision. The variant names appear in the Sidecar's status; `NoRoom` means insufficient
+/// node capacity or quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "docs/reference/sidecars.md has the table")]
 pub enum BlockerReason {
@@ -46,7 +50,7 @@ impl BlockerReason {
         )
     }
 
-    /// An obstacle with this reason.
+    /// A blocker with this reason.
     pub fn because(self, message: impl Into<String>) -> InjectionBlocker {
         InjectionBlocker { reason: self, message: message.into() }
     }
@@ -61,19 +65,19 @@ pub struct InjectionBlocker {
     pub message: String,
 }
 
-/// A change of one helper of a pod. `source` names its Sidecar.
+/// A change of one injected sidecar of a pod. `source` names its Sidecar.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(missing_docs, reason = "the fields are described above")]
 pub enum SidecarChange {
-    /// Adds the helper, or replaces its current version. Only this change needs admission.
+    /// Adds the injected sidecar, or replaces its current version. Only this change needs admission.
     Install(Box<PodHelper>),
-    /// Makes the predecessor the current version again. If it still runs, it runs on.
+    /// Makes the predecessor the current version again. If it still runs, it keeps running.
     RollBack { source: String, on_trial: bool },
     /// Lets the pod count as healthy again for its workload and its disruption budgets.
     EndTrial { source: String },
-    /// Ends all versions.
+    /// Terminates all versions.
     Remove { source: String },
-    /// Drops the versions that have ended.
+    /// Drops the versions that have terminated.
     DropTerminated { source: String },
 }
 
@@ -153,7 +157,7 @@ impl SidecarChange {
     }
 }
 
-/// A revision as the helper of a pod.
+/// A revision as the injected sidecar of a pod.
 pub fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> PodHelper {
     let template = &revision.template;
     let key_of = |secret: &PullSecret| match sidecar.metadata.namespace.as_str() {
@@ -210,7 +214,7 @@ pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), InjectionBlocke
     }
 
     let has = |volumes: &[Volume], name: &str| volumes.iter().any(|volume| volume.name == name);
-    // The pod may still go back to the predecessor of another helper.
+    // The pod may still roll back to the predecessor of another injected sidecar.
     for other in spec.helpers.iter().filter(|other| other.role() == Role::Predecessor) {
         if other.name() == name {
             check_owner("container", name, Some(other))?;
@@ -224,7 +228,7 @@ pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), InjectionBlocke
         check_owner("volume", &volume.name, owner_of(&volume.name))?;
     }
 
-    // The volume of another helper does not count, because it may go at any time.
+    // The volume of another injected sidecar does not count, because it may be removed at any time.
     let is_there = |name: &str| has(&version.volumes, name) || (has(&spec.volumes, name) && owner_of(name).is_none());
     match version.container.iter().flat_map(used_volumes).find(|name| !is_there(name)) {
         Some(name) => Err(BlockerReason::MissingVolume.because(format!("the pod has no volume {name:?}"))),
@@ -232,10 +236,10 @@ pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), InjectionBlocke
     }
 }
 
-/// A pod as it would be created with this version of a helper.
+/// A pod as it would be created with this version of an injected sidecar.
 ///
 /// # Errors
-/// When the helper does not fit the pod, or makes it invalid.
+/// When the injected sidecar does not fit the pod, or makes it invalid.
 pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, InjectionBlocker> {
     check_names(pod, &version)?;
     let mut new = pod.clone();
@@ -248,7 +252,8 @@ pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, InjectionBlock
     defaults::apply(&mut new);
     let mut problems = validate::create(&new);
     if !problems.is_empty() {
-        // The paths and messages of the pod's own problems change with the helper, so only the counts are compared.
+        // The paths and messages of the pod's own problems change with the injected sidecar, so only the counts are
+        // compared.
         let own = validate::create(&pod.clone().into());
         if problems.len() > own.len() {
             problems.retain(|problem| !own.contains(problem));
@@ -268,7 +273,7 @@ fn install(list: &mut Vec<PodHelper>, mut version: PodHelper, pod: &Pod) {
     let serving = pod.spec().helper_from(&version.source, Role::Predecessor).filter(is_ready);
     let predecessor = current.filter(is_ready).or(serving).or(current);
 
-    // A store that is restored from a snapshot repeats generations, but not times.
+    // A datastore that is restored from a snapshot repeats generations, but not times.
     let seed = format!("{} {} {:?}", pod.meta().uid, pod.meta().generation, version.since);
     let suffix = hash_for_name(&seed, SUFFIX_CHARS);
     version.run_name = name_with_suffix(version.name(), &suffix, MAX_NAME_CHARS);
@@ -322,7 +327,7 @@ fn roll_back(list: &mut [PodHelper], source: &str, on_trial: bool, pod: &Pod) {
             Role::Current => version.set_role(Role::Predecessor),
             Role::Predecessor => {
                 version.set_role(Role::Current);
-                // With the same hand-over, the way back needs no more room.
+                // With the same handover mode, the rollback needs no extra resources.
                 version.overlaps = failed.overlaps;
                 version.replaces_unready = failed.replaces_unready;
                 version.on_trial = on_trial;
@@ -334,8 +339,8 @@ fn roll_back(list: &mut [PodHelper], source: &str, on_trial: bool, pod: &Pod) {
     }
 }
 
-/// The versions that can be dropped. A predecessor stays until the current version is ready, so that the way back needs
-/// no admission and finds its volumes. If the pod has gone back, the predecessor is the version that has failed.
+/// The versions that can be dropped. A predecessor stays until the current version is ready, so that a rollback needs
+/// no admission and finds its volumes. If the pod was rolled back, the predecessor is the version that has failed.
 pub fn droppable<'a>(pod: &'a Pod, source: &'a str) -> impl Iterator<Item = &'a PodHelper> {
     let status = pod.status();
     let current = pod.spec().helper_from(source, Role::Current);

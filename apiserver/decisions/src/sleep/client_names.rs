@@ -1,4 +1,5 @@
-//! Finds the names of a pod's clients. The readers of a workload must not learn the pods of other namespaces.
+//! Resolves the addresses of the clients that keep a pod awake to display names. Users who can read a workload must not
+//! learn the pod names of other namespaces.
 
 use std::net::Ipv4Addr;
 
@@ -36,7 +37,7 @@ fn find(address: Ipv4Addr, namespace: &str, view: &dyn ClusterView) -> Option<(S
     })
 }
 
-/// Pods see this address for the node's programs, and for clients of its node ports.
+/// Pods see this address for the node's processes, and for clients of its node ports.
 fn bridge_of(node: &Node) -> Option<Ipv4Addr> {
     Some(Ipv4Addr::from_bits(cidr::parse_v4(&node.spec().pod_cidr)?.addr().to_bits() | 1))
 }

@@ -1,4 +1,5 @@
-//! Decides which connections to a Service are no use of its workloads, and what the gateway learns about that.
+//! Decides which connections to a Service do not count as activity for sleep, so that they neither wake its workloads
+//! nor keep them awake. Also computes what the gateway needs to know about that.
 
 use std::net::Ipv4Addr;
 
@@ -13,7 +14,7 @@ use minipod_proto::{
 use super::services::ScaleToZeroWorkload;
 use crate::{ClusterView, SharedObject, consumers, owner::StoredDocument, pods};
 
-/// Whether a connection that a node holds is no use of the workload.
+/// Whether a connection that a node is holding does not count as activity.
 pub(super) fn is_ignored(
     request: &WakeRequest,
     workload: &StoredDocument,
@@ -30,7 +31,7 @@ pub(super) fn is_ignored(
             .is_some_and(|pod| pod.meta().namespace == *namespace && labels.matches(&pod.meta().labels)),
     };
 
-    // The gateway knocks only for a visitor that counts.
+    // The gateway requests a wake-up only for a client that counts.
     (!request.is_gateway && ignored.clients.iter().filter_map(|it| Client::parse(it)).any(is_client))
         || service_ports(&ignored, workload, service, view).into_iter().any(|port| u32::from(port) == request.port)
 }
@@ -52,7 +53,8 @@ pub fn common_to(workloads: &[StoredDocument], service: &Service, view: &dyn Clu
     common.filter(|common| *common != ServiceSleep::default())
 }
 
-/// Whether no pod answers only because of sleep, and a visitor would wake one. `selected` has the Service's pods.
+/// Whether sleep is the only reason that no pod serves, and a request would wake one. `selected` has the Service's
+/// pods.
 pub fn is_asleep(stopping: &[ScaleToZeroWorkload], selected: &[SharedObject]) -> bool {
     let ready = pods::pods(selected).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod) && pods::is_ready(pod));
     let mut endpoints = ready.filter(|pod| !stopping.iter().any(|workload| workload.withdraws(pod))).peekable();
@@ -62,7 +64,7 @@ pub fn is_asleep(stopping: &[ScaleToZeroWorkload], selected: &[SharedObject]) ->
     stopping.iter().any(ScaleToZeroWorkload::is_asleep)
 }
 
-/// The TCP ports of a Service that lead to ignored ports of the workload or of its helpers.
+/// The TCP ports of a Service that lead to ignored ports of the workload or of its injected sidecars.
 fn service_ports(ignored: &Ignored, workload: &StoredDocument, service: &Service, view: &dyn ClusterView) -> Vec<u16> {
     if ignored.ports.is_empty() {
         return Vec::new();

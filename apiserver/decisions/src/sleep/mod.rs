@@ -1,13 +1,13 @@
-//! Decides what the sleep of a Deployment or a StatefulSet means for its pods and Services, and what wakes it.
-//! `docs/design/sleep.md` has the reasons.
+//! *Sleep* pauses an idle Deployment or StatefulSet (depth `Freeze`) or scales it to zero (depth `Stop`). This module
+//! decides what that means for its pods and Services, and what wakes it. `docs/design/sleep.md` has the reasons.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `status.rs` | writes the conditions of a workload |
-//! | `requests.rs` | changes the status for a wake, a hold or a denied connection |
+//! | `requests.rs` | changes the status for a wake-up, a keep-awake request or a denied connection |
 //! | `services.rs` | finds the Services of a workload, and the workloads of a Service |
 //! | `wake.rs` | decides whether a waiting connection wakes a workload |
-//! | `ignored.rs` | decides which connections and requests are no use |
+//! | `ignored.rs` | decides which connections and requests do not count as activity |
 //! | `client_names.rs` | names the clients of a pod |
 
 mod client_names;
@@ -36,7 +36,7 @@ use crate::{ClusterView, ControllerPlan, MetadataChange, SharedObject, owner::St
 /// The annotation of a pod that sleep has deleted, and that must be gone before its successor starts.
 const SUCCESSOR_WAITS: &str = "minipod.dev/successor-waits";
 
-/// `None` if the workload does not ask for sleep.
+/// `None` if the workload has not enabled sleep.
 pub fn settings_of(meta: &ObjectMeta) -> Option<Settings> {
     Settings::read(&meta.annotations).ok()?.filter(|_| is_enforced(meta))
 }
@@ -64,7 +64,7 @@ pub fn explains_lack_of_pods(service: &str, view: &dyn ClusterView) -> bool {
     ScaleToZeroWorkload::behind(&service, view).iter().any(ScaleToZeroWorkload::is_asleep)
 }
 
-/// The effect of a workload's stored state on its pods.
+/// The effect of a workload's stored sleep state on its pods.
 #[derive(Default)]
 pub struct SleepEffect {
     /// Whether the workload must have no pods.
@@ -73,12 +73,13 @@ pub struct SleepEffect {
     pub cannot_wake: bool,
     /// The value of [`OF_POD`].
     annotation: Option<String>,
-    /// Whether old and new pods must not run together: they share a claim, or the strategy is Recreate.
+    /// Whether old and new pods must not run together: they share a PersistentVolumeClaim (PVC), or the strategy is
+    /// Recreate.
     is_exclusive: bool,
 }
 
 impl SleepEffect {
-    /// The order for the pods of a Deployment or a StatefulSet.
+    /// The effect on the pods of a Deployment or a StatefulSet.
     pub fn of(workload: &StoredDocument, view: &dyn ClusterView) -> SleepEffect {
         let Some(Settings { after_s, depth, .. }) = settings_of(workload.meta()) else { return SleepEffect::default() };
         let state = Sleeping::of(workload.status_json()).map_or(State::RollingOut, |it| it.state);
@@ -87,7 +88,8 @@ impl SleepEffect {
         }
 
         let ports = services::target_ports(workload, view);
-        // With `Stop` the controller keeps a hold, and the node hurries only the start of a pod that has the time.
+        // With `Stop`, the controller itself honors a keep-awake request, and the node speeds up only the start of a
+        // pod whose `after_seconds` is set.
         let may_sleep =
             state != State::RollingOut && (depth == Depth::Stop || Hold::of(workload.status_json()).is_none());
         let ignored = Ignored::of(workload.meta());

@@ -1,5 +1,5 @@
-//! The changes of a workload's status that an API server writes without the controller. Each function returns `None`
-//! if the workload needs no change.
+//! The changes of a workload's sleep status, such as a wake-up, that an API server writes without the controller. Each
+//! function returns `None` if the workload needs no change.
 
 use minipod_proto::{
     sleep::{DeniedWake, Hold, Sleeping, State, WOKEN_BY},
@@ -20,7 +20,7 @@ pub fn woken(workload: &Object, message: &str, now: Time) -> Option<Object> {
     Some(workload.edited_copy(|json| json["status"]["conditions"] = conditions))
 }
 
-/// A workload that wakes from either depth, and then stays awake for at least `seconds`.
+/// A workload that wakes from `Freeze` or `Stop`, and then stays awake for at least `seconds`.
 #[must_use]
 pub fn kept_awake(workload: &Object, by: &str, seconds: u32, now: Time) -> Option<Object> {
     settings_of(workload.meta())?;
@@ -40,7 +40,7 @@ pub fn kept_awake(workload: &Object, by: &str, seconds: u32, now: Time) -> Optio
     Some(with_conditions(&workload, now, |conditions| set_hold(conditions, Some(&new))))
 }
 
-/// A stopped workload with the trace of a connection that was not allowed to wake it.
+/// A stopped workload with a record of a connection that was not allowed to wake it.
 #[must_use]
 pub fn with_denial(workload: &Object, message: &str, now: Time) -> Option<Object> {
     let workload =

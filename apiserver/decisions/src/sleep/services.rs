@@ -1,5 +1,5 @@
-//! Finds the Services of a workload, and the stopping workloads of a Service. A stopped workload has no pods, so the
-//! pods that it would get stand for them.
+//! Maps between Services and the workloads that sleep scales to zero. Such a workload may have no pods, so selectors
+//! are matched against the pods that it would create.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ impl ScaleToZeroWorkload {
         ScaleToZeroWorkload::among(workloads_of(service, view))
     }
 
-    /// Those of these workloads.
+    /// The scale-to-zero workloads among `workloads`.
     pub fn among(workloads: Vec<StoredDocument>) -> Vec<ScaleToZeroWorkload> {
         let read = |workload: StoredDocument| {
             let settings = settings_of(workload.meta()).filter(|settings| settings.depth == Depth::Stop)?;
@@ -55,7 +55,7 @@ impl ScaleToZeroWorkload {
     }
 }
 
-/// The workloads that ask for sleep, and whose pods a Service selects.
+/// The workloads that have enabled sleep, and whose pods a Service selects.
 pub fn workloads_of(service: &TypedObject<Service>, view: &dyn ClusterView) -> Vec<StoredDocument> {
     if service.spec.selected_labels().is_none() {
         return Vec::new();

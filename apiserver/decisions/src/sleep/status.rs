@@ -1,10 +1,10 @@
-//! The conditions that sleep adds to the status of a workload.
+//! The status conditions of a workload that uses sleep (pausing or scaling to zero when idle).
 
 use minipod_proto::sleep::{CONDITION, CannotWake, DeniedWake, Hold, Sleeping, State};
 
 use crate::conditions::Conditions;
 
-/// The conditions that a workload should have. All are absent if it does not ask for sleep.
+/// The conditions that a workload should have. All are absent if it has not enabled sleep.
 #[derive(Default)]
 pub struct SleepStatus {
     /// The state, and since when.

@@ -1,5 +1,6 @@
-//! Decides whether a connection that a node holds wakes a stopped workload. The workload has no pods, so the
-//! NetworkPolicies judge the pods that it would get. The nodes judge the connection again when it goes to a real pod.
+//! Decides whether a connection that a node is holding wakes a workload that is scaled to zero. The workload has no
+//! pods, so NetworkPolicies are evaluated for the pods that it would create. The nodes check the connection again when
+//! it goes to a real pod.
 
 use std::net::Ipv4Addr;
 
@@ -21,7 +22,7 @@ use crate::{
 pub enum WakeDecision {
     /// No workload of the Service sleeps, or the request is about things that do not exist.
     Nothing,
-    /// The connection is no use of the workloads, so the node refuses it.
+    /// The connection does not count as activity, so the node refuses it.
     Ignored,
     /// NetworkPolicies do not allow the connection. The API server writes [`super::with_denial`].
     Denied {
@@ -46,7 +47,7 @@ struct Client {
     name: String,
 }
 
-/// Judges a request that `node` has sent.
+/// Evaluates a request that `node` has sent.
 #[must_use]
 pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> WakeDecision {
     let Some(service) = view.get_typed::<Service>(&request.service) else { return WakeDecision::Nothing };
@@ -72,7 +73,7 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
         let port =
             pods::resolve_target_port(port, pod).and_then(|target| u16::try_from(target.port()).ok()).unwrap_or(0);
 
-        // The pod has no address yet. That of the bridge lies in the same range.
+        // The pod has no address yet. The bridge's address is in the same range.
         let to = ConnectionEnd::of_pod(view, pod, bridge);
         let passes = |from: &ConnectionEnd| {
             let connection = Connection { from, to: &to, port };
@@ -100,7 +101,8 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
     if denied.is_empty() { WakeDecision::Nothing } else { WakeDecision::Denied { keys: denied, message } }
 }
 
-/// Whether NetworkPolicies keep all gateways from waking the workloads of a Service, at all ports that count as use.
+/// Whether NetworkPolicies keep all gateways from waking the workloads of a Service, at all ports that count as
+/// activity.
 pub fn denies_gateways(service: &TypedObject<Service>, view: &dyn ClusterView) -> bool {
     /// Few policies tell the gateways apart, so these stand for all.
     const MAX_GATEWAYS: usize = 4;
@@ -122,7 +124,7 @@ pub fn denies_gateways(service: &TypedObject<Service>, view: &dyn ClusterView) -
     is_denied
 }
 
-/// The decision that a visitor of the gateway with this address would meet.
+/// The decision for a request that arrives through the gateway with this address.
 #[must_use]
 pub fn decide_for_gateway(gateway: Ipv4Addr, service: &str, port: u16, view: &dyn ClusterView) -> WakeDecision {
     let request = WakeRequest {

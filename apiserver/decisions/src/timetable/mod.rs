@@ -1,4 +1,4 @@
-//! The times of a `schedule` in a `timeZone`. CronJobs and BackupPlans have these fields.
+//! Computes the run times of a cron `schedule` in a `timeZone`. CronJobs and BackupPlans have these fields.
 
 mod schedule;
 

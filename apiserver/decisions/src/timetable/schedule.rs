@@ -1,7 +1,7 @@
 //! Parses the schedule of a CronJob, and finds its times.
 //!
 //! A schedule means what it means to robfig/cron v3, the library of Kubernetes. No Rust library agrees with that on
-//! steps, on the rule for the two fields of days, and on summer time.
+//! steps, on the rule for the two fields of days, and on daylight saving time.
 
 use std::ops::RangeInclusive;
 
@@ -235,7 +235,7 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    /// Compares the search with a look at each minute, around both changes of the clocks.
+    /// Compares the search with a minute-by-minute scan, around both daylight saving transitions.
     #[test]
     fn random_schedules_have_the_times_that_a_clock_shows() {
         const PARTS: [&str; 12] = ["*", "*", "*", "?", "*/1", "*/2", "2", "1,3", "1-4", "2/3", "1-6/2", "x"];

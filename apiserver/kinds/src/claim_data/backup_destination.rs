@@ -1,4 +1,4 @@
-//! The strategy of BackupDestinations.
+//! The write rules (strategy) for BackupDestinations.
 
 use std::net::Ipv4Addr;
 
@@ -28,7 +28,8 @@ impl Strategy for BackupDestinationStrategy {
         default_verify(new, true);
     }
 
-    /// Reading from S3 can cost money, so a destination of an earlier release gets no check without a request.
+    /// Reading from S3 can cost money, so a destination of an earlier release is verified only if the user enables
+    /// that.
     fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, _: &WriteContext) {
         if let Some(verify) = read::<DestinationSpec>(old).ok().and_then(|spec| spec.verify) {
             default_verify(new, verify);

@@ -1,4 +1,4 @@
-//! The strategy of BackupPlans and ClusterBackupPlans.
+//! The write rules (strategy) for BackupPlans and ClusterBackupPlans.
 
 use minipod_decisions::timetable;
 use minipod_proto::{
@@ -21,7 +21,7 @@ impl Strategy for BackupPlanStrategy {
     type Resource = ObjectDraft;
     const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
-        // An annotation says whose rights a backup has.
+        // An annotation records the user whose permissions a backup runs with.
         status_metadata: &[MetadataField::Labels, MetadataField::Finalizers],
         ..KindProperties::DEFAULT
     };

@@ -1,4 +1,4 @@
-//! The kinds that move, back up and restore the data of claims, and the rules that they share.
+//! The kinds that move, back up and restore the data of PersistentVolumeClaims (PVCs), and the rules that they share.
 
 pub(crate) mod backup_destination;
 pub(crate) mod backup_plan;
@@ -30,7 +30,7 @@ pub(crate) fn spec_problems<Spec: DeserializeOwned + Default>(
     found.unwrap_or_else(|error| vec![Problem::new("spec", format!("{error}: want no negative number"))])
 }
 
-/// As [`spec_problems`], for a spec that never changes.
+/// Same as [`spec_problems`], for a spec that never changes.
 fn fixed_spec_problems<Spec: DeserializeOwned + Default>(
     old: Option<&ObjectDraft>,
     new: &ObjectDraft,
@@ -54,7 +54,8 @@ fn author_of(context: &WriteContext) -> Option<String> {
     serde_json::to_string(&Author { name: user.name.clone(), groups: user.groups.clone(), uid }).ok()
 }
 
-/// The author is the last user who has changed what the object does. A user who only stops a plan lends no rights.
+/// The author is the last user who has changed what the object does. A user who only suspends a plan does not lend it
+/// their permissions.
 fn set_author(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
     let author = match old {
         Some(old) if has_same_work(old, new) => old.meta().annotations.get(AUTHOR).cloned(),

@@ -11,7 +11,7 @@ use crate::{
     test_support::{prepare_create, prepare_update, set_defaults, validate},
 };
 
-/// An object with the required fields. `more` has further fields of its spec, as YAML in flow style.
+/// An object with the required fields. `more` has additional fields of its spec, as YAML in flow style.
 fn object(kind: Kind, more: &str) -> Object {
     let required = match kind {
         BackupDestination if more.starts_with("s3") => "",

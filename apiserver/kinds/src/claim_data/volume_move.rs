@@ -1,4 +1,4 @@
-//! The strategy of VolumeMoves.
+//! The write rules (strategy) for VolumeMoves.
 
 use minipod_proto::{
     data_kinds::{CAUSE, MoveSpec},

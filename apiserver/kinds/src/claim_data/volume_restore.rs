@@ -1,4 +1,4 @@
-//! The strategy of VolumeRestores.
+//! The write rules (strategy) for VolumeRestores.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,8 @@ use minipod_proto::{data_kinds::RestoreSpec, names::dns_subdomain, problem::Prob
 use super::{fixed_spec_problems, optional_name, optional_namespace, set_author};
 use crate::{KindProperties, MetadataField, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
 
-/// All claims of a restore change in one transaction of the store, which has at most 128 operations.
+/// All PersistentVolumeClaims (PVCs) of a restore change in one datastore transaction, which has at most 128
+/// operations.
 const MAX_CLAIMS: usize = 100;
 
 pub struct VolumeRestoreStrategy;
@@ -15,7 +16,7 @@ pub struct VolumeRestoreStrategy;
 impl Strategy for VolumeRestoreStrategy {
     type Resource = ObjectDraft;
     const PROPERTIES: KindProperties = KindProperties {
-        // An annotation says whose rights a restore has.
+        // An annotation records the user whose permissions a restore runs with.
         status_metadata: &[MetadataField::Labels, MetadataField::Finalizers],
         ..KindProperties::DEFAULT
     };

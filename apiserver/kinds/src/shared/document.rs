@@ -1,4 +1,4 @@
-//! The rules that all *documents* share. These are the objects that are stored as JSON, such as Deployments.
+//! The write rules for all JSON-encoded objects (`Document`), such as Deployments.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{
@@ -10,10 +10,10 @@ use serde_json::Value as Json;
 
 use crate::ObjectDraft;
 
-/// A document keeps `apiVersion`, `kind` and `metadata` apart from its JSON content.
+/// A JSON-encoded object keeps `apiVersion`, `kind` and `metadata` apart from its JSON content.
 ///
 /// # Errors
-/// When the content repeats one of them: a check could read one value while the store uses the other.
+/// When the content repeats one of them: a check could read one value while the datastore uses the other.
 pub fn check_content(new: &ObjectDraft) -> Result<(), RuleError> {
     match ["apiVersion", "kind", "metadata"].into_iter().find(|name| new.content().get(name).is_some()) {
         Some(name) => {
@@ -31,14 +31,14 @@ pub(crate) fn set_defaults(kind: Kind, new: &mut ObjectDraft) {
     }
 }
 
-/// Replaces the status of a document outside of the write chain. Null removes the status.
+/// Replaces the status of a JSON-encoded object outside of the write chain. Null removes the status.
 pub fn set_status(document: &mut Document, status: Json) {
     let mut draft = ObjectDraft::from(Object::from(std::mem::take(document)));
     draft.set_status(status);
     *document = Document::try_from(draft.into_object()).unwrap_or_default();
 }
 
-/// Copies the status, if the objects are documents of a built-in kind with the subresource `status`.
+/// Copies the status, if the objects are JSON-encoded objects of a built-in kind with the subresource `status`.
 pub(crate) fn copy_status(from: &ObjectDraft, to: &mut ObjectDraft) {
     if from.kind_of().is_some_and(Kind::has_status) {
         to.set_status(from.content()["status"].clone());

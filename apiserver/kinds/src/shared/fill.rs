@@ -1,4 +1,4 @@
-//! The rules for the annotation with which a pod asks for the first content of volumes.
+//! Validates the annotation with which a pod requests that volumes be pre-populated (*filled*).
 
 use minipod_proto::{
     Kind, Resource, claims,
@@ -10,7 +10,7 @@ use minipod_proto::{
 
 use crate::ObjectDraft;
 
-/// A wrong value that is stored already is no problem, so that the object can still be changed.
+/// An invalid value that is already stored is tolerated, so that the object can still be updated.
 pub(crate) fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
     let mut problems = of_object(new);
     if let Some(old) = old.filter(|_| !problems.is_empty()) {

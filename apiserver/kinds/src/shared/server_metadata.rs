@@ -1,5 +1,5 @@
-//! The annotations and labels in which minipod keeps records of its own. A client's write leaves them as they are
-//! stored. It is not refused, because manifests that were read from a cluster have them.
+//! Protects the annotations and labels that the server manages. A client's write leaves their stored values in place.
+//! It is not rejected, because manifests exported from a cluster contain them.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use crate::{Subresource, WriteContext, properties_of};
 
 pub(crate) const COPIED_LABELS: &str = "minipod.dev/copied-labels";
 pub(crate) const COPIED_ANNOTATIONS: &str = "minipod.dev/copied-annotations";
-/// These marks give an object its effect. They follow from a write of the whole object, and never of its status.
+/// These markers activate an object or a setting that earlier releases stored without effect. Only a write of the whole
+/// object sets them, never a status update.
 const ACTIVATION_MARKERS: [&str; 6] = [
     inactive::ENFORCED,
     service_traffic::TRAFFIC_MARKER,
@@ -20,8 +21,9 @@ const ACTIVATION_MARKERS: [&str; 6] = [
     inactive::CUSTOM_COUNTS_MARKER,
 ];
 
-/// Gives the object of a client the stored records. `stored` is empty for a new object. The records of claims,
-/// authors and helpers depend on the rest of a write, so their strategies and steps keep them.
+/// Restores the server-managed metadata in a client's object. `stored` is empty for a new object. The entries for
+/// PersistentVolumeClaims (PVCs), backup authors and injected sidecars depend on the rest of the write, so their
+/// strategies and steps handle them.
 pub(crate) fn keep(kind: Kind, stored: &ObjectMeta, meta: &mut ObjectMeta, part: Subresource, context: &WriteContext) {
     if context.client.is_none() {
         return;

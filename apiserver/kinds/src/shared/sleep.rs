@@ -1,4 +1,4 @@
-//! The rules for the annotations of all workloads that can sleep.
+//! Validates and activates the annotations for sleep, which pauses an idle workload or scales it to zero.
 
 use minipod_api_types::inactive;
 use minipod_proto::{
@@ -12,8 +12,8 @@ use crate::{ObjectDraft, WriteContext};
 
 const ANNOTATIONS: [&str; 6] = [AFTER, DEPTH, WAKE_TIMEOUT, PORTS, PATHS, CLIENTS];
 
-/// The write of a client gives the annotations their effect. An earlier release may have stored them, and an
-/// upgrade must not end a pod.
+/// A client's write activates the annotations. An earlier release may have stored them without effect, and an upgrade
+/// must not stop a pod.
 pub(crate) fn enforce(new: &mut ObjectDraft, context: &WriteContext) {
     if context.client.is_none() {
         return;
@@ -23,14 +23,15 @@ pub(crate) fn enforce(new: &mut ObjectDraft, context: &WriteContext) {
     meta.annotations.remove(sleep_ignore::ENFORCED);
     if meta.annotations.contains_key(AFTER) {
         inactive::enforce(meta);
-        // A release that knew sleep may have stored these without effect, so they need a mark of their own.
+        // A release that already supported sleep may have stored these without effect, so they need a marker of their
+        // own.
         if [PORTS, PATHS, CLIENTS].into_iter().any(|name| meta.annotations.contains_key(name)) {
             meta.annotations.insert(sleep_ignore::ENFORCED.to_owned(), "true".to_owned());
         }
     }
 }
 
-/// A warning for each annotation of a workload whose name is nearly one of those for sleep.
+/// A warning for each annotation of a workload that looks like a misspelled sleep annotation.
 #[must_use]
 pub fn misspelled_sleep_annotations(object: &ObjectDraft) -> Vec<String> {
     let names =
@@ -46,7 +47,7 @@ fn can_sleep(object: &ObjectDraft) -> bool {
     object.kind_of().is_some_and(|kind| SLEEPING_KINDS.contains(&kind))
 }
 
-/// A wrong value that is stored already is no problem, so that the workload can still be changed.
+/// An invalid value that is already stored is tolerated, so that the workload can still be updated.
 pub(crate) fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
     if !can_sleep(new) {
         return Vec::new();

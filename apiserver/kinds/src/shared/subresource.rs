@@ -1,4 +1,4 @@
-//! The parts of an object that have a request of their own, and the fields that such a request can change.
+//! Subresources, and the fields that a write to each of them can change.
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{Kind, problem::Problem, v1::ObjectMeta};
@@ -16,7 +16,7 @@ pub enum Subresource {
     Status,
     /// The status of a CertificateSigningRequest, for those who may approve it.
     Approval,
-    /// The debug containers of a pod.
+    /// The ephemeral containers of a pod.
     EphemeralContainers,
     /// The CPU and memory of a pod's containers.
     Resize,
@@ -57,7 +57,7 @@ impl Subresource {
         }
     }
 
-    /// Whether a write replaces the whole object but for its status.
+    /// Whether a write replaces the whole object except for its status.
     #[must_use]
     pub fn writes_whole_object(self) -> bool {
         matches!(self, Self::None | Self::Scale)
@@ -86,7 +86,7 @@ impl Subresource {
         Err(Problem::new("", format!("a {kind} has no {name} that could be written")).into())
     }
 
-    /// The metadata that a write of a part changes too.
+    /// The metadata that a write of this subresource changes too.
     pub(crate) fn writable_metadata(self, kind: Kind) -> &'static [MetadataField] {
         if self.writes_status() { properties_of(kind).status_metadata } else { &[] }
     }

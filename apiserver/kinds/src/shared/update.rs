@@ -68,8 +68,9 @@ fn next_generation(counted: Generation, old: &ObjectDraft, new: &ObjectDraft) ->
     generation.saturating_add(i64::from(has_changed))
 }
 
-/// Gives an object the stored labels and finalizers, for a writer that sends a status without them. A document keeps
-/// its own annotations, because the controller of Deployments writes the revision there together with the status.
+/// Gives an object the stored labels and finalizers, for a writer that sends a status without them. A JSON-encoded
+/// object keeps its own annotations, because the controller of Deployments writes the revision there together with the
+/// status.
 #[must_use]
 pub fn with_stored_metadata(stored: &Object, mut sent: Object) -> Object {
     let keeps_annotations = sent.as_document().is_some();

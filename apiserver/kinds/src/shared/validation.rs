@@ -27,10 +27,10 @@ pub fn validate(old: Option<&ObjectDraft>, new: &ObjectDraft, subresource: Subre
     RuleError::unless_valid(finalizers::problems(old.map(ObjectDraft::maybe_without_text), new.maybe_without_text()))
 }
 
-/// As [`validate()`], for a write of the cluster itself. See [`Rules::Basic`].
+/// Same as [`validate()`], for a write of the cluster itself. See [`Rules::Basic`].
 ///
 /// # Errors
-/// As [`validate()`].
+/// Same as [`validate()`].
 pub fn validate_own(old: Option<&ObjectDraft>, new: &ObjectDraft, subresource: Subresource) -> Result<(), RuleError> {
     validate_with(Rules::Basic, old, new, subresource)
 }
@@ -42,7 +42,8 @@ fn validate_with(
     subresource: Subresource,
 ) -> Result<(), RuleError> {
     let kind = kind_of(new.maybe_without_text())?;
-    // minipod-proto parses the text of a document. It needs the text only to report a problem of the content.
+    // minipod-proto parses the text of a JSON-encoded object. It needs the text only to report a problem of the
+    // content.
     let needs_text =
         kind.is_document() && (new.content().is_null() || !validate::content(kind, new.content()).is_empty());
     let as_object: fn(&ObjectDraft) -> Cow<'_, Object> =
@@ -52,7 +53,7 @@ fn validate_with(
         None => validate::create(&as_object(new)),
     })?;
 
-    // A stored document stays valid, so that a client can always change its metadata.
+    // A stored JSON-encoded object stays valid, so that a client can always change its metadata.
     if kind.is_document() && old.is_some_and(|old| old.has_same_content(new)) {
         return Ok(());
     }
@@ -60,14 +61,15 @@ fn validate_with(
     if kind.is_open() && kind != Kind::Custom {
         check_by_schema(rules, old, new)?;
     } else if properties_of(kind).has_rules_in_schema {
-        // Such a document is stored with its unset fields, and the rules expect a document without them.
+        // Such a JSON-encoded object is stored with its unset fields, and the rules expect a JSON-encoded object
+        // without them.
         check_by_schema(rules, old, &new.with_schema_defaults())?;
     }
 
     RuleError::unless_valid(strategy_of(kind).validate(old, new))
 }
 
-/// Checks a document by its schema, its immutable fields, and the rules of minipod-kube-schema.
+/// Checks a JSON-encoded object by its schema, its immutable fields, and the rules of minipod-kube-schema.
 pub(crate) fn check_by_schema(rules: Rules, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), RuleError> {
     let kind = kind_of(new.maybe_without_text())?;
     let old = old.map(|old| old.with_schema_defaults().to_json());

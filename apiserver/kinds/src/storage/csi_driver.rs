@@ -1,4 +1,4 @@
-//! The strategy of CSIDrivers.
+//! The write rules (strategy) for CSIDrivers.
 
 use super::{CheckedStrategy, drivers};
 use crate::{Generation, KindProperties};

@@ -1,4 +1,4 @@
-//! The strategy of CSINodes.
+//! The write rules (strategy) for CSINodes.
 
 use super::{CheckedStrategy, drivers};
 use crate::KindProperties;

@@ -1,4 +1,4 @@
-//! The strategy of CSIStorageCapacities.
+//! The write rules (strategy) for CSIStorageCapacities.
 
 use super::{CheckedStrategy, drivers};
 use crate::KindProperties;

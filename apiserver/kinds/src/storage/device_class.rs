@@ -1,4 +1,4 @@
-//! The strategy of DeviceClasses.
+//! The write rules (strategy) for DeviceClasses.
 
 use super::{CheckedStrategy, devices};
 use crate::{Generation, KindProperties};

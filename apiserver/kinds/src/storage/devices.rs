@@ -13,7 +13,8 @@ use minipod_proto::{
 use super::{drivers::driver_name, name};
 use crate::ObjectDraft;
 
-/// Kubernetes' limits for the requests of a claim or the selectors of a request, and for the devices of a slice.
+/// Kubernetes' limits for the requests of a ResourceClaim or the selectors of a request, and for the devices of a
+/// slice.
 const MAX_REQUESTS: usize = 32;
 const MAX_DEVICES: usize = 128;
 

@@ -30,7 +30,8 @@ pub(super) fn driver_name(text: &str) -> Check {
     dns_subdomain(&text.to_ascii_lowercase())
 }
 
-/// Checks a field that has a default. It reads the JSON, because a generated enum takes an empty word for its default.
+/// Checks a field that has a default. It reads the JSON, because a generated enum takes an empty string for its
+/// default.
 fn unknown_word(draft: &ObjectDraft, path: &str, known: &[&str]) -> Option<Problem> {
     let word = at(draft.content(), path).as_str()?;
     (!known.contains(&word)).then(|| Problem::not_supported(path, word, known))
@@ -112,7 +113,8 @@ pub(super) fn class(draft: &ObjectDraft) -> Vec<Problem> {
     [provisioner, policy, parameter_problem(&class.parameters), own.flatten()].into_iter().flatten().collect()
 }
 
-/// Refuses an unknown parameter of the built-in provisioner too: a typing error must not cost a claim its standby copy.
+/// Also rejects an unknown parameter of the built-in provisioner: a typo must not cost a PersistentVolumeClaim (PVC)
+/// its standby copy (the replica on a second node).
 fn own_parameter_problem(parameters: &BTreeMap<String, String>) -> Option<Problem> {
     let unknown = parameters.keys().find(|name| !Policy::PARAMETERS.contains(&name.as_str()));
     let unknown = unknown.map(|name| Problem::not_supported("parameters", name, &Policy::PARAMETERS));

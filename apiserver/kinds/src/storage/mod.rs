@@ -21,7 +21,7 @@ use minipod_proto::{names::Check, problem::Problem, v1::ObjectMeta, validate::ra
 
 use crate::{KindProperties, ObjectDraft, strategy::Strategy};
 
-/// Finds the problems of one document.
+/// Finds the problems of one JSON-encoded object.
 type Finder = fn(&ObjectDraft) -> Vec<Problem>;
 
 /// The strategy of a kind whose only code is its validation by [`problems`].

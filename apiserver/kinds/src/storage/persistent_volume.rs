@@ -1,4 +1,4 @@
-//! The strategy of PersistentVolumes.
+//! The write rules (strategy) for PersistentVolumes.
 
 use minipod_api_types::{OtherFields, PersistentVolume, PersistentVolumeSpec, ReclaimPolicy, inactive};
 use minipod_proto::{claims::STORAGE, names::dns_subdomain, problem::Problem, quantity::Quantity, validate};
@@ -24,7 +24,8 @@ impl Strategy for VolumeStrategy {
         enforce(new);
     }
 
-    /// The write of a controller gives no effect to a volume of an earlier release, because nobody has looked at it.
+    /// A controller's write does not activate a volume that an earlier release stored without effect, because nobody
+    /// has reviewed it.
     fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() || inactive::is_enforced(old.meta()) {
             enforce(new);

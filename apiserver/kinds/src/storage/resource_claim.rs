@@ -1,4 +1,4 @@
-//! The strategy of ResourceClaims.
+//! The write rules (strategy) for ResourceClaims.
 
 use super::{CheckedStrategy, devices};
 use crate::KindProperties;

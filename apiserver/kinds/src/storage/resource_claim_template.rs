@@ -1,4 +1,4 @@
-//! The strategy of ResourceClaimTemplates.
+//! The write rules (strategy) for ResourceClaimTemplates.
 
 use super::{CheckedStrategy, devices};
 use crate::KindProperties;

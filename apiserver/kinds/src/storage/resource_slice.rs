@@ -1,4 +1,4 @@
-//! The strategy of ResourceSlices.
+//! The write rules (strategy) for ResourceSlices.
 
 use super::{CheckedStrategy, devices};
 use crate::{Generation, KindProperties};

@@ -1,4 +1,4 @@
-//! The strategy of StorageClasses.
+//! The write rules (strategy) for StorageClasses.
 
 use minipod_api_types::{StorageClass, inactive};
 use minipod_proto::{claims, problem::Problem};
@@ -17,8 +17,8 @@ impl Strategy for StorageClassStrategy {
         ..KindProperties::DEFAULT
     };
 
-    /// Earlier releases gave claims a directory whatever the classes said. So a class takes such claims only after a
-    /// client has written it.
+    /// Earlier releases gave PersistentVolumeClaims (PVCs) a directory whatever the classes said. So a class takes such
+    /// PVCs only after a client has written it.
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() && takes_claims_of_directories(new) {
             inactive::enforce(new.meta_mut());
@@ -36,7 +36,7 @@ impl Strategy for StorageClassStrategy {
     }
 }
 
-/// Whether a class displaces the built-in one, or is a further class of the built-in provisioner.
+/// Whether a class displaces the built-in one, or is an additional class of the built-in provisioner.
 fn takes_claims_of_directories(draft: &ObjectDraft) -> bool {
     let class = draft.typed::<StorageClass>();
     let meta = draft.meta();

@@ -1,4 +1,4 @@
-//! The strategy of VolumeAttachments.
+//! The write rules (strategy) for VolumeAttachments.
 
 use super::{CheckedStrategy, drivers};
 use crate::KindProperties;

@@ -1,4 +1,4 @@
-//! The strategy of VolumeAttributesClasses.
+//! The write rules (strategy) for VolumeAttributesClasses.
 
 use super::{CheckedStrategy, drivers};
 use crate::KindProperties;

@@ -1,13 +1,13 @@
-//! The keys that encrypt Secrets, and the format of an encrypted value. Nothing here reads a file or the store.
+//! The keys that encrypt Secrets, and the format of an encrypted value. Nothing here reads a file or the datastore.
 //!
 //! ```text
 //! value   0x00 0x01, id of the key (8 bytes), nonce (12), AES-256-GCM of the whole object, tag (16)
 //! file    one line for each key, oldest first: a number, a space, 32 bytes in base64
 //! ```
 //!
-//! A plain value is a protobuf message, which never begins with a zero byte. So the first byte shows whether a value is
-//! encrypted. The zero byte also makes minipod 0.1.0, which has no encryption, fail on the value instead of reading an
-//! empty Secret.
+//! An unencrypted value is a protobuf message, which never begins with a zero byte. So the first byte shows whether a
+//! value is encrypted. The zero byte also makes minipod 0.1.0, which has no encryption, fail on the value instead of
+//! reading an empty Secret.
 
 use std::{fmt, str::FromStr};
 
@@ -74,8 +74,8 @@ impl Key {
         UnboundKey::new(&AES_256_GCM, &self.bytes).ok().map(LessSafeKey::new)
     }
 
-    /// Encrypts a value. `store_key` is the name of the value in the store. Decryption needs the same name, so
-    /// a value that is copied to another object is unreadable.
+    /// Encrypts a value. `store_key` is the name of the value in the datastore. Decryption needs the same name, so a
+    /// value that is copied to another object is unreadable.
     ///
     /// # Errors
     /// When the system has no randomness.
@@ -90,7 +90,7 @@ impl Key {
         Ok([&MAGIC[..], &self.id.to_be_bytes(), &nonce, &body].concat())
     }
 
-    /// Decrypts a value; `None` if it is plain, damaged, or was encrypted with another key or `store_key`.
+    /// Decrypts a value; `None` if it is unencrypted, damaged, or was encrypted with another key or `store_key`.
     pub fn decrypt(&self, store_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         let (nonce, body) = value.strip_prefix(&MAGIC)?.strip_prefix(&self.id.to_be_bytes())?.split_first_chunk()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);
@@ -143,7 +143,7 @@ impl Keyring {
         self.0.len() > before
     }
 
-    /// As [`Key::decrypt`], with the key that the value names.
+    /// Same as [`Key::decrypt`], with the key that the value names.
     pub fn decrypt(&self, store_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         self.0.iter().rev().find_map(|key| key.decrypt(store_key, value))
     }

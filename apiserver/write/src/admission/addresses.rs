@@ -26,7 +26,7 @@ use crate::{
     settings::Settings,
 };
 
-/// Number of candidate addresses that are checked with one read of the store.
+/// Number of candidate addresses that are checked with one datastore read.
 const TRIED_AT_ONCE: usize = 16;
 
 /// Checks the addresses that a Service asks for, and chooses the missing ones.
@@ -65,7 +65,7 @@ pub async fn assign(
     assign_ports(registry, &exposure, new.meta(), &mut spec, &own).await?;
     new.edit_content(|content| copy_addresses(&spec, &mut content["spec"]));
 
-    // Only the API server writes this record.
+    // Only the API server writes this annotation.
     let added_at = old.and_then(|_| exposure.added_at(&old_exposure, registry.now().unix_ms()));
     let annotations = &mut new.meta_mut().annotations;
     annotations.remove(ADDED_AT);
@@ -74,7 +74,7 @@ pub async fn assign(
 }
 
 /// An earlier release has stored a `healthCheckNodePort` unchecked. If the Service cannot have that port, it gets
-/// another one, because a refusal would block even a change of the metadata.
+/// another one, because a rejection would block even a change of the metadata.
 async fn drop_unusable_health_port(
     registry: &Registry,
     spec: &mut ServiceSpec,
@@ -98,7 +98,8 @@ fn gets_health_port(service: &ObjectMeta, spec: &ServiceSpec) -> bool {
     service_traffic::has_traffic_marker(service) && service_traffic::needs_health_port(spec)
 }
 
-/// The cluster IP of a Service; empty for an alias. `own` has the addresses that are reserved for the Service.
+/// The cluster IP of a Service; empty for an ExternalName Service. `own` has the addresses that are reserved for the
+/// Service.
 async fn cluster_ip(
     registry: &Registry,
     key: &str,
@@ -134,7 +135,7 @@ impl<'a> AddressSpace<'a> {
         }
     }
 
-    /// `None` if the text is no address of this space.
+    /// `None` if the text is not an address of this space.
     fn number(self, text: &str) -> Option<u32> {
         let number = match self {
             AddressSpace::ClusterIps(_) => text.parse::<Ipv4Addr>().ok()?.to_bits(),
@@ -143,7 +144,7 @@ impl<'a> AddressSpace<'a> {
         self.ranges().iter().any(|range| range.contains(&number)).then_some(number)
     }
 
-    /// The form of an address in messages and in the store's keys.
+    /// The form of an address in messages and in the datastore's keys.
     fn text(self, number: u32) -> String {
         match self {
             AddressSpace::ClusterIps(_) => format_ip(number),
@@ -155,7 +156,7 @@ impl<'a> AddressSpace<'a> {
 /// The addresses that ServiceCIDRs add to those of `--service-cidr`.
 struct AdditionalAddresses {
     ranges: Vec<Range<u32>>,
-    /// No Service gets these, also within the ranges.
+    /// No Service gets these, even within the ranges.
     withheld: BTreeSet<Ipv4Addr>,
 }
 
@@ -172,7 +173,7 @@ impl AdditionalAddresses {
     }
 }
 
-/// Takes an address of a further range only if `--service-cidr` has none.
+/// Takes an address of an additional range only if `--service-cidr` has none.
 async fn choose_cluster_ip(registry: &Registry, settings: Settings) -> Result<u32, ApiError> {
     let own = [settings.services.others()];
     if let Some(free) = choose_free(registry, AddressSpace::ClusterIps(&own), |_| false).await? {
@@ -233,7 +234,7 @@ async fn assign_ports(
     Ok(())
 }
 
-/// Copies only the addresses, so that the other fields stay as they are written, also those of a wrong type.
+/// Copies only the addresses, so that the other fields stay as they are written, also those of the wrong type.
 fn copy_addresses(from: &ServiceSpec, spec: &mut Json) {
     let Some(fields) = spec.as_object_mut() else { return };
     let cluster_ip = Some(from.cluster_ip.as_str()).filter(|ip| !ip.is_empty());
@@ -285,7 +286,7 @@ async fn check_free(
     field: &str,
     requested: &str,
 ) -> Result<u32, ApiError> {
-    // Programs look for Kubernetes' words, which differ for an IP and a port.
+    // Clients look for Kubernetes' words, which differ for an IP and a port.
     let (what, value) = match requested.parse::<u32>() {
         Ok(port) => ("port", Json::from(port)),
         Err(_) => ("IP", Json::from(requested)),
@@ -327,8 +328,8 @@ async fn choose_free(
     Ok(None)
 }
 
-/// Starts at a random place in the range. The lowest addresses come last, so that they stay free for Services that ask
-/// for a specific address.
+/// Starts at a random position in the range. The lowest addresses come last, so that they stay free for Services that
+/// ask for a specific address.
 fn search_order(range: Range<u32>) -> impl Iterator<Item = u32> {
     let end_of_reserved = range.start + ((range.end - range.start) / 32).min(256);
     let start = end_of_reserved + uuid::Uuid::new_v4().as_fields().0 % (range.end - end_of_reserved);

@@ -1,5 +1,6 @@
-//! Refuses a write that gives its sender more than the sender's own rights allow: a role or a binding with further
-//! rights, or `externalIPs`. With such an address, a Service gets the packets that pods and nodes send to it.
+//! Prevents privilege escalation. Rejects a write that would give its sender more than their own permissions allow: a
+//! role or a binding with additional permissions, or `externalIPs`, with which a Service intercepts the packets that
+//! pods and nodes send to that address.
 
 use minipod_api_types::Service;
 use minipod_apiserver_auth::{AccessControl, permissions::Permission, roles};
@@ -50,7 +51,7 @@ fn read<T: DeserializeOwned>(object: &ObjectDraft) -> Result<T, ApiError> {
     object.read().map_err(|error| ApiError::Invalid(format!("object: {error}")))
 }
 
-/// A write needs the right for each external IP that it adds, and for all of them if it adds a port.
+/// A write needs the permission for each external IP that it adds, and for all of them if it adds a port.
 fn check_external_ips(
     access: &AccessControl,
     user: &User,

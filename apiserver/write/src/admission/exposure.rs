@@ -1,5 +1,5 @@
-//! Refuses the addresses and ports that no Service may take, as far as the API server knows them. The nodes know more,
-//! and they also refuse them to stored Services. So only what a write adds is checked here.
+//! Admission step that rejects external addresses and ports that no Service may use, as far as the API server knows
+//! them. The nodes know more, and also enforce this for stored Services, so only what a write adds is checked here.
 
 use std::{
     collections::BTreeSet,
@@ -63,8 +63,8 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
     problems
 }
 
-/// The addresses of the nodes, the API servers, the pool and other balancers, and the external IPs. A further range of
-/// Services may contain them. As a cluster IP, such an address would no longer lead to its holder.
+/// The addresses of the nodes, the API servers, the virtual IP pool and other balancers, and the external IPs. An
+/// additional range of Services may contain them. As a cluster IP, such an address would no longer lead to its owner.
 pub(super) fn external_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
     let cache = &*registry.cache;
     let mut all: Vec<IpAddr> = server_ports(registry).iter().map(SocketAddr::ip).collect();

@@ -1,4 +1,5 @@
-//! Marks an Ingress that a client writes, and warns of all that the gateway will not serve as it is written.
+//! Admission step that marks an Ingress as written by a client, and warns about everything that the gateway (the
+//! built-in ingress proxy) will not serve as specified.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,8 @@ use minipod_clock::Timers;
 use minipod_proto::Kind;
 use minipod_routing::class::Classes;
 
-/// A write looks at so many of its hosts, and at so many other Ingresses. Events have the findings beyond that.
+/// A write checks at most this many of its hosts, and this many other Ingresses. Findings beyond that are reported as
+/// Events.
 const NEIGHBOURS: usize = 32;
 
 /// A dry run also warns of missing objects. At a real write, they are often later in the same file.
@@ -34,7 +36,7 @@ pub fn admit(cache: &Cache, new: &mut ObjectDraft, is_dry_run: bool) {
     let mut found = preview::notes(&all, &mut find, Timers::now()).remove(&key).unwrap_or_default();
     found.retain(|note| is_dry_run || !preview::is_about_missing_object(note));
 
-    // An answer has room for only a few warnings, so each sort of note gets one.
+    // A response can carry only a few warnings, so each category of note gets one.
     for is_fatal in [true, false] {
         let messages: Vec<&str> =
             found.iter().filter(|note| note.is_fatal == is_fatal).map(|note| &*note.message).collect();
@@ -42,8 +44,8 @@ pub fn admit(cache: &Cache, new: &mut ObjectDraft, is_dry_run: bool) {
     }
 }
 
-/// The other Ingresses of the same hosts. For a wildcard also some of other namespaces: each of these that has a host
-/// makes a gift necessary.
+/// The other Ingresses with the same hosts. For a wildcard, also some from other namespaces: if one of them has a
+/// matching host, the wildcard needs an explicit grant.
 fn neighbours(cache: &Cache, classes: &Classes, written: &Ingress, namespace: &str) -> Vec<Ingress> {
     let of_hosts = written.named_hosts().take(NEIGHBOURS).flat_map(|host| cache.ingresses_with_host(host));
     let others: BTreeMap<_, _> =

@@ -1,4 +1,5 @@
-//! Applies the LimitRanges of a namespace to pods and claims. The crate minipod-decisions has their rules.
+//! Applies the LimitRanges of a namespace to pods and PersistentVolumeClaims (PVCs). The crate minipod-decisions has
+//! their rules.
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_cache::Cache;

@@ -1,4 +1,5 @@
-//! Gives a new pod the parts that its author does not write, and records them in `spec.additions`.
+//! Admission steps that add the default tolerations, the service account token volume and RuntimeClass settings to a
+//! new pod, and record them in `spec.additions`.
 //!
 //! As in Kubernetes, that happens twice: mutating webhooks rely on the default tolerations and the token's mount, and
 //! the containers that webhooks add need that mount too.
@@ -15,7 +16,7 @@ use minipod_proto::{
 use super::{runtime_class, service_account, service_links};
 use crate::registry::Registry;
 
-/// An API server whose last summary is older than this does not run any more.
+/// An API server whose last status summary is older than this is considered stopped.
 const MAX_SUMMARY_AGE: Duration = Duration::from_secs(20);
 
 /// Whether an API server of an earlier release runs. It would drop the record at its next write of the pod, and then
@@ -44,7 +45,7 @@ pub fn before_webhooks(cache: &Cache, pod: &mut Pod, has_webhooks: bool) -> Opti
 /// Completes the additions. `earlier` is the result of [`before_webhooks`]. The pod must have its service account.
 ///
 /// # Errors
-/// When the pod's RuntimeClass refuses it, or the store fails.
+/// When the pod's RuntimeClass refuses it, or the datastore fails.
 pub async fn after_webhooks(
     registry: &Registry,
     pod: &mut Pod,

@@ -27,10 +27,10 @@ fn default_level(registry: &Registry) -> Level {
     registry.settings.get().pod_security
 }
 
-/// Checks a new object: a pod against the standard of its namespace, and a namespace for wrong labels.
+/// Checks a new object: a pod against the standard of its namespace, and a namespace for invalid labels.
 ///
 /// # Errors
-/// [`ApiError::Forbidden`] for a pod that its namespace does not allow, [`ApiError::Invalid`] for wrong labels.
+/// [`ApiError::Forbidden`] for a pod that its namespace does not allow, [`ApiError::Invalid`] for invalid labels.
 pub async fn check_create(registry: &Registry, object: &ObjectDraft) -> Result<(), ApiError> {
     if object.kind_of() == Some(Kind::Namespace) {
         return ApiError::unless_valid(Policy::of(&object.meta().labels, default_level(registry)).1);
@@ -41,10 +41,10 @@ pub async fn check_create(registry: &Registry, object: &ObjectDraft) -> Result<(
         return Ok(());
     }
 
-    // A server that has just started must not judge by its own flags.
+    // A server that has just started must use the cluster's settings, not its own flags.
     registry.settings.known().await?;
 
-    // A missing namespace is no error here, because the creation of the object will report it.
+    // A missing namespace is not an error here, because the creation of the object will report it.
     let Some(namespace) = registry.cached_or_stored(Kind::Namespace, &object.meta().namespace).await? else {
         return Ok(());
     };
@@ -58,10 +58,10 @@ pub async fn check_create(registry: &Registry, object: &ObjectDraft) -> Result<(
         .map_or(Ok(()), |pod| check_in(registry, &namespace.object, pod, &calls_of_owner(registry, object, pod)))
 }
 
-/// Checks a change of an object: a pod with a new image or a new debug container, and a namespace with new labels.
+/// Checks a change of an object: a pod with a new image or a new ephemeral container, and a namespace with new labels.
 ///
 /// # Errors
-/// As [`check_create`]. Wrong labels that the namespace had before are no error.
+/// Same as [`check_create`]. Invalid labels that the namespace had before are no error.
 pub fn check_update(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft) -> Result<(), ApiError> {
     if new.kind_of() == Some(Kind::Namespace) {
         let wrong = |object: &ObjectDraft| Policy::of(&object.meta().labels, default_level(registry)).1;
@@ -86,7 +86,7 @@ pub fn check_update(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft) -
     namespace.map_or(Ok(()), |namespace| check_in(registry, &namespace.object, new, &host_calls(old.spec())))
 }
 
-/// Warns of the pods that violate the standard which a namespace begins to enforce. These pods run on, so their
+/// Warns of the pods that violate the standard which a namespace begins to enforce. These pods keep running, so their
 /// users would otherwise learn of it only when a controller cannot replace one.
 fn check_existing_pods(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft) -> Result<(), ApiError> {
     let enforced_by = |namespace: &ObjectDraft| Policy::of(&namespace.meta().labels, default_level(registry)).0.enforce;
@@ -108,10 +108,11 @@ fn check_existing_pods(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft
     Ok(())
 }
 
-/// Tells the author and the audit log if the pods of a workload would violate a standard. A controller creates
-/// these pods, so neither would learn of it otherwise.
+/// Tells the author and the audit log if the pods of a workload would violate a standard. A controller creates these
+/// pods, so neither would learn of it otherwise.
 ///
-/// It refuses new calls to other hosts, because the pods of a stored workload may make those of their template.
+/// It refuses new probe and hook calls to other hosts, because the pods of a stored workload may make those of their
+/// template.
 fn check_template(
     registry: &Registry,
     namespace: &Object,

@@ -11,7 +11,7 @@ use minipod_proto::{
 
 use crate::registry::Registry;
 
-/// The `preemptionPolicy` of pods that end no others to get a node.
+/// The `preemptionPolicy` of pods that never preempt others.
 const NEVER: &str = "Never";
 
 /// Sets `spec.priority` and `spec.preemptionPolicy`.
@@ -53,7 +53,7 @@ fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: 
         Some(class) => (class.value, class.preemption_policy.as_str()),
         None if spec.priority_class_name.is_empty() => (0, ""),
         None => {
-            // These classes hold also while their objects are missing.
+            // These classes apply even while their objects are missing.
             let given = &spec.priority_class_name;
             let built_in = BUILT_IN_CLASSES.iter().find(|(name, _)| name == given);
             let missing = || format!("no PriorityClass with name {given} was found; check spec.priorityClassName");

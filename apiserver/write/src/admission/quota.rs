@@ -40,7 +40,7 @@ pub async fn charge(
         Ok(UpdateDecision::put(quota))
     };
 
-    // All quotas are asked first, so that none is charged for an object that another one refuses.
+    // All quotas are checked first, so that none is charged for an object that another one refuses.
     let mut affected_keys = Vec::new();
     for quota in quotas {
         if charged_status(&quota)?.is_some() {

@@ -1,4 +1,5 @@
-//! Refuses a resize that the pod's node can never carry out. [`crate::registry`] decides whether the node has room now.
+//! Admission step that rejects an in-place resize that the pod's node can never carry out. [`crate::registry`] decides
+//! whether the node currently has enough free capacity.
 
 use minipod_apiserver_storage::error::{ApiError, Denial};
 use minipod_proto::{
@@ -13,7 +14,7 @@ use crate::registry::Registry;
 /// Checks a write of the subresource `resize` against the pod's node.
 ///
 /// # Errors
-/// When the node is too small or its agent is too old, and the errors of the store.
+/// When the node is too small or its agent is too old, and the errors of the datastore.
 pub(crate) async fn check(registry: &Registry, old: &Pod, new: &Pod) -> Result<(), ApiError> {
     let Some(name) = old.node_name().filter(|_| old.spec != new.spec) else { return Ok(()) };
     // The cache may not have seen the upgrade of the agent yet.

@@ -1,7 +1,8 @@
-//! Decides whether the containers of a new pod get variables such as `REDIS_PORT` for the Services of their namespace.
+//! Decides whether the containers of a new pod get environment variables such as `REDIS_PORT` for the Services of their
+//! namespace.
 //!
-//! Such a variable breaks a program that expects a number under that name. Earlier releases set none. So the namespaces
-//! that exist at the upgrade get an annotation which keeps the variables away.
+//! Such a variable breaks an application that expects a number under that name. Earlier releases set none. So the
+//! namespaces that exist at the upgrade get an annotation which disables the variables.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use minipod_apiserver_storage::{
@@ -15,13 +16,13 @@ use crate::registry::{Registry, UpdateDecision};
 
 const ANNOTATION: &str = "minipod.dev/service-links";
 const OFF: &str = "off";
-/// About as many writes as fit into one transaction of the store.
+/// About as many writes as fit into one datastore transaction.
 const CONCURRENT_WRITES: usize = 64;
 
 /// Records the decision in the pod.
 ///
 /// # Errors
-/// When the store cannot be read or written.
+/// When the datastore cannot be read or written.
 pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError> {
     // Validation reports a malformed namespace.
     if pod.spec().enable_service_links == Some(false) || names::dns_label(pod.namespace()).is_err() {
@@ -36,11 +37,11 @@ pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError>
     Ok(())
 }
 
-/// Annotates all namespaces, once in the life of a cluster. A server creates no namespace before this call has
+/// Annotates all namespaces, once in the lifetime of a cluster. A server creates no namespace before this call has
 /// succeeded, so a new cluster has none to annotate.
 ///
 /// # Errors
-/// When the store cannot be read or written.
+/// When the datastore cannot be read or written.
 pub async fn mark_old_namespaces(registry: &Registry) -> Result<(), ApiError> {
     if registry.old_namespaces_marked.initialized() {
         return Ok(());
@@ -49,7 +50,8 @@ pub async fn mark_old_namespaces(registry: &Registry) -> Result<(), ApiError> {
 }
 
 async fn mark_once(registry: &Registry) -> Result<(), ApiError> {
-    // The list comes before the key is read. So it has no namespace that another server has created after its marks.
+    // List the namespaces before reading the key, so that the list has none that another server created after it
+    // finished annotating.
     registry.catch_up().await?;
     let names: Vec<String> = registry.cache.all(Kind::Namespace).iter().map(|entry| entry.key.clone()).collect();
     let key = keys::service_links_decided();

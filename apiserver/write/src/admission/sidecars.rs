@@ -1,4 +1,5 @@
-//! Gives a new pod the helpers of its Sidecars, and keeps them in every later write of the pod.
+//! Admission steps that inject the containers of Sidecar objects into a new pod, and preserve them in every later
+//! write. The API types call an injected sidecar a `helper` (`PodHelper`, `spec.helpers`).
 
 use std::{
     collections::HashMap,
@@ -27,7 +28,7 @@ pub struct Injectors(Mutex<HashMap<(Kind, String), Parsed>>);
 type Parsed = (String, Arc<Injector>);
 
 impl Injectors {
-    /// Replaces the helpers that a new pod was sent with by those of the Sidecars that select it.
+    /// Replaces the injected sidecars that a new pod was sent with by those of the Sidecars that select it.
     pub(crate) async fn inject(&self, registry: &Registry, pod: &mut Pod, now: Time) -> Result<(), ApiError> {
         let cache = &*registry.cache;
         helpers::edit(pod, Vec::clear);
@@ -68,7 +69,7 @@ impl Injectors {
     }
 }
 
-/// Copies into a version what defaults, webhooks and limit ranges have made of it in `pod`.
+/// Copies the changes that defaults, webhooks and LimitRanges made to a sidecar in `pod` back into its `version`.
 pub(crate) fn take_changes(version: &mut PodHelper, pod: &Pod) {
     let spec = pod.spec();
     if let Some(changed) = spec.init_containers.iter().find(|container| container.name == version.name()) {
@@ -84,12 +85,12 @@ pub(crate) fn take_changes(version: &mut PodHelper, pod: &Pod) {
     }
 }
 
-/// Makes `versions` the helpers of a pod, whatever it was sent with.
+/// Makes `versions` the injected sidecars of a pod, whatever it was sent with.
 ///
 /// # Errors
-/// When the rest of the pod depends on a helper, which may go at any time.
+/// When the rest of the pod depends on an injected sidecar, which may be removed at any time.
 pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiError> {
-    // The first call removes the helpers that the sender has seen, and the second one those of `versions`.
+    // The first call removes the injected sidecars that the sender has seen, and the second one those of `versions`.
     helpers::hide(pod);
     pod.spec_mut().helpers = versions;
     if pod.spec().helpers.is_empty() {
@@ -120,10 +121,10 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
     Ok(())
 }
 
-/// Gives the new state of a pod the stored helpers. Warns a sender that has changed one.
+/// Gives the new state of a pod the stored injected sidecars. Warns a sender that has changed one.
 ///
 /// # Errors
-/// As [`set`], and for the resize of a helper.
+/// Same as [`set`], and for the resize of an injected sidecar.
 pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result<(), ApiError> {
     // A sender with another annotation has an older state of the pod, or only the manifest.
     if old.meta().annotations.get(ANNOTATION) == new.meta().annotations.get(ANNOTATION) {
@@ -144,7 +145,8 @@ pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result
     set(new, old.spec().helpers.clone())
 }
 
-/// Adds to the refusal of a new pod where its helpers come from. The pod's author may not know of them.
+/// Adds to a new pod's admission error which Sidecar objects injected containers. The pod's author may not know of
+/// them.
 pub(crate) fn add_sources_to_error(mut error: ApiError, refused: &Object) -> ApiError {
     let message = match &mut error {
         ApiError::Forbidden(message) | ApiError::Refused { message, .. } => message,

@@ -1,4 +1,4 @@
-//! Checks the rights `approve` and `sign` on the signer of a CertificateSigningRequest.
+//! Checks the permissions `approve` and `sign` on the signer of a CertificateSigningRequest.
 
 use minipod_api_types::{CertificateSigningRequest, inactive};
 use minipod_apiserver_auth::{AccessControl, permissions::Permission};
@@ -8,8 +8,9 @@ use minipod_identity::{User, user::MASTERS};
 
 use crate::request::WriteRequest;
 
-/// Refuses a write of the approval or the status without its right. Also sets the annotation without which minipod
-/// signs nothing: earlier releases took approvals without this check, so only a user with the right can add it.
+/// Refuses a write of the approval or the status without the matching permission. Also sets the annotation without
+/// which minipod signs nothing: earlier releases accepted approvals without this check, so only a user with the
+/// permission can add it.
 pub fn admit(
     access: &AccessControl,
     request: &WriteRequest,

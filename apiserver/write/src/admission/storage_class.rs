@@ -1,4 +1,4 @@
-//! Gives a new claim the default StorageClass, and lets a claim grow only if its class allows that.
+//! Gives a new PersistentVolumeClaim (PVC) the default StorageClass, and lets a PVC grow only if its class allows that.
 
 use std::cmp::Reverse;
 
@@ -19,10 +19,10 @@ use crate::registry::Registry;
 /// Does nothing for other kinds.
 ///
 /// # Errors
-/// When the store cannot be reached.
+/// When the datastore cannot be reached.
 pub async fn set_default(registry: &Registry, new: &mut Object) -> Result<(), ApiError> {
     let Some(object::Kind::PersistentVolumeClaim(claim)) = &mut new.kind else { return Ok(()) };
-    // One manifest often has the class and the claim, and the choice is for ever.
+    // One manifest often has the class and the PVC, and the choice is permanent.
     Box::pin(registry.catch_up()).await?;
     let view: &dyn ClusterView = &*registry.cache;
     let classes = view.list_typed::<StorageClass>("");
@@ -32,7 +32,7 @@ pub async fn set_default(registry: &Registry, new: &mut Object) -> Result<(), Ap
     Ok(())
 }
 
-/// A claim keeps the parameters that its class has now.
+/// A PVC keeps the parameters that its class has now.
 fn record_policy(claim: &mut Claim, policy: Option<Policy>) {
     let awaits_restore = claim.meta().annotations.contains_key(claim_data::AWAIT_RESTORE);
     if (policy.is_some() || awaits_restore) && !claim.is_barred_from_directory() {
@@ -66,10 +66,10 @@ fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a TypedObject<S
     }
 }
 
-/// Does nothing for other kinds. A directory has no fixed size, and may always grow.
+/// Does nothing for other kinds. A directory of the built-in provisioner has no fixed size, and may always grow.
 ///
 /// # Errors
-/// When a claim grows, and nobody would expand its volume.
+/// When a PVC grows, and nobody would expand its volume.
 pub async fn check_expansion(registry: &Registry, old: &Object, new: &Object) -> Result<(), ApiError> {
     let Some((old, new)) = old.as_claim().zip(new.as_claim()) else { return Ok(()) };
     let size = |claim: &Claim| claims::size(claim).and_then(|size| size.parse::<Quantity>().ok());

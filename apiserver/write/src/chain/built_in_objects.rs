@@ -1,4 +1,4 @@
-//! Writes the objects that the API server provides, such as the account `default` of each namespace.
+//! Writes the objects that the API server provides, such as the ServiceAccount `default` of each namespace.
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::{kind_of, managed_fields};
@@ -34,20 +34,20 @@ impl WriteChain {
         }
     }
 
-    /// Replaces an object but for its status.
+    /// Replaces an object except for its status.
     ///
     /// # Errors
-    /// As [`WriteChain::update`].
+    /// Same as [`WriteChain::update`].
     pub async fn update_as_server(&self, object: Object) -> Result<(), ApiError> {
         let request = WriteRequest::by_server(Operation::Update, kind_of(&object)?);
         self.update(&request, &object.key(), &|_| Ok(object.clone())).await.map(drop)
     }
 
-    /// As [`WriteChain::update_as_server`], for an object in which only the top field `field` is new. The record of
-    /// owners shows the write as a forced apply of that field by `manager`.
+    /// Same as [`WriteChain::update_as_server`], for an object in which only the top-level field `field` is new.
+    /// `managedFields` shows the write as a forced apply of that field by `manager`.
     ///
     /// # Errors
-    /// As [`WriteChain::update`].
+    /// Same as [`WriteChain::update`].
     pub async fn apply_as_server(&self, object: Object, field: &str, manager: &str) -> Result<(), ApiError> {
         let kind = kind_of(&object)?;
         let update = WriteRequest::by_server(Operation::Update, kind);
@@ -71,7 +71,7 @@ impl WriteChain {
             // while `default` is missing.
             self.registry.storage.encryption().await?;
 
-            // The same holds for the gateway's class. In an upgraded cluster it must not become the default.
+            // The same holds for the built-in IngressClass. In an upgraded cluster it must not become the default.
             if name == defaults::NAMESPACE && self.registry.read(Kind::Namespace, name).await?.is_none() {
                 Box::pin(self.create_if_missing(built_in_ingress_class(true))).await?;
             }
@@ -85,7 +85,7 @@ impl WriteChain {
     /// Creates the account `default` of a namespace, unless it exists or the namespace is being deleted.
     ///
     /// # Errors
-    /// When the namespace does not exist, or the store cannot be written.
+    /// When the namespace does not exist, or the datastore cannot be written.
     pub async fn ensure_default_account(&self, namespace: &str) -> Result<(), ApiError> {
         if self.registry.cache.has(Kind::ServiceAccount, &format!("{namespace}/{DEFAULT_ACCOUNT}")) {
             return Ok(());

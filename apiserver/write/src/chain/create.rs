@@ -1,4 +1,4 @@
-//! Creates objects.
+//! The create path of the API server's write chain: runs the admission steps on a new object, and commits it.
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::kind_of;
@@ -53,7 +53,7 @@ impl WriteChain {
     /// Creates the Node object for an agent.
     ///
     /// # Errors
-    /// As [`WriteChain::create`], and [`ApiError::Stale`] if the key of `guard` has changed.
+    /// Same as [`WriteChain::create`], and [`ApiError::Stale`] if the key of `guard` has changed.
     pub fn create_node(&self, node: Node, guard: Guard) -> BoxFuture<'_, Result<Object, ApiError>> {
         Box::pin(async move {
             let request =
@@ -66,8 +66,8 @@ impl WriteChain {
         })
     }
 
-    /// A new object as the built-in steps would leave it. Unlike a dry run, this asks no webhook and no quota, and the
-    /// name may be taken.
+    /// Returns a new object as the built-in steps would leave it. Unlike a dry run, this skips webhooks and quotas, and
+    /// the name may already be in use.
     ///
     /// # Errors
     /// When a step refuses the object, or its namespace does not exist.
@@ -82,8 +82,8 @@ impl WriteChain {
         })
     }
 
-    /// A controller's new object as all steps but the quotas would leave it. Its predecessor may still have the name
-    /// and the quota.
+    /// Returns a controller's new object as all steps except the quota check would leave it. Its predecessor may still
+    /// hold the name and the quota.
     ///
     /// # Errors
     /// When a step refuses the object.
@@ -98,7 +98,7 @@ impl WriteChain {
         })
     }
 
-    /// Begins again if the server's own choice of a name or an address turns out to be taken.
+    /// Retries if a name or an address that the server chose turns out to be taken.
     async fn create_with_retries(
         &self,
         request: &WriteRequest<'_>,
@@ -116,7 +116,7 @@ impl WriteChain {
             match self.try_create(request, &mut admission, new, traceparent).await {
                 Ok(Some(stored)) => return Ok(stored),
                 Ok(None) => {}
-                // A name that comes twice is not random: a webhook has chosen it.
+                // A name that collides twice is not random: a webhook chose it.
                 Err(ApiError::Exists { key, .. }) if is_name_generated && taken_key.as_ref() != Some(&key) => {
                     taken_key = Some(key)
                 }

@@ -1,4 +1,5 @@
-//! Creates the object that a client's update has not found. gRPC and Kubernetes' HTTP API share these rules.
+//! Create on update: creates the object if a client's update or server-side apply finds none. gRPC and Kubernetes' HTTP
+//! API share these rules.
 
 use minipod_apiserver_auth::permissions::Permission;
 use minipod_apiserver_kinds::{Subresource, properties_of};
@@ -26,7 +27,7 @@ impl WriteChain {
     /// Creates the object that `update` has not found. `new` must have its namespace.
     ///
     /// # Errors
-    /// When a replacement names a uid, or the user lacks the right to create the object. Otherwise as
+    /// When a replacement names a uid, or the user lacks the permission to create the object. Otherwise as
     /// [`WriteChain::create`].
     pub async fn create_missing(&self, update: &WriteRequest<'_>, new: Object) -> Result<CreatedObject, ApiError> {
         let resource = &update.resource;
@@ -39,7 +40,7 @@ impl WriteChain {
             return Err(ApiError::Precondition(message.into()));
         }
 
-        // The guard of the call has checked only the right to the update.
+        // The auth middleware has checked only the permission to update.
         let permission = Permission {
             namespace: if resource.is_namespaced() { meta.namespace.clone() } else { String::new() },
             name: meta.name.clone(),

@@ -1,4 +1,5 @@
-//! Deletes and evicts objects, and admits the other requests that have no object to store.
+//! The delete path of the API server's write chain: deletes and evicts objects, and runs admission for other requests
+//! that store nothing, such as exec.
 
 use std::{sync::Arc, time::Instant};
 
@@ -26,7 +27,7 @@ use crate::{
 };
 
 impl WriteChain {
-    /// Removes an object, or marks it for deletion if something else must end first.
+    /// Removes an object, or marks it for deletion if finalizers or cleanup are pending.
     ///
     /// # Errors
     /// When the object does not exist or does not meet the preconditions, or a step refuses the deletion.
@@ -55,7 +56,8 @@ impl WriteChain {
         })
     }
 
-    /// No pod shows that a stopped workload keeps a deleted claim, so the answer says it.
+    /// Warns if a workload that is scaled to zero blocks the removal of a deleted PersistentVolumeClaim (PVC), because
+    /// no pod would show that.
     fn warn_of_stopped_holder(&self, deleted: &DeleteResponse) {
         if deleted.gone {
             return;
@@ -71,10 +73,11 @@ impl WriteChain {
         notes::add(|notes| notes.warnings.push(warning));
     }
 
-    /// Deletes the object of a cache entry, and no later one of its name. It is no error if the object is gone.
+    /// Deletes the object of a cache entry, but not a newer object with the same name. Succeeds if the object is
+    /// already gone.
     ///
     /// # Errors
-    /// When a step refuses the deletion, or the store cannot be written.
+    /// When a step refuses the deletion, or the datastore cannot be written.
     pub async fn delete_entry(&self, request: WriteRequest<'_>, entry: Arc<CachedObject>) -> Result<(), ApiError> {
         let options =
             DeleteOptions { uid: entry.object.peek_metadata().meta().uid.clone(), ..DeleteOptions::default() };
@@ -84,7 +87,7 @@ impl WriteChain {
         }
     }
 
-    /// Deletes only the state that the webhooks and policies have seen, and asks them again about a newer one.
+    /// Deletes only the state that the webhooks and policies have seen, and runs them again for a newer one.
     async fn delete_with_retries(
         &self,
         request: &WriteRequest<'_>,
@@ -109,11 +112,11 @@ impl WriteChain {
         Err(conflict_timeout(kind, key))
     }
 
-    /// Performs the steps of a deletion without its commit, which a preemption and a taint make in their own way.
-    /// Returns the resourceVersion that webhooks or policies have seen; `None` if none has a rule for the request.
+    /// Runs admission for a deletion without committing it. Preemption and taint eviction commit on their own. Returns
+    /// the resourceVersion that webhooks or policies have seen; `None` if none has a rule for the request.
     ///
     /// # Errors
-    /// As [`WriteChain::delete`].
+    /// Same as [`WriteChain::delete`].
     pub fn admit_deletion<'a>(
         &'a self,
         request: &'a WriteRequest<'_>,
@@ -137,7 +140,7 @@ impl WriteChain {
     /// Deletes a pod if its disruption budgets allow that.
     ///
     /// # Errors
-    /// As [`WriteChain::delete`], and [`ApiError::Budget`].
+    /// Same as [`WriteChain::delete`], and [`ApiError::Budget`].
     pub fn evict<'a>(
         &'a self,
         user: &'a User,
@@ -147,10 +150,10 @@ impl WriteChain {
         Box::pin(self.evict_as(request, eviction, (EVICTION_REASON, EVICTION_MESSAGE)))
     }
 
-    /// Evicts a pod so that the data of its claims can change. If it has no controller, it is made again.
+    /// Evicts a pod so that the data of its PVCs can change. If it has no controller, it is recreated.
     ///
     /// # Errors
-    /// As [`WriteChain::evict`].
+    /// Same as [`WriteChain::evict`].
     pub fn evict_for_data(&self, eviction: EvictRequest) -> BoxFuture<'_, Result<DeleteResponse, ApiError>> {
         let why = (minipod_proto::claim_data::EVICTION_REASON, "the data of its claims is being moved or restored");
         Box::pin(self.evict_as(WriteRequest::by_controller(Operation::Create, Kind::Pod), eviction, why))

@@ -1,4 +1,4 @@
-//! Writes one event. Equal events are counted in one object.
+//! Stores a Kubernetes Event. Repetitions of the same event are counted in one object.
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::hash::fnv1a;
@@ -14,10 +14,11 @@ use crate::{events::PendingEvent, registry::UpdateDecision};
 const MESSAGE_LIMIT: usize = 1_024;
 
 impl WriteChain {
-    /// Writes an event at once. An event that may get lost belongs into the queue of the [`Recorder`](crate::events::Recorder).
+    /// Writes an event at once. An event that may get lost belongs in the queue of the
+    /// [`Recorder`](crate::events::Recorder).
     ///
     /// # Errors
-    /// When the store cannot be written.
+    /// When the datastore cannot be written.
     pub async fn store_event(&self, pending: &PendingEvent) -> Result<(), ApiError> {
         let report = &pending.report;
         let now = self.registry.now();

@@ -1,17 +1,18 @@
-//! The write chain. Every write takes the same way, whether it comes through gRPC, through Kubernetes' HTTP API or from
-//! a controller: it passes the [`steps`], and then the [`Registry`] commits it.
+//! The write chain, the API server's admission pipeline. Every write takes the same path, whether it comes through
+//! gRPC, through Kubernetes' HTTP API or from a controller: it passes the [`steps`], and then the [`Registry`] commits
+//! it.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `steps.rs` | the table of the steps: their order, and who skips which |
 //! | `run_steps.rs` | performs the steps |
-//! | `create.rs`, `update.rs`, `delete.rs` | run the steps, commit, and begin again after a conflict |
-//! | `missing.rs` | creates the object that a client's update has not found |
+//! | `create.rs`, `update.rs`, `delete.rs` | run the steps, commit, and retry after a conflict |
+//! | `create_on_update.rs` | creates the object that a client's update has not found |
 //! | `events.rs` | writes one event |
-//! | `helpers.rs` | changes the helpers of an existing pod |
+//! | `sidecars.rs` | changes the injected sidecars of an existing pod |
 //! | `pod_preview.rs` | shows a new pod to the mutating webhooks |
-//! | `own_objects.rs` | writes the objects that the server itself provides |
-//! | `tokens.rs` | issues the tokens of service accounts |
+//! | `built_in_objects.rs` | writes the objects that the server itself provides |
+//! | `tokens.rs` | issues the service account tokens |
 
 mod built_in_objects;
 mod create;
@@ -44,16 +45,16 @@ use crate::{
     request::{Origin, WriteRequest},
 };
 
-/// A write begins again for this long while other writers change its object. Clients do not retry a conflict if they
-/// have named no resourceVersion.
+/// How long a write is retried while other writers change its object. Clients that specified no resourceVersion do not
+/// retry a conflict themselves.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Gives pods their nodes. The crate minipod-apiserver-binding implements this.
+/// Binds pods to nodes. The crate minipod-apiserver-binding implements this.
 pub trait PodBinder: Send + Sync {
     /// Binds the pods of a `BindBatch` request. Returns one result for each item, in the order of the items.
     ///
     /// # Errors
-    /// When the request is invalid, or the store cannot be reached and nothing was written.
+    /// When the request is invalid, or the datastore cannot be reached and nothing was written.
     fn bind(&self, request: BindBatchRequest) -> BoxFuture<'_, Result<Vec<BindResult>, ApiError>>;
 
     /// Writes a new pod, which the chain has admitted, and binds it to the node that its spec names.
@@ -68,7 +69,7 @@ pub trait PodBinder: Send + Sync {
     ) -> BoxFuture<'a, Result<CreatedObject, ApiError>>;
 }
 
-/// The parts of the server that carry out writes.
+/// The entry point for writes: runs admission, and commits the result.
 #[expect(missing_docs, reason = "the types say what the fields are")]
 pub struct WriteChain {
     pub registry: Arc<Registry>,

@@ -1,6 +1,6 @@
 //! Shows a new pod to the mutating webhooks as Kubernetes does: with its priority, and without a status.
 //!
-//! The priority is taken back afterwards, so that a webhook can choose another class without having to correct it.
+//! The priority is reverted afterwards, so that a webhook can choose another class without having to correct it.
 
 use minipod_proto::v1::{Pod, PodStatus};
 
@@ -34,12 +34,12 @@ pub(super) struct PodPreview {
 impl PodPreview {
     pub async fn begin(registry: &Registry, pod: &mut Pod) -> PodPreview {
         let sent = Priority::of(pod);
-        // A webhook may correct a wrong class. If none does, the step after the webhooks refuses the pod.
+        // A webhook may correct an invalid class. If none does, the step after the webhooks refuses the pod.
         let _ = priority::resolve(registry, pod).await;
         PodPreview { sent, shown: Priority::of(pod), status: pod.status.take() }
     }
 
-    /// Takes back the changes, but keeps those of the webhooks.
+    /// Reverts the changes, but keeps those of the webhooks.
     pub fn end(self, pod: &mut Pod) {
         let PodPreview { sent, shown, status } = self;
         pod.status = status;

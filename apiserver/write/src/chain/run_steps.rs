@@ -1,6 +1,6 @@
-//! Performs the [`steps`] of a write.
+//! Runs the admission [`steps`] of a write, from defaulting to quota.
 //!
-//! A pod without a webhook, a policy or a quota waits for nothing here. The futures of the other steps are boxed, so
+//! For a pod without a webhook, a policy or a quota, no step has to wait. The futures of the other steps are boxed, so
 //! that they do not enlarge the future of every write.
 
 use minipod_api_types::{DecodedObject, Service};
@@ -29,15 +29,16 @@ use crate::{
     request::{Origin, WriteRequest},
 };
 
-/// A creation or an update on its way through the steps. After a conflict it takes that way again.
+/// The admission state of one create or update. After a conflict, the steps run again.
 pub(super) struct Admission<'a> {
     chain: &'a WriteChain,
     request: &'a WriteRequest<'a>,
     /// Whether a webhook or a policy has a rule for the request.
     pub has_admission_rules: bool,
-    /// For [`Origin::Trial`]: the pod before the steps, and the source of the only helper that they may change.
+    /// For [`Origin::Trial`]: the pod before the steps, and the source of the only injected sidecar that they may
+    /// change.
     pub trial: Option<(&'a Pod, &'a str)>,
-    /// Whether the caller judges the quotas itself.
+    /// Whether the caller checks the quotas itself.
     pub skips_quotas: bool,
     /// The object for which the quotas were charged, so that the next attempt is not charged again.
     charged: Option<Box<DecodedObject>>,
@@ -59,7 +60,7 @@ impl<'a> Admission<'a> {
     }
 
     /// Turns `new`, the object as it was sent, into the object to store. `old` is the stored object of an update. Both
-    /// have the request's version at first.
+    /// have the request's API version at first.
     pub async fn run_steps(&mut self, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
         let old = old.cloned().map(ObjectDraft::from);
         let mut draft = ObjectDraft::from(std::mem::take(new));
@@ -72,7 +73,8 @@ impl<'a> Admission<'a> {
         result
     }
 
-    /// The steps share the parsed content of both objects.
+    /// Runs the steps in order. Those up to [`Step::Prepare`], which build the object, are handled here. The drafts let
+    /// all steps share the parsed content of both objects.
     async fn run_steps_on_draft(&mut self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) -> Result<(), ApiError> {
         let Admission { chain, request, .. } = *self;
         let registry = &*chain.registry;
@@ -85,7 +87,8 @@ impl<'a> Admission<'a> {
             custom_version: request.resource.custom_schema(),
         };
 
-        // A webhook's patch goes through JSON, which lacks `spec.helpers`. The pod of a trial brings its own helpers.
+        // A webhook's patch goes through JSON, which lacks `spec.helpers`. The pod of a trial brings its own injected
+        // sidecars.
         let mut injected = match new.as_pod() {
             Some(pod) if request.origin == Origin::Trial && self.trial.is_none() => pod.spec().helpers.clone(),
             _ => Vec::new(),
@@ -306,13 +309,13 @@ impl<'a> Admission<'a> {
             return Ok(());
         }
 
-        // A name that is taken must cost nothing. The commit of a dry run reports it, after its other checks.
+        // A name that is taken must not be charged. The commit of a dry run reports it, after its other checks.
         let key = new.maybe_without_text().key();
         if old.is_none() && Box::pin(registry.read(kind, &key)).await?.is_some() {
             return if self.request.dry_run { Ok(()) } else { Err(ApiError::Exists { kind, key }) };
         }
 
-        // Of all documents, only a Service counts by its content.
+        // Of all JSON-encoded objects, only a Service counts by its content.
         let decoded = |object: &ObjectDraft| Box::new(object.to_decoded::<Service>());
         let stored = old.map(decoded);
         let new = decoded(new);
@@ -324,7 +327,7 @@ impl<'a> Admission<'a> {
     }
 }
 
-/// As in Kubernetes, `managedFields` alone never make an object too large for the store.
+/// As in Kubernetes, `managedFields` alone never make an object too large for the datastore.
 fn drop_owners_if_too_large(object: &mut Object) {
     if !object.meta().managed_fields_json.is_empty()
         && object.encoded_len() > OBJECT_LIMIT_BYTES

@@ -1,7 +1,7 @@
-//! Changes the helpers of an existing pod.
+//! Adds, replaces and removes the injected sidecars of an existing pod, for the Sidecar controller.
 //!
-//! Many policies look only at the creation of pods. So a new version passes the steps as the dry run of a new pod, the
-//! *trial*. A change that ends a version or returns to one needs no trial, so that no broken webhook can prevent it.
+//! Many policies check only pod creation. So a new sidecar version passes admission as the dry-run creation of a pod,
+//! called a *trial*. Removals and rollbacks need no trial, so that a broken webhook cannot block them.
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::pod::as_new;
@@ -27,10 +27,10 @@ use crate::{
 };
 
 impl WriteChain {
-    /// Performs a change, unless the pod has ended meanwhile. A dry run only asks admission.
+    /// Applies a change, unless the pod has terminated meanwhile. A dry run only runs admission.
     ///
     /// # Errors
-    /// When admission refuses a new version, the node or a disruption budget has no room, or the store fails.
+    /// When admission refuses a new version, the node or a disruption budget has no capacity, or the datastore fails.
     pub fn change_sidecar<'a>(
         &'a self,
         target: &'a ObjectRef,
@@ -106,7 +106,7 @@ impl WriteChain {
         Ok((new != *old).then_some(new))
     }
 
-    /// The refusal of a workload's new pod, if the revision of its helper is to blame.
+    /// The error with which admission rejects a workload's new pod, if the sidecar revision is to blame.
     pub fn try_template<'a>(&'a self, trial: &'a TemplateTrial) -> BoxFuture<'a, Option<String>> {
         Box::pin(async move {
             let refusal = blocker_of(&self.try_new_pod(&trial.with).await.err()?);
@@ -123,7 +123,8 @@ impl WriteChain {
         })
     }
 
-    /// The dry run of a new pod with the helpers that it has. Unlike a running pod, it takes all changes of admission.
+    /// Dry-runs the creation of a pod with the sidecars that it already has. Unlike for a running pod, all of
+    /// admission's changes apply.
     async fn try_new_pod(&self, pod: &Pod) -> Result<(), ApiError> {
         let request = trial_request();
         let mut object = Object::from(as_new(pod));
@@ -146,7 +147,7 @@ impl WriteChain {
             .ok_or_else(|| BlockerReason::Refused.because("admission has removed the helper"))
     }
 
-    /// Runs the steps of a creation. Of their changes, only those to the helper from `source` count.
+    /// Runs the steps of a creation. Of their changes, only those to the injected sidecar from `source` count.
     async fn trial(&self, pod: Pod, source: &str) -> Result<Object, ApiError> {
         let request = trial_request();
         let mut object = Object::from(pod.clone());
@@ -166,7 +167,7 @@ impl WriteChain {
         let old = Object::from(pod.clone());
         let new = Object::from(change.apply(pod, self.registry.now())?);
 
-        // Each attempt on a full node would take quota from the apps until the next count.
+        // Without this check, each attempt on a full node would use up quota until the next recount.
         self.registry.check_node_capacity(&old, &new).await.map_err(|error| blocker_of(&error))?;
 
         let old = old.into();

@@ -1,4 +1,5 @@
-//! The steps of a write: their order, the operations that have them, and the origins that skip them.
+//! The admission steps of the write chain: their order, the operations that they apply to, and the origins (senders)
+//! that skip them.
 
 use crate::request::{
     Operation::{self, Connect, Create, Delete, Update},
@@ -9,7 +10,7 @@ use crate::request::{
 /// A step of the chain. `run_steps.rs` has its code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Refuses a new object while the store is nearly full.
+    /// Refuses a new object while the datastore is nearly full.
     StoreSpace,
     /// Warns of the fields that minipod stores and does not act on.
     IneffectiveFields,
@@ -21,17 +22,17 @@ pub enum Step {
     FieldOwners,
     /// Gives a new Ingress the default class.
     IngressClass,
-    /// Gives a new pod the helpers of the Sidecars that select it.
+    /// Gives a new pod the injected sidecars of the Sidecars that select it.
     InjectSidecars,
     /// Gives a new pod the default tolerations and the token's volume, for the webhooks.
     EarlyAdditions,
     /// Lets the users' mutating policies and webhooks change the object.
     Mutation,
-    /// Gives a new claim the default class.
+    /// Gives a new PersistentVolumeClaim (PVC) the default class.
     StorageClass,
-    /// Gives a new pod or claim the defaults of the LimitRanges, and checks their bounds.
+    /// Gives a new pod or PVC the defaults of the LimitRanges, and checks their bounds.
     LimitDefaults,
-    /// Records what the steps have made of new helpers, and undoes every change of stored ones.
+    /// Records how the steps changed newly injected sidecars, and reverts any change to stored ones.
     KeepSidecars,
     /// Gives a new pod the priority of its class.
     Priority,
@@ -43,17 +44,18 @@ pub enum Step {
     Prepare,
     /// Checks the object by the rules of its kind.
     Validate,
-    /// Refuses a role or a binding that grants rights which the sender lacks, and external IPs without the right.
+    /// Refuses a role or a binding that grants permissions which the sender lacks, and external IPs without the
+    /// permission.
     Escalation,
     /// Refuses an admission policy or binding whose sender may not read its parameters.
     ParamPermissions,
-    /// Refuses the approval or the certificate of a request without the right on its signer.
+    /// Refuses the approval or the certificate of a request without the permission on its signer.
     Signers,
     /// Checks the addresses and ports of a Service, and chooses the missing ones.
     Addresses,
     /// Checks changed amounts against the LimitRanges.
     LimitBounds,
-    /// Refuses a larger claim, unless its class allows that.
+    /// Refuses a larger PVC, unless its class allows that.
     Expansion,
     /// Refuses a resize that the pod's node can never carry out.
     Resize,
@@ -61,9 +63,10 @@ pub enum Step {
     PodSecurity,
     /// Writes the warnings about the types in its expressions into the status of a ValidatingAdmissionPolicy.
     TypeChecking,
-    /// Marks an Ingress as written, and warns of all that the gateway cannot follow in it or in an IngressClass.
+    /// Marks an Ingress as written by a client, and warns about anything in it or in an IngressClass that the gateway
+    /// does not support.
     IngressAnnotations,
-    /// Warns of a misspelled annotation for sleep or for releases.
+    /// Warns about a misspelled sleep or rollout annotation.
     WorkloadAnnotations,
     /// Runs the ValidatingAdmissionPolicies.
     Policies,
@@ -90,7 +93,7 @@ const BOOTSTRAP: &[Origin] = &[Node, Server];
 const ALL_BUT_CLIENTS: &[Origin] = &[Controller, Bookkeeping, Trial, Node, Server];
 
 const STEPS: &[Row] = &[
-    // A node must be able to join a full cluster.
+    // A node must be able to join even if the datastore is full.
     Row { step: Step::StoreSpace, operations: &[Create], skipped_by: &[Node] },
     // Before the defaults, which drop one such field.
     Row { step: Step::IneffectiveFields, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
@@ -99,10 +102,10 @@ const STEPS: &[Row] = &[
     // Before the webhooks, as in Kubernetes: the sender does not own the fields that they add.
     Row { step: Step::FieldOwners, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::IngressClass, operations: &[Create], skipped_by: NOBODY },
-    // Before the webhooks, so that a helper gets the same changes in a new pod as in a running one.
+    // Before the webhooks, so that an injected sidecar gets the same changes in a new pod as in a running one.
     Row { step: Step::InjectSidecars, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::EarlyAdditions, operations: &[Create], skipped_by: &[Trial] },
-    // A webhook that puts an owner or a finalizer back would make its controller write without end.
+    // A webhook that puts an owner or a finalizer back would make its controller write endlessly.
     Row { step: Step::Mutation, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
     // After the webhooks, which may add containers, or choose the class and the account.
     Row { step: Step::StorageClass, operations: &[Create], skipped_by: NOBODY },
@@ -147,7 +150,7 @@ pub fn of(request: &WriteRequest) -> impl Iterator<Item = Step> + Send + use<> {
 mod tests {
     use super::*;
 
-    /// Most arms have a guard, so the match needs a wildcard, and the compiler misses no arm.
+    /// Most arms have a guard, so the matches need a wildcard, and the compiler cannot report a missing arm.
     #[test]
     fn each_step_has_an_arm() {
         let (_, code) = include_str!("run_steps.rs").split_once("async fn run_steps_on_draft").expect("the function");

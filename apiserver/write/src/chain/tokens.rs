@@ -1,4 +1,4 @@
-//! Issues the tokens of service accounts, for both APIs.
+//! Issues service account tokens (TokenRequest), for both gRPC and Kubernetes' HTTP API.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::WriteChain;
 use crate::request::{Operation, WriteRequest};
 
 impl WriteChain {
-    /// Makes a token of a service account for a user.
+    /// Creates a token of a service account for a user.
     ///
     /// # Errors
     /// When the request is invalid, one of its objects does not exist, or a webhook or a policy refuses it.
@@ -51,7 +51,7 @@ impl WriteChain {
         self.access.make_token(wanted).map_err(|status| ApiError::Relayed(Box::new(status)))
     }
 
-    /// The objects with which a token of a pod ends.
+    /// The objects that a pod's token is bound to.
     ///
     /// # Errors
     /// When the pod's service account does not exist, or is deleted.
@@ -70,7 +70,7 @@ impl WriteChain {
     async fn object_id(&self, kind: Kind, namespace: &str, name: &str, uid: &str) -> Result<ObjectId, ApiError> {
         let key = keys::object_key(kind, namespace, name)?;
 
-        // The store may have a new object in the place of a deleted one that the cache still shows.
+        // The datastore may have a new object in the place of a deleted one that the cache still shows.
         let entry = match self.registry.cache.get(kind, &key).filter(|entry| !entry.summary.is_terminating) {
             Some(entry) => Some(entry),
             None => self.registry.read(kind, &key).await?.map(Arc::new),
@@ -89,7 +89,7 @@ impl WriteChain {
     /// Checks that an object can get a new token.
     ///
     /// # Errors
-    /// When the deletion of the object has ended its tokens.
+    /// When the deletion of the object has invalidated its tokens.
     pub fn check_not_deleted(&self, kind: Kind, entry: &CachedObject) -> Result<(), ApiError> {
         if invalidates_tokens(&entry.object, self.registry.now()) {
             return Err(ApiError::Precondition(format!("{kind} {} was deleted, and gets no new tokens", entry.key)));

@@ -1,4 +1,5 @@
-//! Changes existing objects.
+//! The update path of the API server's write chain: runs the admission steps on the changed object, commits it, and
+//! retries after a conflict.
 
 use std::{
     borrow::Cow,
@@ -19,12 +20,12 @@ use crate::{
     request::WriteRequest,
 };
 
-/// Makes the new state of an object from the stored one.
+/// Creates the new state of an object from the stored one.
 type Edit<'a> = &'a (dyn Fn(&Object) -> Result<Object, ApiError> + Sync);
 
 impl WriteChain {
-    /// Changes an object, or the part of it that the request names. `edit` gets the stored object and returns the new
-    /// one. If the object changes meanwhile, `edit` is called again. All these objects have the request's version.
+    /// Changes an object, or the subresource that the request names. `edit` gets the stored object and returns the new
+    /// one. If the object changes meanwhile, `edit` is called again. All these objects have the request's API version.
     ///
     /// # Errors
     /// When the object does not exist, `edit` or a step fails, or the result of `edit` states another uid or
@@ -60,8 +61,9 @@ struct Update<'a> {
 }
 
 impl Update<'_> {
-    /// Saves the read of the store in the usual case. The cache may lag, and only a write detects that. So every other
-    /// result is `None` here, and no webhook or quota gets to see a cached state.
+    /// The fast path, which starts from the cached object and saves a datastore read. The cache may lag, and only a
+    /// write detects that. So any outcome other than a write returns `None`, and no webhook or quota sees a cached
+    /// state.
     async fn try_cached_state(&mut self) -> Result<Option<Object>, ApiError> {
         let cache = &self.chain.registry.cache;
         let kind = self.request.resource.kind();
@@ -77,7 +79,7 @@ impl Update<'_> {
 
         match self.admit(&cached).await {
             Ok(Some(new)) => self.commit(&cached, new).await,
-            // A conversion webhook or the store has failed, and a second attempt would wait as long again.
+            // A conversion webhook or the datastore has failed, and a second attempt would wait as long again.
             Err(error @ (ApiError::Refused { code: 500, .. } | ApiError::Store(_))) => Err(error),
             Ok(None) | Err(_) => Ok(None),
         }
@@ -130,7 +132,7 @@ impl Update<'_> {
         check_preconditions(&old, &new.meta().uid, &new.meta().resource_version)?;
         self.admission.run_steps(Some(&old), &mut new).await?;
 
-        // A resize that waits may fit by now, so its commit decides again.
+        // A deferred resize may fit by now, so its commit decides again.
         let is_needed =
             request.subresource == Subresource::Resize || !managed_fields::is_same_but_for_times(&stored.object, &new);
         Ok(is_needed.then_some(new))

@@ -24,7 +24,7 @@ const CONVERSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Checks a custom resource against the schema and the rules of its version. `old` is its stored state in that version.
 ///
 /// # Errors
-/// [`ApiError::Invalid`] with the problems, or a refusal if Go clients could not read the object.
+/// [`ApiError::Invalid`] with the problems, or a rejection if Go clients could not read the object.
 pub(crate) async fn validate_custom(
     custom: &CustomVersion,
     old: Option<&ObjectDraft>,
@@ -86,7 +86,7 @@ impl Extensions {
         });
     }
 
-    /// The names of the definitions in the group of the definition `name` that lack one of their names.
+    /// The names of the definitions in the group of the definition `name` that have a name conflict.
     pub fn waiting_definitions(&self, name: &str) -> Vec<String> {
         let waits = |entry: &Arc<CachedObject>| definition::waits_for_names(&entry.object.to_json());
         self.siblings(name).into_iter().filter(waits).map(|entry| entry.key.clone()).collect()
@@ -95,7 +95,7 @@ impl Extensions {
     /// The custom kind with this plural name in this group and version, if there is one.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// When the datastore cannot be read.
     pub async fn custom_version(&self, api_version: &str, plural: &str) -> Result<Option<CustomVersion>, ApiError> {
         let Some((group, _)) = api_version.split_once('/').filter(|(group, _)| Kind::is_custom_group(group)) else {
             return Ok(None);
@@ -141,10 +141,10 @@ impl Extensions {
         Err(ApiError::Refused { code: 405, message })
     }
 
-    /// As [`Extensions::convert`], for one object. If `to` is `None`, the object is returned unchanged.
+    /// Same as [`Extensions::convert`], for one object. If `to` is `None`, the object is returned unchanged.
     ///
     /// # Errors
-    /// As [`Extensions::convert`].
+    /// Same as [`Extensions::convert`].
     pub async fn convert_one(&self, to: Option<&CustomVersion>, mut object: Object) -> Result<Object, ApiError> {
         if let Some(to) = to {
             self.convert(to, std::slice::from_mut(&mut object)).await?;
@@ -152,7 +152,7 @@ impl Extensions {
         Ok(object)
     }
 
-    /// As [`Extensions::convert`]. An object that has the version already is not parsed again.
+    /// Same as [`Extensions::convert`]. An object that has the version already is not parsed again.
     pub(crate) async fn convert_draft(&self, to: &CustomVersion, object: &mut ObjectDraft) -> Result<(), ApiError> {
         let version = to.version();
         if object.maybe_without_text().as_document().is_some_and(|own| own.api_version == version.api_version) {
@@ -163,7 +163,7 @@ impl Extensions {
         Ok(())
     }
 
-    /// Converts custom resources to the version `to`. Each object first gets the defaults of its present version. After
+    /// Converts custom resources to the version `to`. Each object first gets the defaults of its current version. After
     /// the conversion it loses the fields that the new version lacks.
     ///
     /// # Errors
@@ -227,7 +227,7 @@ impl Extensions {
         let api_version = format!("apiextensions.k8s.io/{}", converter.review_version);
         let mut config = WebhookClientConfig::default();
 
-        // A wrong value lets the call fail.
+        // An invalid value lets the call fail.
         config.read(converter.client_config.clone(), &mut Vec::new());
         let response =
             self.send_review(&config, (&api_version, "ConversionReview"), request, CONVERSION_TIMEOUT).await?;

@@ -6,14 +6,14 @@
 //! | `mutation.rs` | lets mutating policies and webhooks change an object, in their order |
 //! | `webhook_rules.rs` | decides which webhooks get a request |
 //! | `webhooks.rs` | calls these webhooks |
-//! | `webhook_call.rs` | sends one review, and checks that the answer belongs to it |
+//! | `webhook_call.rs` | sends one review, and checks that the response belongs to it |
 //! | `webhook_response.rs` | reads the response of a webhook |
 //! | `webhook_metrics.rs` | counts and times these calls |
 //! | `review.rs` | describes a write for webhooks and policies |
 //! | `policies.rs` | finds the policies of a request and their parameters, and runs the validating ones |
 //! | `mutating_policies.rs` | runs the mutating ones |
 //! | `policy_budget.rs` | limits the work of policies for one write |
-//! | `param_rights.rs` | checks that the author of a policy may read its parameters |
+//! | `param_permissions.rs` | checks that the author of a policy may read its parameters |
 //! | `type_checking.rs` | checks the types in the expressions of a policy |
 //! | `scale.rs` | shows an object as a `Scale` |
 
@@ -80,12 +80,12 @@ pub struct Extensions {
     webhook_metrics: webhook_metrics::WebhookMetrics,
     mutating: Parsed<Vec<Arc<Webhook>>>,
     validating: Parsed<Vec<Arc<Webhook>>>,
-    /// Whether the cache has caught up with the store since this server started.
+    /// Whether the cache has caught up with the datastore since this server started.
     are_loaded: AtomicBool,
 }
 
 impl Extensions {
-    /// Makes the extensions. Reviews reach their webhooks through `sender`.
+    /// Creates the extensions. Reviews reach their webhooks through `sender`.
     pub fn new(
         registry: Arc<Registry>,
         sender: Arc<dyn WebhookSender>,
@@ -110,7 +110,7 @@ impl Extensions {
     /// would lack the custom kinds, and writes would pass no webhook.
     ///
     /// # Errors
-    /// When the store does not answer, or the cache does not catch up in time.
+    /// When the datastore does not answer, or the cache does not catch up in time.
     pub async fn until_loaded(&self) -> Result<(), ApiError> {
         if !self.are_loaded.load(Ordering::Acquire) {
             Box::pin(self.registry.catch_up()).await?;

@@ -163,7 +163,7 @@ impl Extensions {
     }
 }
 
-/// Whether the budget has room for a further run. If not, the policy fails. The log gets only the first such failure.
+/// Whether the budget allows another run. If not, the policy fails. The log gets only the first such failure.
 fn may_run(
     bound: &Bound,
     request: &WriteRequest,
@@ -178,8 +178,8 @@ fn may_run(
     Ok(false)
 }
 
-/// Refuses the request because of an error of a policy, unless its `failurePolicy` is `Ignore`. `reason` is the word
-/// that Kubernetes has for this error. Its code is always 403.
+/// Refuses the request because of an error of a policy, unless its `failurePolicy` is `Ignore`. `reason` is the status
+/// reason that Kubernetes has for this error. Its code is always 403.
 fn fail(bound: &Bound, request: &WriteRequest, object: &ObjectDraft, reason: &str, why: &str) -> Result<(), ApiError> {
     let policy = &bound.policy.name;
     let binding = &bound.binding.name;
@@ -240,7 +240,7 @@ fn patched(
     changed_object(request, object, resource.clone(), shown, &review.added, json).map_err(failed)
 }
 
-/// The values of a wrong type in an object, and its unknown fields if `with_unknown` is set.
+/// The values of the wrong type in an object, and its unknown fields if `with_unknown` is set.
 fn schema_violations(resource: &ApiResource, json: &Json, with_unknown: bool) -> Vec<Problem> {
     let mut problems = match resource.built_in_schema() {
         Some(schema) => decodable::problems(schema, json),

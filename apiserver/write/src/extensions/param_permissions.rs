@@ -1,5 +1,5 @@
-//! Refuses a policy or binding whose author may not read its parameters. A mutation can copy a parameter, such as a
-//! Secret, into any object. A validation can show it in its message.
+//! Refuses an admission policy or binding whose author may not read its parameters. A mutation can copy a parameter,
+//! such as a Secret, into any object. A validation can show it in its message.
 
 use minipod_api_types::{
     MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind, ParamRef, ValidatingAdmissionPolicy,
@@ -15,7 +15,7 @@ use super::Extensions;
 
 impl Extensions {
     /// Checks a valid policy or binding, and accepts all other kinds. `old` is the stored object of an update. An
-    /// update that keeps the parameters needs no right.
+    /// update that keeps the parameters needs no permission.
     pub(crate) fn check_param_permissions(
         &self,
         user: &User,
@@ -59,7 +59,8 @@ impl Extensions {
         Some(Permission { namespace: reference.namespace, name: reference.name, ..permission })
     }
 
-    /// The right on all objects of a kind. If the kind is not known yet, the right on all kinds that it may become.
+    /// The permission on all objects of a kind. If the kind is not known yet, the permission on all kinds that it may
+    /// become.
     fn permission_on(&self, verb: &'static str, wanted: Option<&ParamKind>) -> Permission {
         let Some(wanted) = wanted else { return Permission::new(verb, "*", "*") };
         let group = wanted.api_version.split_once('/').unwrap_or_default().0;

@@ -1,5 +1,5 @@
-//! Finds the policies of a request and their parameters, and carries out the verdict of the validating ones. The crate
-//! minipod-apiserver-policies makes the decisions.
+//! Finds the admission policies that match a request and their parameters, and carries out the verdict of the
+//! validating ones. The crate minipod-apiserver-policies makes the decisions.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(super) trait PolicySpec: Sized {
 
     fn kind_of_params(&self) -> Option<&ParamKind>;
 
-    /// Whether a stored policy or binding has its effect.
+    /// Whether a stored policy or binding is in effect.
     fn is_in_effect(meta: &ObjectMeta) -> bool;
 }
 
@@ -133,7 +133,7 @@ impl<Spec> BoundPolicy<Spec> {
     }
 }
 
-/// Everything that the expressions of one binding read, but for the namespace.
+/// Everything that the expressions of one binding read, except for the namespace.
 struct Evaluation {
     bound: BoundPolicy,
     request: Arc<Json>,
@@ -281,7 +281,7 @@ impl Extensions {
         Ok(objects)
     }
 
-    /// Answers the questions that an expression asks with `authorizer`.
+    /// Performs the checks of the CEL variable `authorizer`.
     pub(super) fn authorizer(&self, caller: &User) -> impl Fn(&AccessRequest) -> Decision + Send + Sync + use<> {
         let access = Arc::clone(&self.access);
         let caller = caller.clone();

@@ -1,5 +1,6 @@
-//! Limits the work of the policies for one write. The limit of a single expression is not enough, because a policy runs
-//! once for each binding and parameter. The mutating policies share one budget, and the validating policies another.
+//! Limits the work of admission policies for one write. The limit of a single expression is not enough, because a
+//! policy runs once for each binding and parameter. The mutating policies share one budget, and the validating policies
+//! another.
 
 use std::time::Duration;
 

@@ -141,7 +141,7 @@ impl Extensions {
     }
 }
 
-/// The refusal of a request about the object `name`, in Kubernetes' form.
+/// The rejection of a request about the object `name`, in Kubernetes' form.
 pub(super) fn forbidden(request: &WriteRequest, name: &str, code: u16, reason: &str, why: &str) -> ApiError {
     let group = request.resource.group();
     let plural = request.resource.plural();
@@ -194,7 +194,7 @@ fn group_version_resource(resource: &ApiResource) -> Json {
     json!({"group": resource.group(), "version": resource.version(), "resource": resource.plural()})
 }
 
-/// Removes the members that Go leaves out: null, the empty text and the empty map.
+/// Removes the members that Go leaves out: null, the empty string and the empty map.
 pub(super) fn without_unset(mut json: Json) -> Json {
     if let Some(fields) = json.as_object_mut() {
         fields.retain(|_, value| !value.is_null() && value != "" && *value != json!({}));

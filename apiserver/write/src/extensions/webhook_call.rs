@@ -1,4 +1,4 @@
-//! Sends a review to an admission webhook or a conversion webhook, and checks that the answer belongs to it.
+//! Sends a review to an admission webhook or a conversion webhook, and checks that the response belongs to it.
 
 use std::{error::Error, time::Duration};
 
@@ -8,15 +8,15 @@ use serde_json::{Value as Json, json};
 
 use super::Extensions;
 
-/// The reason why a webhook has given no answer.
+/// The reason why a webhook has given no response.
 pub type SendError = Box<dyn Error + Send + Sync>;
 
 /// The HTTP client for webhooks. The crate minipod-apiserver-outbound implements it.
 pub trait WebhookSender: Send + Sync {
-    /// Posts JSON text to a webhook, and reads its answer. `url` is the one that `config` stands for.
+    /// Posts JSON text to a webhook, and reads its response. `url` is the one that `config` stands for.
     ///
     /// # Errors
-    /// When the webhook cannot be reached, or its answer is no success with JSON.
+    /// When the webhook cannot be reached, or its response is not a success with JSON.
     fn post<'a>(
         &'a self,
         config: &'a WebhookClientConfig,
@@ -26,7 +26,7 @@ pub trait WebhookSender: Send + Sync {
 }
 
 impl Extensions {
-    /// Returns the field `response` of the webhook's answer.
+    /// Returns the field `response` of the webhook's response.
     pub(super) async fn send_review(
         &self,
         config: &WebhookClientConfig,
@@ -39,7 +39,7 @@ impl Extensions {
         let review = json!({"apiVersion": api_version, "kind": kind, "request": request}).to_string();
         let url = config.url.clone().unwrap_or_else(|| url_of(config.service()));
 
-        // Kubernetes adds the timeout to the URL, and programs look for that form in the error. The call itself has no
+        // Kubernetes adds the timeout to the URL, and clients look for that form in the error. The call itself has no
         // query, because webhooks that were written for minipod may compare their whole path.
         let Ok(reply) = tokio::time::timeout(timeout, self.sender.post(config, &url, review)).await else {
             let seconds = timeout.as_secs();

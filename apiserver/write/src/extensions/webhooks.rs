@@ -1,4 +1,4 @@
-//! Calls admission webhooks, and carries out their answers.
+//! Calls admission webhooks, and carries out their responses.
 
 use std::{sync::Arc, time::Instant};
 
@@ -54,7 +54,7 @@ impl Extensions {
         Ok(MutationOutcome::Changed)
     }
 
-    /// Asks the mutating webhooks about a request that has no object to change, such as a deletion.
+    /// Calls the mutating webhooks for a request that has no object to change, such as a deletion.
     pub(crate) async fn call_mutating_webhooks(
         &self,
         request: &WriteRequest<'_>,
@@ -63,7 +63,7 @@ impl Extensions {
         self.call_all(&self.webhooks_for(MUTATING, request), request, payload).await
     }
 
-    /// Asks all validating webhooks at the same time.
+    /// Calls all validating webhooks concurrently.
     pub(crate) async fn call_validating_webhooks(
         &self,
         request: &WriteRequest<'_>,

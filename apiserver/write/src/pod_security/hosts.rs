@@ -1,4 +1,5 @@
-//! The rule against `host` in probes and lifecycle hooks. The node makes these calls, so they pass all NetworkPolicies.
+//! The Pod Security rule against `host` in probes and lifecycle hooks. The node makes these calls, so they bypass all
+//! NetworkPolicies.
 
 use std::collections::BTreeSet;
 

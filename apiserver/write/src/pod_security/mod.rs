@@ -96,8 +96,8 @@ fn decide_without(policy: &Policy, pod: &Pod, spared: Option<&str>) -> PodSecuri
     PodSecurityDecision { refuse, warnings, audit: would(policy.audit) }
 }
 
-/// As [`decide`], but it does not refuse the pod for calls to other hosts that are all in `stored`. The rule against
-/// such calls is newer than some stored pods and workloads, and must not stop their updates or their next pods.
+/// Same as [`decide`], but it does not refuse the pod for calls to other hosts that are all in `stored`. The rule
+/// against such calls is newer than some stored pods and workloads, and must not stop their updates or their next pods.
 #[must_use]
 pub fn decide_with_stored(policy: &Policy, pod: &Pod, stored: &BTreeSet<HostCall>) -> PodSecurityDecision {
     decide_without(policy, pod, host_calls(pod.spec()).is_subset(stored).then_some(hosts::REASON))
@@ -147,8 +147,8 @@ pub fn warn_of_existing<'a>(enforced: Standard, pods: impl Iterator<Item = &'a P
 }
 
 /// Whether a change of a pod must be checked against the policy. That is so if the change brings a new image or a new
-/// debug container. Kubernetes allows all other changes, so that existing pods can still be changed after a policy has
-/// become stricter.
+/// ephemeral container. Kubernetes allows all other changes, so that existing pods can still be changed after a policy
+/// has become stricter.
 #[must_use]
 pub fn is_significant(old: &PodSpec, new: &PodSpec) -> bool {
     let known: BTreeSet<(&str, &str)> = containers(old).map(|container| (container.name, container.image)).collect();

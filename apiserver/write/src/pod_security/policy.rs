@@ -41,7 +41,7 @@ impl fmt::Display for Level {
 /// The version of Kubernetes whose rules apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// The newest rules that this program has.
+    /// The newest rules that this binary has.
     Latest,
     /// The rules of version 1.N.
     Minor(u32),

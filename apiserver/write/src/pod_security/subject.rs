@@ -1,4 +1,4 @@
-//! A pod as the rules of the Pod Security Standards see it, and helpers that format violations as Kubernetes does.
+//! A pod as the rules of the Pod Security Standards see it, and functions that format violations as Kubernetes does.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Whether the pod has a user namespace, and the version takes that into account. The root of such a pod has no
-    /// rights on the node.
+    /// privileges on the node.
     pub(super) fn is_relaxed(&self) -> bool {
         self.minor >= OWN_USERS_SINCE && self.spec.has_own_users()
     }
@@ -42,7 +42,7 @@ pub(super) struct Container<'a> {
     pub(super) lifecycle: Option<&'a Lifecycle>,
 }
 
-/// All containers of a pod: init containers, app containers and debug containers, in this order.
+/// All containers of a pod: init containers, app containers and ephemeral containers, in this order.
 pub(super) fn containers(spec: &PodSpec) -> impl Iterator<Item = Container<'_>> {
     let debug = spec.ephemeral_containers.iter().map(|container| Container {
         name: &container.name,

@@ -1,8 +1,8 @@
-//! Reserves the cluster IPs and the node ports of Services in the store.
+//! Reserves the cluster IPs and the node ports of Services in the datastore.
 //!
-//! Each address has a key of its own in the store. The transaction that writes a Service also writes the keys of the
-//! Service's new addresses, and fails if one of them exists. So no two Services get the same address, and no address is
-//! leaked.
+//! Each address has a key of its own in the datastore. The transaction that writes a Service also writes the keys of
+//! the Service's new addresses, and fails if one of them exists. So no two Services get the same address, and no
+//! address is leaked.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -22,7 +22,7 @@ pub const API_SERVICE: &str = "default/kubernetes";
 pub(crate) const NODE_PORTS: Range<u32> = 30_000..32_768;
 
 /// The addresses that a Service has: its cluster IP, and the numbers of its node ports. Earlier releases stored a
-/// `healthCheckNodePort` without a key, so that port counts only in a Service with the mark.
+/// `healthCheckNodePort` without a key, so that port counts only in a Service with the activation marker.
 pub(crate) fn addresses_of(service: &ObjectMeta, spec: &ServiceSpec) -> BTreeSet<String> {
     let health_port = service_traffic::has_traffic_marker(service).then_some(spec.health_check_node_port);
     let ports = spec.ports.iter().map(|port| port.node_port).chain(health_port).filter(|number| *number > 0);
@@ -30,7 +30,7 @@ pub(crate) fn addresses_of(service: &ObjectMeta, spec: &ServiceSpec) -> BTreeSet
     ports.map(|number| number.to_string()).chain(cluster_ip).collect()
 }
 
-/// As [`addresses_of`]; empty without a Service.
+/// Same as [`addresses_of`]; empty without a Service.
 pub(crate) fn addresses_of_stored(service: Option<&CachedObject>) -> BTreeSet<String> {
     let addresses = |entry: &CachedObject| Some(addresses_of(entry.object.meta(), &entry.typed::<Service>()?.spec));
     service.and_then(addresses).unwrap_or_default()

@@ -1,8 +1,8 @@
-//! Creates, changes and deletes one object in the store.
+//! Creates, changes and deletes one object in the datastore.
 //!
 //! Each write is a transaction with *guards*: it fails if a guarded key has changed since it was read, and is then
-//! tried again with the new state. A node's *ledger* is the store's record of its allocatable and used resources. If a
-//! write of a pod or node affects a ledger, the same transaction updates the ledger.
+//! tried again with the new state. A node's *ledger* is the datastore's record of its allocatable and used resources.
+//! If a write of a pod or node affects a ledger, the same transaction updates the ledger.
 
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
@@ -28,7 +28,7 @@ const CUSTOM_LIMIT_BYTES: usize = 1_500_000;
 /// A change of a node's ledger.
 #[derive(Debug)]
 enum LedgerChange {
-    /// A pod on the node ends.
+    /// A pod on the node terminates or is removed.
     Release(Charge),
     /// A pod is created on the node.
     Take(Charge),
@@ -69,12 +69,12 @@ impl Transaction {
 }
 
 impl Registry {
-    /// Changes an object: `decide` gets its present state, and the result is written. If the object has changed
+    /// Changes an object: `decide` gets its current state, and the result is written. If the object has changed
     /// meanwhile, `decide` is called again. The write passes no step of the write chain: no defaults, validation,
     /// webhooks or quotas. `docs/design/api.md` lists the writes that may do this.
     ///
     /// # Errors
-    /// The error of `decide` for the state in the store, and errors of the store.
+    /// The error of `decide` for the state in the datastore, and errors of the datastore.
     pub async fn modify_without_admission<F>(&self, kind: Kind, key: &str, decide: F) -> Result<WriteResult, ApiError>
     where
         F: FnMut(&Object) -> Result<UpdateDecision, ApiError>,
@@ -82,11 +82,11 @@ impl Registry {
         self.modify_without_admission_while(kind, key, None, decide).await
     }
 
-    /// As [`Registry::modify_without_admission`], but writes only while the key of `guard` is unchanged. Otherwise it
-    /// returns [`ApiError::Overtaken`].
+    /// Same as [`Registry::modify_without_admission`], but writes only while the key of `guard` is unchanged. Otherwise
+    /// it returns [`ApiError::Overtaken`].
     ///
     /// # Errors
-    /// As [`Registry::modify_without_admission`].
+    /// Same as [`Registry::modify_without_admission`].
     pub async fn modify_without_admission_while<F>(
         &self,
         kind: Kind,
@@ -102,15 +102,15 @@ impl Registry {
         let mut ledger_hint = None;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         for attempt in 0..MAX_WRITE_ATTEMPTS {
-            // The cache may be behind the store.
+            // The cache may be behind the datastore.
             let is_cached = attempt == 0 && known.is_some();
             let entry = match known.take() {
                 Some(entry) => entry,
                 None => Arc::new(self.read(kind, key).await?.ok_or_else(missing)?),
             };
             let decision = match decide(&entry.object) {
-                // These results write nothing, so no guard would detect a stale cache. Decide again with the store's
-                // state.
+                // These results write nothing, so no guard would detect a stale cache. Decide again with the
+                // datastore's state.
                 Ok(UpdateDecision::Keep) | Err(_) if is_cached => continue,
                 decision => decision?,
             };
@@ -200,7 +200,7 @@ impl Registry {
         let uid = object.meta().uid.clone();
 
         // A node, or a pod that names its node, changes a ledger, and each attempt needs its decoded form. Any other
-        // object is handed to the cache, which then need not decode it when the store reports the write.
+        // object is handed to the cache, which then need not decode it when the datastore reports the write.
         let (object_with_ledger, note) = match ledger_change(None, Some(&object))? {
             Some(_) => (Some(object), None),
             None => {
@@ -267,8 +267,8 @@ impl Registry {
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
-    /// Makes one attempt to write an object. After a conflict, [`CommitOutcome::Conflict`] lists the current values in the
-    /// order of the guards: the object, `extra`, the ledger.
+    /// Makes one attempt to write an object. After a conflict, [`CommitOutcome::Conflict`] lists the current values in
+    /// the order of the guards: the object, `extra`, the ledger.
     async fn write(
         &self,
         kind: Kind,
@@ -344,7 +344,7 @@ impl Registry {
         apply_ledger_change(&node, self.ledger(&node, None).await?.0.as_deref(), change).map(drop)
     }
 
-    /// A node's ledger and its revision (0: there is none), from the hint, the cache or the store. `hint` is the
+    /// A node's ledger and its revision (0: there is none), from the hint, the cache or the datastore. `hint` is the
     /// ledger's item that the last failed transaction has returned; `Some(None)`: the ledger does not exist.
     async fn ledger(&self, node: &str, hint: Option<Option<Item>>) -> Result<(Option<Arc<Ledger>>, i64), ApiError> {
         let known = match hint {
@@ -379,7 +379,7 @@ pub(crate) fn set_resource_version(object: &mut Object, revision: i64) {
     }
 }
 
-/// Encodes an object for the store, without its resourceVersion, which is the revision of its key.
+/// Encodes an object for the datastore, without its resourceVersion, which is the revision of its key.
 pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiError> {
     let mut bare = Cow::Borrowed(object);
     if !object.meta().resource_version.is_empty()
@@ -441,7 +441,7 @@ fn is_same_for_ledger(old: Option<&Object>, new: Option<&Object>) -> bool {
 /// already, so it needs no check.
 fn grants_resources(old: Option<&Object>, new: Option<&Object>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return false };
-    // Nothing may prevent the end of a helper, or the return to a version that the pod still has.
+    // Nothing may prevent the removal of an injected sidecar, or a rollback to a version that the pod still has.
     if let Some((old, new)) =
         old.as_pod().zip(new.as_pod()).filter(|(old, new)| old.spec().helpers != new.spec().helpers)
     {

@@ -38,7 +38,7 @@ pub struct DeleteOptions {
 }
 
 impl Registry {
-    /// Removes an object, or marks it for deletion if something else must end first.
+    /// Removes an object, or marks it for deletion if finalizers or cleanup are pending.
     ///
     /// # Errors
     /// When the object does not exist, or does not have the uid and resourceVersion of the request.
@@ -70,7 +70,7 @@ impl Registry {
     /// Removes a pod whose node was deleted. If the node exists again, the pod stays.
     ///
     /// # Errors
-    /// When the store cannot be read or written.
+    /// When the datastore cannot be read or written.
     pub async fn remove_without_node(&self, pod: &CachedObject) -> Result<(), ApiError> {
         let now = self.now();
         let result = self
@@ -85,14 +85,14 @@ impl Registry {
         ignore_not_found(result)
     }
 
-    /// As [`Registry::modify_without_admission`], for the deletion of an object. The second argument of `decide` says
-    /// whether the object is a pod whose node does not exist, so that no agent will stop it.
+    /// Same as [`Registry::modify_without_admission`], for the deletion of an object. The second argument of `decide`
+    /// says whether the object is a pod whose node does not exist, so that no agent will stop it.
     ///
-    /// A lagging cache may lack a node that exists. So this call confirms the absence in the store, and the write fails
-    /// if the node exists by then.
+    /// A lagging cache may lack a node that exists. So this call confirms the absence in the datastore, and the write
+    /// fails if the node exists by then.
     ///
     /// # Errors
-    /// As [`Registry::modify_without_admission`].
+    /// Same as [`Registry::modify_without_admission`].
     pub(super) async fn modify_for_deletion<F>(
         &self,
         kind: Kind,
@@ -209,9 +209,9 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<U
     Ok(decision)
 }
 
-/// Decides to remove a pod without waiting for its node. If a finalizer keeps the pod, a pod that has not ended gets
-/// the phase `Failed`, so that its owner can count it. `disruption` is the message of the `DisruptionTarget` condition,
-/// if something outside the pod has caused its end.
+/// Decides to remove a pod without waiting for its node. If a finalizer keeps the pod, a pod that has not terminated
+/// gets the phase `Failed`, so that its owner can count it. `disruption` is the message of the `DisruptionTarget`
+/// condition, if something outside the pod has caused its termination.
 pub fn force_remove(object: &Object, disruption: Option<&str>, now: Time) -> UpdateDecision {
     if object.meta().finalizers.is_empty() {
         return UpdateDecision::Delete;

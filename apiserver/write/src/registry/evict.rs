@@ -4,8 +4,8 @@
 //! A budget (PodDisruptionBudget) allows a number of evictions at a time. An eviction sets the pod's
 //! `deletionTimestamp` and updates the budget's status in one transaction, which fails if the pod or the budget has
 //! changed since it was read. So two concurrent evictions never exceed the budget, even at different API servers: the
-//! second transaction fails, and its next attempt sees that one more pod is terminating. The release of a helper
-//! takes from a budget in the same way.
+//! second transaction fails, and its next attempt sees that one more pod is terminating. The rollout of an injected
+//! sidecar consumes a budget in the same way.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ impl Registry {
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
         let decide = |pod: &Object, budgets: &[BudgetWithCounts]| {
             check_preconditions(pod, &request.uid, &request.resource_version)?;
-            // The cache has caught up with the store, so a node that it does not have does not exist.
+            // The cache has caught up with the datastore, so a node that it does not have does not exist.
             let grace = if self.unknown_node(pod).is_some() { Some(0) } else { request.grace_period_seconds };
             decide(pod, budgets, grace, why, self.now())
         };
@@ -182,7 +182,7 @@ impl Registry {
     }
 }
 
-/// As [`delete::decide`], for a pod. A pod that is marked gets the condition `DisruptionTarget`, with `why` as its
+/// Same as [`delete::decide`], for a pod. A pod that is marked gets the condition `DisruptionTarget`, with `why` as its
 /// reason and message.
 pub(super) fn delete_with_reason(
     pod: &Object,
@@ -211,14 +211,14 @@ fn decide(
     Ok(Disruption { charge: charge(pod, budgets, now)?, decision: delete_with_reason(object, grace, why, now)? })
 }
 
-/// Asks the budgets of a pod's namespace for one disruption.
+/// Charges one disruption to the budgets of a pod's namespace.
 fn charge(pod: &Pod, budgets: &[BudgetWithCounts], now: Time) -> Result<Charge, ApiError> {
     let mut budget_revisions = Vec::new();
     let mut budget_updates = Vec::new();
     let mut refusals = Vec::new();
     for (entry, pods) in budgets.iter().filter(|_| !disruption::goes_freely(pod)) {
         let Some(budget) = entry.object.as_budget() else { continue };
-        // A budget with an invalid selector is skipped. Validation normally keeps such a budget out of the store.
+        // A budget with an invalid selector is skipped. Validation normally keeps such a budget out of the datastore.
         if !Scope::of(budget).is_ok_and(|scope| scope.has(pod)) {
             continue;
         }

@@ -12,14 +12,15 @@ use minipod_proto::{Kind, names, v1::ListRequest};
 
 use super::Registry;
 
-/// Number of objects in one read of the store, for the later pages of a list.
+/// Number of objects in one datastore read, for the later pages of a list.
 const READ_AT_ONCE: i64 = 500;
 
 impl Registry {
     /// One page of a list, with at most `max_bytes`. It ignores the kind, the namespace and the selectors of `request`.
     ///
     /// # Errors
-    /// When the request is invalid, the store cannot be read, or the store does not keep the list's revision any more.
+    /// When the request is invalid, the datastore cannot be read, or the datastore does not keep the list's revision
+    /// any more.
     pub async fn list_page(
         &self,
         kind: Kind,
@@ -58,8 +59,8 @@ impl Registry {
         Ok(EncodedList { remaining, ..page.finish(kind, revision) })
     }
 
-    /// Makes the page for a continue token. The first page came from the cache. Later pages come from the store, at the
-    /// revision of the first page.
+    /// Creates the page for a continue token. The first page came from the cache. Later pages come from the datastore,
+    /// at the revision of the first page.
     async fn later_page(
         &self,
         kind: Kind,
@@ -122,13 +123,13 @@ impl Registry {
         if revision == 0 {
             self.catch_up().await?;
         } else {
-            // Wait until the cache has loaded the store for the first time. Before that, it would refuse a watch that
-            // it can serve a moment later.
+            // Wait until the cache has loaded the datastore for the first time. Before that, it would refuse a watch
+            // that it can serve a moment later.
             self.cache.wait_for_revision(1).await?;
             if self.cache.revision() < revision {
                 let now = self.storage.revision().await?;
-                // If the client's revision is later than that of the store, it comes from a store that was lost. A
-                // watch on the present store would be silent until the store reaches that revision.
+                // If the client's revision is later than that of the datastore, it comes from a datastore that was
+                // lost. A watch on the current datastore would be silent until the datastore reaches that revision.
                 if now < revision {
                     return Err(ApiError::Expired(format!(
                         "the store is at revision {now}, not at {revision}; list again"

@@ -1,5 +1,5 @@
-//! Removes pods from nodes that are lost (silent for too long) or tainted. Each call makes one attempt. If the pod or a
-//! key in the caller's guards has changed meanwhile, the call writes nothing and returns [`UpdateDecision::Keep`].
+//! Removes pods from nodes that are lost (unreachable for too long) or tainted. Each call makes one attempt. If the pod
+//! or a key in the caller's guards has changed meanwhile, the call writes nothing and returns [`UpdateDecision::Keep`].
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ impl Registry {
     }
 }
 
-/// Whether a pod was evicted so that its data can move, and no controller would make it again.
+/// Whether a pod was evicted so that its data can move, and no controller would recreate it.
 pub fn returns_after_eviction(pod: &Pod) -> bool {
     let is_for_data =
         pod.condition(DISRUPTION_TARGET).is_some_and(|condition| condition.reason == claim_data::EVICTION_REASON);
@@ -89,7 +89,7 @@ pub fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
     let mut pod = kinds::pod::as_new(old);
     pod.meta_mut().traceparent = span.traceparent();
 
-    // The pod keeps the helpers that admission has seen. Their controller brings them up to date.
+    // The pod keeps the injected sidecars that admission has seen. Their controller brings them up to date.
     pod.spec_mut().helpers.retain(|helper| helper.role() == Role::Current);
     for helper in &mut pod.spec_mut().helpers {
         helper.earlier_restarts = 0;

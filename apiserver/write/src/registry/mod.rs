@@ -1,13 +1,12 @@
-//! Reads objects, and commits writes: it stores an object only if that has not changed meanwhile (compare-and-swap).
-//! The registry validates nothing. [`crate::chain`] does that, and only facts that the cluster has observed, such as a
-//! node's report, come here directly.
+//! The registry reads objects from the datastore, and commits writes with compare-and-swap. It validates nothing:
+//! [`crate::chain`] does that, and only observed state, such as a node's status report, comes here directly.
 //!
-//! The caller passes a function that looks at the current state of an object and decides what happens to it
-//! ([`UpdateDecision`]). [`commit`] writes the result. The same transaction updates the affected *ledger*, the record of a
-//! node's allocatable and used resources. If the object has changed meanwhile, the function decides again. The first
-//! attempt uses the state in the cache, which may lag. So if that attempt returns an error or [`UpdateDecision::Keep`], the
-//! function decides again with the state in the store. The usual status report of a node takes a shorter way
-//! (`report`).
+//! The caller passes a function that inspects the current state of an object and returns an [`UpdateDecision`].
+//! [`commit`] writes the result. The same transaction updates the affected *resource ledger*, the record of a node's
+//! allocatable and used resources. If the object has changed meanwhile, the function is called again.
+//!
+//! The first attempt uses the cache, which may lag. So if it returns an error or [`UpdateDecision::Keep`], the function
+//! is called again with the state in the datastore. Routine pod status reports take a fast path (`report`).
 
 pub mod addresses;
 mod commit;
@@ -50,7 +49,7 @@ use crate::settings::SettingsSlot;
 /// Maximum number of attempts for a write while others change the same object.
 pub const MAX_WRITE_ATTEMPTS: u32 = 32;
 
-/// The decision on an object.
+/// What to do with a stored object.
 #[derive(Debug)]
 pub enum UpdateDecision {
     /// The object stays as it is.
@@ -75,11 +74,11 @@ pub struct WriteResult {
     pub object: Object,
     /// The revision of that state.
     pub revision: i64,
-    /// Whether the object was removed from the store.
+    /// Whether the object was removed from the datastore.
     pub gone: bool,
 }
 
-/// An object in the form in which it was written.
+/// A newly created object, in the encoded form in which it was written.
 #[derive(Debug)]
 pub struct CreatedObject {
     /// The kind of the object.
@@ -129,13 +128,13 @@ impl CreatedObject {
 
 /// The registry. All services share it.
 pub struct Registry {
-    /// The store.
+    /// The datastore.
     pub storage: Storage,
-    /// The cache of the store's objects.
+    /// The cache of the datastore's objects.
     pub cache: Arc<Cache>,
-    /// Makes the writers of one ledger, quota or contended object take turns.
+    /// Serializes the writers of one ledger, quota or contended object.
     pub write_locks: WriteLocks,
-    /// How full the store is.
+    /// How full the datastore is.
     pub space: Arc<SpaceMonitor>,
     storage_index: storage_index::FollowedIndex,
     /// Joins writes into transactions.
@@ -148,7 +147,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// A registry over a store and its cache.
+    /// A registry over a datastore and its cache.
     pub fn new(storage: Storage, cache: Arc<Cache>, metrics: &Metrics) -> Registry {
         let help = "Writes repeated because the object had changed.";
         Registry {
@@ -175,17 +174,18 @@ impl Registry {
         self.write_batcher.txn(part).await
     }
 
-    /// Reads an object from the store. The read is linearizable: it sees every write that was acknowledged before it.
+    /// Reads an object from the datastore. The read is linearizable: it sees every write that was acknowledged before
+    /// it.
     ///
     /// # Errors
-    /// When the object does not exist, or the store cannot be read.
+    /// When the object does not exist, or the datastore cannot be read.
     pub async fn get(&self, request: GetRequest) -> Result<Object, ApiError> {
         let kind = keys::kind(&request.kind)?;
         let key = keys::object_key(kind, &request.namespace, &request.name)?;
         self.get_by_key(kind, &key).await
     }
 
-    /// As [`Registry::get`], with the key already built.
+    /// Same as [`Registry::get`], with the key already built.
     pub async fn get_by_key(&self, kind: Kind, key: &str) -> Result<Object, ApiError> {
         match self.read(kind, key).await? {
             Some(entry) => Ok(entry.object.into_object()),
@@ -198,7 +198,7 @@ impl Registry {
         self.cache.wait_for_revision(self.storage.revision().await?).await
     }
 
-    /// An object from the cache, or else from the store: another API server may have created it a moment ago.
+    /// An object from the cache, or else from the datastore: another API server may have created it a moment ago.
     pub(crate) async fn cached_or_stored(&self, kind: Kind, key: &str) -> Result<Option<Arc<CachedObject>>, ApiError> {
         match self.cache.get(kind, key) {
             None => Ok(Box::pin(self.read(kind, key)).await?.map(Arc::new)),
@@ -206,7 +206,7 @@ impl Registry {
         }
     }
 
-    /// Reads an object from the store.
+    /// Reads an object from the datastore.
     pub async fn read(&self, kind: Kind, key: &str) -> Result<Option<CachedObject>, ApiError> {
         let (item, _) = self.storage.get(keys::object(kind, key)).await?;
         item.map(|item| CachedObject::decode(kind, key, &item.value, item.revision)).transpose()

@@ -1,7 +1,7 @@
-//! Stores the usual status report of a node, which is the most frequent write of a large cluster.
+//! The fast path for a node's routine pod status report, which is the most frequent write in a large cluster.
 //!
-//! In the usual report, the pod is settled before and afterwards (see [`SchedulingStatus`]). So no ledger changes, and the new
-//! status can replace the old one within the encoded pod. All other reports need
+//! A report is routine if the pod is settled both before and after it (see [`Standing`]). The node's resource ledger
+//! then does not change, and the new status can replace the old one within the encoded pod. All other reports need
 //! [`Registry::modify_without_admission_while`].
 
 use minipod_apiserver_cache::{
@@ -17,16 +17,16 @@ use minipod_proto::{
 
 use super::{Registry, commit::OBJECT_LIMIT_BYTES};
 
-/// The write of a usual report.
+/// The write for a routine status report.
 pub struct RoutineReport {
-    /// The pod's key in the store, and the revision of the state that the write replaces.
+    /// The pod's key in the datastore, and the revision of the state that the write replaces.
     pod: Guard,
     value: Vec<u8>,
     summary: ObjectSummary,
 }
 
 impl RoutineReport {
-    /// Merges a reported status into a pod. `None` if the report is not usual, or changes nothing.
+    /// Merges a reported status into a pod. `None` if the report is not routine, or changes nothing.
     pub fn new(entry: &CachedObject, reported: PodStatus) -> Option<RoutineReport> {
         entry.summary.scheduling_status?;
         let expected = cfg!(debug_assertions).then(|| merged_completely(entry, reported.clone()));
@@ -62,11 +62,11 @@ fn merged_completely(entry: &CachedObject, reported: PodStatus) -> Object {
 }
 
 impl Registry {
-    /// Writes a usual report while `session` holds. Returns the revision of the write, or `None` if the pod or the
-    /// session has changed meanwhile.
+    /// Writes a routine report if the node's `session` is unchanged. Returns the revision of the write, or `None` if
+    /// the pod or the session has changed meanwhile.
     ///
     /// # Errors
-    /// The errors of the store.
+    /// The errors of the datastore.
     pub async fn write_routine_report(&self, report: RoutineReport, session: &Guard) -> Result<Option<i64>, ApiError> {
         let RoutineReport { pod, value, summary } = report;
         let note = self.cache.register_write(pod.key.clone(), &value, DecodedValue::Summary(summary));

@@ -14,8 +14,8 @@ use minipod_proto::{
 use super::{Registry, UpdateDecision};
 
 impl Registry {
-    /// As [`Registry::replace`], for a pod with new resources. It writes the decision into the status of `new`. If the
-    /// resources do not fit, that is no error: the pod gets a condition. A dry run assumes that they fit.
+    /// Same as [`Registry::replace`], for a pod with new resources. It writes the decision into the status of `new`. If
+    /// the resources do not fit, that is not an error: the pod gets a condition. A dry run assumes that they fit.
     pub(crate) async fn replace_resized(
         &self,
         old: &CachedObject,
@@ -55,7 +55,7 @@ impl Registry {
     /// granted or there is nothing to grant.
     ///
     /// # Errors
-    /// When the store cannot be read or written.
+    /// When the datastore cannot be read or written.
     pub fn grant_resize<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<bool, ApiError>> {
         Box::pin(async move {
             let granted = self.modify_without_admission(Kind::Pod, key, |old| {
@@ -87,7 +87,7 @@ fn allocate(pod: &mut Pod, now: Time) {
 
 /// The pod with its new resources granted. Only a bound pod has allocated resources.
 ///
-/// Clients expect the answer to a resize to show the old amounts in the status. So `allocatedResources` changes with
+/// Clients expect the response to a resize to show the old amounts in the status. So `allocatedResources` changes with
 /// the node's next report. The ledger does not wait for it: without a pending resize, the spec counts too.
 fn granted(old: &Pod, mut new: Pod, now: Time) -> Pod {
     if old.node_name().is_none() {

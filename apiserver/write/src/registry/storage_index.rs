@@ -1,4 +1,4 @@
-//! Keeps the [`StorageIndex`] of the objects in the cache.
+//! Incrementally maintains the [`StorageIndex`] of the objects in the cache.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -43,7 +43,7 @@ impl Registry {
         index
     }
 
-    /// Applies the changes as they come, so that they do not pile up while nobody reads the index. Runs for ever.
+    /// Applies the changes as they come, so that they do not pile up while nobody reads the index. Runs forever.
     pub async fn keep_storage_index(self: Arc<Self>) {
         loop {
             self.storage_index.follower.changed().await;
@@ -52,7 +52,7 @@ impl Registry {
     }
 }
 
-/// False for a pod that is not bound or has no claim. The test decodes nothing.
+/// False for a pod that is not bound or has no PersistentVolumeClaim (PVC). The test decodes nothing.
 pub fn concerns_storage(entry: &CachedObject) -> bool {
     entry.object.stored_kind() != Kind::Pod
         || entry.summary.references.iter().any(|reference| matches!(reference, Reference::Claim(_)))

@@ -1,12 +1,12 @@
-//! Joins the writes of many callers into one transaction of the store.
+//! Batches the writes of many callers into one datastore transaction (group commit).
 //!
-//! A transaction costs a request, a log entry, a wake-up and an answer, whether it writes one object or a hundred. So
+//! A transaction costs a request, a log entry, a wake-up and a response, whether it writes one object or a hundred. So
 //! while a transaction is under way, new writes wait, and the next transaction takes all of them. There is no timer: a
-//! write that comes while no transaction is under way goes at once and alone.
+//! write that comes while no transaction is under way is sent immediately.
 //!
-//! A [`StoreTransaction`] is one caller's write, with its *guards*: the keys that must be unchanged for it to succeed. The
-//! transaction has a branch for each part ([`Storage::txn_each`]), so a failed guard stops only its own part. The parts
-//! of one transaction do not affect each other's keys, see [`plan`].
+//! A [`StoreTransaction`] is one caller's write, with its *guards*: the keys that must be unchanged for it to succeed.
+//! The transaction has a branch for each part ([`Storage::txn_each`]), so a failed guard stops only its own part. The
+//! parts of one transaction do not affect each other's keys, see [`plan`].
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -44,8 +44,8 @@ pub struct WriteBatcher {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<QueuedWrite>,
-    /// Whether a task sends transactions. There is only one, so all writes that arrive while the store syncs go into
-    /// the next transaction, and share its fixed cost.
+    /// Whether a task sends transactions. There is only one, so all writes that arrive while the datastore syncs go
+    /// into the next transaction, and share its fixed cost.
     is_running: bool,
 }
 
@@ -66,10 +66,10 @@ impl WriteBatcher {
     }
 
     /// Writes a part if all its guards hold, and otherwise nothing of it. If the caller is dropped before the part has
-    /// been sent to the store, nothing is written.
+    /// been sent to the datastore, nothing is written.
     ///
     /// # Errors
-    /// As [`Storage::txn`].
+    /// Same as [`Storage::txn`].
     pub async fn txn(self: &Arc<WriteBatcher>, mut part: StoreTransaction) -> Result<CommitOutcome, StoreError> {
         if part.writes_secret() {
             // Secrets are encrypted here, because every write of an object passes through this function. The future is
@@ -103,8 +103,8 @@ impl WriteBatcher {
         }
     }
 
-    /// Takes the writes of the next transaction out of the queue. Returns `None` if no write waits, and then counts
-    /// this task as ended.
+    /// Takes the writes of the next transaction out of the queue. Returns `None` if no write waits, and then marks this
+    /// task as stopped.
     fn next(&self) -> Option<Vec<QueuedWrite>> {
         let mut queue = lock(&self.queue);
         let now = Instant::now();
@@ -162,8 +162,8 @@ impl WriteBatcher {
         }
     }
 
-    /// Sends the parts one by one after the store has refused them together and written nothing. Now only the part that
-    /// caused the refusal fails.
+    /// Sends the parts one by one after the datastore has refused them together and written nothing. Now only the part
+    /// that caused the rejection fails.
     async fn send_individually(
         &self,
         parts: Vec<StoreTransaction>,
@@ -192,7 +192,7 @@ fn plan<'a>(parts: impl Iterator<Item = &'a StoreTransaction>, max_ops: usize) -
         let ops = part.guards.len().max(part.writes.len()).max(largest);
         let bytes_with = bytes + size(part);
 
-        // The store's limit counts one operation for each part, and the operations of the largest part.
+        // The datastore's limit counts one operation for each part, and the operations of the largest part.
         if !chosen.is_empty() && (chosen.len() + 1 + ops > max_ops || bytes_with > LIMIT_BYTES) {
             break;
         }

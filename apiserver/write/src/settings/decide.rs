@@ -1,7 +1,7 @@
 //! Decides the cluster's settings when an API server starts. No I/O.
 //!
-//! A flag that the operator has named changes the cluster's setting, and a default never does. For the address ranges,
-//! the addresses in use count too: a wrong flag on one server must not cut off the nodes.
+//! A flag that the operator set explicitly changes the cluster's setting, and a default never does. For the address
+//! ranges, the addresses in use count too: a wrong flag on one server must not cut off the nodes.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
@@ -15,7 +15,7 @@ const USUAL_BITS: u32 = 16;
 /// The addresses that the cluster has given out.
 #[derive(Debug, Default)]
 pub struct AddressesInUse {
-    /// The part of each node.
+    /// The pod subnet of each node.
     pub parts: Vec<NodeSubnet>,
     /// The cluster IP of the Service `kubernetes`.
     pub api_address: Option<Ipv4Addr>,
@@ -23,22 +23,22 @@ pub struct AddressesInUse {
     pub services: Vec<Ipv4Addr>,
 }
 
-/// A node's part of the pod addresses.
+/// A node's subnet of the pod address range.
 #[derive(Debug)]
 pub struct NodeSubnet {
     /// The node's `spec.podCIDR`.
     pub range: String,
-    /// The number under which the store has reserved the part.
+    /// The index under which the datastore has reserved the subnet.
     pub index: u32,
 }
 
 impl NodeSubnet {
-    /// Whether the part has its number in `pods`. With another number, a second node could get the same addresses.
+    /// Whether the subnet has the same index in `pods`. With another index, a second node could get the same addresses.
     fn fits(&self, pods: ClusterCidr) -> bool {
         pods.index(&self.range) == Some(self.index)
     }
 
-    /// The lowest address of the range from which the part was taken, and the part's prefix length.
+    /// The lowest address of the range from which the subnet was taken, and the subnet's prefix length.
     fn origin(&self) -> Option<(u32, u32)> {
         let part = cidr::parse_v4(&self.range).filter(|part| (8..=28).contains(&part.prefix_len()))?;
         let offset = self.index.checked_mul(1_u32 << (32 - part.prefix_len()))?;
@@ -70,7 +70,7 @@ pub fn decide(
     ConfiguredSettings { values, named: before.named.iter().chain(accepted).copied().collect() }
 }
 
-/// The pod range with the flags that the operator has named. `None` if they give no valid range.
+/// The pod range with the flags that the operator set explicitly. `None` if they give no valid range.
 fn proposed_pods(before: &ConfiguredSettings, own: &ConfiguredSettings) -> Option<ClusterCidr> {
     let source = |setting| if own.names(setting) { own.values.pods } else { before.values.pods };
     source(Setting::ClusterCidr).with_node_bits(source(Setting::NodeCidrMaskSize).node_bits()).ok()
@@ -80,15 +80,15 @@ fn may_replace_pods(before: &ConfiguredSettings, new: ClusterCidr, in_use: &Addr
     let old = before.values.pods;
     let fitting = |pods| in_use.parts.iter().filter(|part| part.fits(pods)).count();
     let keeps_all = in_use.parts.iter().all(|part| part.fits(new) || !part.fits(old));
-    // Servers that disagreed have given out parts of both ranges. The operator has chosen only the new one.
+    // Servers that disagreed have given out subnets of both ranges. The operator has chosen only the new one.
     let (base, bits) = new.network();
     let beats_default = !before.names(Setting::ClusterCidr) && !old.overlaps(base, bits) && fitting(new) > 0;
-    // A further ServiceCIDR may have given addresses outside of the range of Services.
+    // An additional ServiceCIDR may have given addresses outside of the range of Services.
     let takes_service = in_use.services.iter().any(|address| new.contains(*address) && !old.contains(*address));
     (keeps_all && !takes_service) || beats_default || fitting(new) > fitting(old)
 }
 
-/// The range of Services for a cluster with the range `pods`. `None` if the present range overlaps `pods`, and must
+/// The range of Services for a cluster with the range `pods`. `None` if the current range overlaps `pods`, and must
 /// stay.
 fn services_beside(
     pods: ClusterCidr,
@@ -123,8 +123,8 @@ fn inferred(in_use: &AddressesInUse) -> ConfiguredSettings {
     ConfiguredSettings { values: Settings { pods, services, ..Settings::default() }, ..ConfiguredSettings::default() }
 }
 
-/// The range from which most nodes have their parts. In a tie the default range loses, because somebody has chosen the
-/// other one.
+/// The range from which most nodes have their subnets. In a tie the default range loses, because somebody has chosen
+/// the other one.
 fn inferred_pods(parts: &[NodeSubnet]) -> Option<ClusterCidr> {
     let mut indices: BTreeMap<(u32, u32), Vec<u32>> = BTreeMap::new();
     for part in parts {
@@ -171,7 +171,7 @@ mod tests {
         own
     }
 
-    /// Reads words such as `3:10.99.3.0/24` (a node's part with its number), `api:10.43.0.1` and `svc:10.43.7.7`.
+    /// Reads words such as `3:10.99.3.0/24` (a node's subnet with its index), `api:10.43.0.1` and `svc:10.43.7.7`.
     fn in_use(text: &str) -> AddressesInUse {
         let mut in_use = AddressesInUse::default();
         for word in text.split_whitespace() {

@@ -1,8 +1,8 @@
-//! The settings that must be equal on all API servers. They are in the store, so a server that joins and a restored
+//! The settings that must be equal on all API servers. They are in the datastore, so a server that joins and a restored
 //! snapshot have them. A server's flags are proposals.
 //!
 //! `decide.rs` has the rules for a proposal, and `ranges.rs` the types of the address ranges. The task
-//! `minipod_apiserver::tasks::settings` reads and writes the store, and fills the [`SettingsSlot`].
+//! `minipod_apiserver::tasks::settings` reads and writes the datastore, and fills the [`SettingsSlot`].
 
 mod decide;
 mod ranges;
@@ -23,7 +23,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// The values of all settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// The addresses of all pods, and the size of each node's part.
+    /// The addresses of all pods, and the size of each node's subnet.
     pub pods: ClusterCidr,
     /// The cluster IPs of Services.
     pub services: ServiceRange,
@@ -97,11 +97,12 @@ impl Settings {
 pub struct ConfiguredSettings {
     /// The values.
     pub values: Settings,
-    /// The settings whose value an operator has named. The others have a default, or follow from the addresses in use.
+    /// The settings whose value an operator set explicitly. The others have a default, or follow from the addresses in
+    /// use.
     pub named: BTreeSet<Setting>,
 }
 
-/// The JSON form of [`ConfiguredSettings`] in the store.
+/// The JSON form of [`ConfiguredSettings`] in the datastore.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Record {
@@ -114,13 +115,13 @@ struct Record {
 }
 
 impl ConfiguredSettings {
-    /// Whether an operator has named the value of a setting.
+    /// Whether an operator set a setting explicitly.
     #[must_use]
     pub fn names(&self, setting: Setting) -> bool {
         self.named.contains(&setting)
     }
 
-    /// The value for the store.
+    /// The value for the datastore.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let record = Record {
@@ -132,11 +133,11 @@ impl ConfiguredSettings {
             named: self.named.iter().map(|setting| setting.name().to_owned()).collect(),
         };
 
-        // Texts and numbers always have a JSON form.
+        // Serializing strings and numbers cannot fail.
         serde_json::to_vec(&record).unwrap_or_default()
     }
 
-    /// Reads a value of the store.
+    /// Reads a value of the datastore.
     ///
     /// # Errors
     /// When the value is damaged.
@@ -153,12 +154,12 @@ impl ConfiguredSettings {
     }
 }
 
-/// The place where this server's parts find the cluster's settings.
+/// A shared handle through which the server's components get the cluster's settings.
 #[derive(Debug, Clone)]
 pub struct SettingsSlot {
     /// The values of this server's command line.
     own: Settings,
-    /// `None` until this server has read the store.
+    /// `None` until this server has read the datastore.
     known: watch::Sender<Option<Settings>>,
 }
 
@@ -176,8 +177,8 @@ impl SettingsSlot {
         SettingsSlot { own, known: watch::Sender::new(None) }
     }
 
-    /// The cluster's settings, or this server's own until it has read the store. Code that gives out addresses must use
-    /// [`SettingsSlot::known`].
+    /// The cluster's settings, or this server's own until it has read the datastore. Code that gives out addresses must
+    /// use [`SettingsSlot::known`].
     #[must_use]
     pub fn get(&self) -> Settings {
         self.known.borrow().unwrap_or(self.own)
@@ -186,7 +187,7 @@ impl SettingsSlot {
     /// The cluster's settings. Waits for them while the server starts.
     ///
     /// # Errors
-    /// [`ApiError::Unavailable`] if the store has not answered in time.
+    /// [`ApiError::Unavailable`] if the datastore has not answered in time.
     pub async fn known(&self) -> Result<Settings, ApiError> {
         let known = *self.known.borrow();
         if let Some(settings) = known {

@@ -1,4 +1,4 @@
-//! The address ranges of a cluster: that of the pods, of which each node gets a part, and that of the Services.
+//! The address ranges of a cluster: the pod CIDR, of which each node gets a subnet, and the Service CIDR.
 
 use std::{fmt, net::Ipv4Addr, ops::Range, str::FromStr};
 
@@ -143,7 +143,8 @@ impl fmt::Display for ServiceRange {
 }
 
 impl ServiceRange {
-    /// The range of a cluster whose operator has named none: 10.43.0.0/16, or 172.30.0.0/16 if `pods` overlaps that.
+    /// The range of a cluster whose operator has specified none: 10.43.0.0/16, or 172.30.0.0/16 if `pods` overlaps
+    /// that.
     #[must_use]
     pub fn default_beside(pods: ClusterCidr) -> ServiceRange {
         let fallback = ServiceRange { base: Ipv4Addr::new(172, 30, 0, 0).to_bits(), bits: 16 };
