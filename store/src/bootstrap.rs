@@ -475,8 +475,8 @@ fn listed_identity(data_dir: &Path) -> Option<Identity> {
     Some(Identity { cluster_id: number(cluster)?, member_id: number(member)? })
 }
 
-/// Saves this identity for [`listed_identity`]. Call this before the log is created: without the file, `find` rejects a
-/// log whose identity differs from the listed identity.
+/// Saves this identity for [`listed_identity`]. Call this before the log is created: without the file,
+/// `resolve_identity` rejects a log whose identity differs from the listed identity.
 fn save_listed_identity(data_dir: &Path, listed: Identity) -> Result<(), DiskError> {
     write_small_file(data_dir, LISTED_IDENTITY_FILE, &format!("{:x} {:x}\n", listed.cluster_id, listed.member_id))
 }

@@ -162,16 +162,16 @@ fn decode_txn_result(bytes: &[u8]) -> Result<TxnResult, DecodeError> {
 
 fn decode_op_result(bytes: &[u8]) -> Result<OpResult, DecodeError> {
     let mut fields = Fields::new("ResponseOp", bytes);
-    let mut op_results = OpResult::Changed;
+    let mut result = OpResult::Changed;
     while let Some((number, value)) = fields.next()? {
         match number {
-            1 => op_results = OpResult::Range(decode_range_entries(value.bytes()?)?),
-            4 => op_results = OpResult::Txn(decode_txn_result(value.bytes()?)?),
+            1 => result = OpResult::Range(decode_range_entries(value.bytes()?)?),
+            4 => result = OpResult::Txn(decode_txn_result(value.bytes()?)?),
             _ => {}
         }
     }
 
-    Ok(op_results)
+    Ok(result)
 }
 
 fn decode_range_entries(bytes: &[u8]) -> Result<Vec<RangeEntry>, DecodeError> {

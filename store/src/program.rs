@@ -50,7 +50,7 @@ enum Command {
         #[arg(long, default_value = "minipod-store.data")]
         data_dir: PathBuf,
     },
-    /// Generate a certificate authority (CA) and a certificate forevery member, for --peer-cert-file, --peer-key-file
+    /// Generate a certificate authority (CA) and a certificate for every member, for --peer-cert-file, --peer-key-file
     /// and --peer-trusted-ca-file. An existing CA in the directory is reused. Move NAME.pem, NAME-key.pem and ca.pem to
     /// the member's machine, and store ca-key.pem securely. The API servers' files for --ca-cert, --ca-key,
     /// --secrets-key and --token-key are written to the subdirectory cluster/.

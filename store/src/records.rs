@@ -265,7 +265,7 @@ impl Sessions {
         true
     }
 
-    /// Whether the proposal may have been applied. Within the session's epoch this is true forevery number below
+    /// Whether the proposal may have been applied. Within the session's epoch this is true for every number below
     /// `low_watermark`, because the session keeps no details about those proposals.
     #[must_use]
     pub fn was_admitted(&self, member_id: u64, epoch: u64, number: u64) -> bool {

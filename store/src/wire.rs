@@ -116,7 +116,7 @@ impl<'a> Value<'a> {
 pub struct Range<'a> {
     /// The first key.
     pub key: &'a [u8],
-    /// The first key after the range. Empty for only one key; `\0` forevery key from `key` on.
+    /// The first key after the range. Empty for only one key; `\0` for every key from `key` on.
     pub range_end: &'a [u8],
     /// Maximum number of keys to return; 0 for all.
     pub limit: i64,

@@ -1,4 +1,4 @@
-//! Compares the state machine and the watch hub with a model that keeps a complete map forevery revision. The requests
+//! Compares the state machine and the watch hub with a model that keeps a complete map for every revision. The requests
 //! are random. The *hub* distributes events to watchers. It puts responses (*frames*) into each client's response
 //! queue.
 //!

@@ -61,7 +61,7 @@ pub enum CertsError {
     },
 }
 
-/// Creates `ca.pem`, `ca-key.pem` and, forevery member, `NAME.pem` and `NAME-key.pem` in `dir`. A member's certificate
+/// Creates `ca.pem`, `ca-key.pem` and, for every member, `NAME.pem` and `NAME-key.pem` in `dir`. A member's certificate
 /// is valid for the hosts of its addresses, and expires after `days`. If `dir` already has a CA, the existing CA issues
 /// the certificates, so that members can be added later. Together with a new CA, this function creates the API servers'
 /// keys in the subdirectory [`CLUSTER_KEYS`].

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 /// An encoded response, kept in parts to avoid copying.
 #[derive(Debug, Default)]
 pub struct EncodedResponse {
-    /// The start of the response, which differs forevery response. It has the header, and in a watch response also the
+    /// The start of the response, which differs for every response. It has the header, and in a watch response also the
     /// watch's id and flags.
     pub head: Vec<u8>,
     /// The fields after the header.

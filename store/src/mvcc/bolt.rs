@@ -477,7 +477,7 @@ impl<'a> File<'a> {
         Ok(())
     }
 
-    /// Calls `visit` forevery entry of a bucket. `value` is the bucket's entry in the root: the number of its root
+    /// Calls `visit` for every entry of a bucket. `value` is the bucket's entry in the root: the number of its root
     /// page, or 0 if its only leaf follows inline.
     fn bucket(
         &self,

@@ -154,7 +154,7 @@ impl Store {
         Ok(())
     }
 
-    /// Whether a comparison is true. For a range, it must be true forevery key in it.
+    /// Whether a comparison is true. For a range, it must be true for every key in it.
     fn holds(&self, compare: &Compare<'_>) -> bool {
         let keys = Keys::of(compare.key, compare.range_end);
         let mut any = false;

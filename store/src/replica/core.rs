@@ -63,7 +63,7 @@ pub struct Core<M, W> {
     pub(super) snapshot_index: u64,
     pub(super) snapshot_running: bool,
     /// While the oldest snapshot on disk has a lower index than this, the replica writes new snapshots to replace it.
-    /// [`Self::renew_files`] sets this to remove deleted data from the disk.
+    /// [`Self::rewrite_files`] sets this to remove deleted data from the disk.
     pub(super) rewrite_until_index: u64,
     /// After a failed snapshot: the ticks until the replica tries again for a follower or for `rewrite_until_index`.
     pub(super) snapshot_backoff_ticks: u32,

@@ -26,7 +26,7 @@ pub enum Input {
     /// A read that waits until this member has applied everything that is committed.
     Read(Waiter),
     /// A request to rewrite the log and snapshot files, so that deleted data is erased from disk. The response is a
-    /// [`ReplicaReply::Read`] with the log index that [`super::Core::renew_files`] returns.
+    /// [`ReplicaReply::Read`] with the log index that [`super::Core::rewrite_files`] returns.
     RewriteFiles(Waiter),
     /// A message from another member.
     Message(Message),

@@ -126,7 +126,7 @@ impl ResponseQueue {
         };
 
         queue.bytes -= frame.bytes();
-        // Wakes the hub only when the response queue is half empty. Otherwise the hub would wake forevery frame.
+        // Wakes the hub only when the response queue is half empty. Otherwise the hub would wake for every frame.
         let wake_hub = queue.stalled && queue.bytes <= self.max_bytes / 2 && queue.frames.len() <= self.max_frames / 2;
         queue.stalled &= !wake_hub;
         let readable = queue.frames.len() < MAX_FRAMES_BEFORE_READER_WAITS;

@@ -1,4 +1,4 @@
-//! A reference model of the MVCC store that is simple enough to verify by reading: it keeps a complete map forevery
+//! A reference model of the MVCC store that is simple enough to verify by reading: it keeps a complete map for every
 //! revision.
 
 use etcd_client::proto::*;
