@@ -21,7 +21,7 @@ pub fn register_metric(metrics: &Registry, finder: Arc<ProblemFinder>) {
         let is_large = finder.cache().count(Kind::Pod) + finder.cache().count(Kind::Node) > SMALL_CLUSTER;
         let has_workers = Handle::try_current().is_ok_and(|tokio| tokio.runtime_flavor() == RuntimeFlavor::MultiThread);
         let evaluate = || finder.current_blocking().0;
-        let found = if is_large && has_workers { tokio::task::block_in_place(look) } else { evaluate() };
+        let found = if is_large && has_workers { tokio::task::block_in_place(evaluate) } else { evaluate() };
         render(&found)
     });
 }
