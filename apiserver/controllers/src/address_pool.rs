@@ -1,5 +1,7 @@
-//! Gives LoadBalancers the addresses of the cluster's pool. One ConfigMap records them all, and each write compares
-//! its revision. So only Services that may share an address get the same one.
+//! Allocates virtual IPs from the cluster's address pool to LoadBalancer Services.
+//!
+//! One ConfigMap records all allocations, and every write is conditional on its revision, so two Services get the same
+//! address only if they are allowed to share it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,15 +20,16 @@ use crate::{
     exposure::{self, ExposedAt, Exposure, OLDER_SERVICES, Port},
 };
 
-/// A Service that is this much older than the record of the pool still counts as younger. Both may come from one file.
+/// A Service created up to this long before the pool still counts as newer than the pool, because both may come from
+/// the same manifest.
 const SLACK_S: i64 = 5;
-/// The most Services at one address.
+/// The maximum number of Services that share one address.
 const MAX_SHARERS: usize = 16;
-/// An annotation of the ConfigMap. With the value `off`, the gateway does not answer at the addresses of LoadBalancers.
-/// A new pool gets that. With one of an earlier release, DNS entries may rely on the answers.
+/// An annotation on the ConfigMap. When it is `off`, the gateway does not serve on LoadBalancer addresses. New pools
+/// get that value. Pools created by an earlier version do not, because DNS records may rely on the gateway there.
 const GATEWAY_SWITCH: &str = "minipod.dev/gateway-at-pool";
 
-/// The addresses at which the gateway must not answer.
+/// The addresses on which the gateway must not serve.
 #[must_use]
 pub fn closed_to_gateway(view: &dyn ClusterView) -> BTreeSet<Ipv4Addr> {
     let is_off = |it: &ConfigMap| it.meta().annotations.get(GATEWAY_SWITCH).is_some_and(|value| value == "off");
@@ -34,7 +37,7 @@ pub fn closed_to_gateway(view: &dyn ClusterView) -> BTreeSet<Ipv4Addr> {
     pool.given.values().copied().filter(|address| !pool.is_of_gateway(*address)).collect()
 }
 
-/// The ConfigMap with the present records. `is_usable` says whether a node may hold an address.
+/// Returns the ConfigMap with updated allocations. `is_usable` says whether a node may own an address.
 #[must_use]
 pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4Addr) -> bool, now: Time) -> ConfigMap {
     let mut next = stored.clone();
@@ -85,7 +88,8 @@ impl Balancer {
     }
 }
 
-/// They are in the order of their newest ports. So a Service that adds the port of another one is the one to leave.
+/// The LoadBalancers, ordered by when they last added a port. A Service that adds a conflicting port is therefore the
+/// one that loses the shared address.
 fn balancers(view: &dyn ClusterView, pool: &Pool) -> Vec<Balancer> {
     let mut all = Vec::new();
     for service in view.exposed_services().into_iter().filter_map(TypedObject::<Service>::of) {
@@ -108,13 +112,13 @@ fn keys_of(services: &[&Balancer]) -> String {
     services.iter().map(|it| it.exposure.key.as_str()).collect::<Vec<_>>().join(",")
 }
 
-/// The ways in which a Service finds its address, in their order.
+/// The passes in which Services are assigned addresses, in order.
 #[derive(Clone, Copy, PartialEq)]
 enum AllocationPass {
     Recorded,
     Shown,
     Named,
-    /// That of its group, or else a free one.
+    /// The address of its sharing group, or else a free one.
     Any,
 }
 
@@ -170,7 +174,7 @@ mod tests {
     use crate::{SharedObject, fake::Objects};
 
     /// Each Service is a name with any of `=loadBalancerIP`, `@status`, `:port`, `+sharing key` and `~namespace`. An
-    /// address is its last number. They are in the order of their age. `old` is from before the pool and the upgrade.
+    /// address is given by its last octet. The oldest Service comes first. `old` predates the pool and the upgrade.
     fn cluster(services: &str) -> Objects {
         const MARKS: [char; 5] = ['=', '@', ':', '+', '~'];
         let mut objects = Objects::default();

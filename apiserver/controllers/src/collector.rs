@@ -1,5 +1,6 @@
 //! The garbage collector: deletes an object when all its owners are gone, and finishes the deletions that wait for
-//! dependents. It also ends the deleted pods that have no node, and deletes the copies of a deleted Secret.
+//! dependents. It also marks deleted pods that have no node as failed, and deletes the rollout copies of a deleted
+//! Secret.
 
 use minipod_api_types::{CustomResourceDefinition, ResourceScope};
 pub(crate) use minipod_decisions::{FOREGROUND, ORPHAN};

@@ -1,4 +1,5 @@
-//! Counts the objects that the triggers and the plans read for one change. `volumes/tests/cost.rs` does so for volumes.
+//! Tests that the number of objects which triggers and plans read for one change does not grow with the cluster.
+//! `volumes/tests/cost.rs` does the same for volumes.
 
 use std::cell::Cell;
 
@@ -16,8 +17,8 @@ use crate::{
     owner::document,
 };
 
-/// Counts the objects that the API server's cache would pass. It has an index for each question but for a list, and for
-/// a selector that demands no single value.
+/// Counts the objects that the API server's cache would scan. The cache has an index for every query except plain lists
+/// and selectors that require no single value.
 struct CountingView<'a> {
     objects: &'a dyn ClusterView,
     reads: Cell<usize>,

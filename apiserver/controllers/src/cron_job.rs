@@ -1,5 +1,5 @@
-//! Creates the Jobs of a CronJob at their scheduled times. A Job's name contains its scheduled time, so no time gets
-//! two Jobs.
+//! The CronJob controller: creates Jobs at their scheduled times. A Job's name contains its scheduled time, so no time
+//! gets two Jobs.
 
 use std::collections::HashMap;
 
@@ -22,7 +22,8 @@ type StoredCronJob = ReconciledObject<CronJob>;
 
 /// The annotation that holds a Job's scheduled time.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
-/// A Job from the future is deleted in the last seconds in which it counts as such. Several plans fall into this span.
+/// A Job whose scheduled time is in the future is deleted during the last seconds in which it still counts as such.
+/// This window spans several reconcile passes.
 const FUTURE_JOB_CLEANUP_S: i64 = 300;
 
 fn job_name(cron: &StoredCronJob, due: Time) -> String {
@@ -33,7 +34,8 @@ fn time_in(meta: &ObjectMeta, annotation: &str) -> Option<Time> {
     meta.annotations.get(annotation)?.parse().ok()
 }
 
-/// Whether an ended Job comes from a clock that was ahead, and the real Job of its time will soon need its name.
+/// Whether a finished Job was created while the clock was ahead, and the real Job for that time will soon need its
+/// name.
 fn blocks_upcoming_job(job: &StoredJob, context: &PlanContext) -> bool {
     let is_near = |time: Time| context.is_ahead(time) && !context.is_ahead(time.plus_seconds(-FUTURE_JOB_CLEANUP_S));
     !job.is_terminating() && job::outcome(job.status()).is_some() && time_in(job.meta(), SCHEDULED).is_some_and(is_near)
@@ -59,11 +61,11 @@ pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut Contr
         of_jobs.chain(stored.map(|time| context.corrected(time))).max_by_key(Time::unix_ms)
     };
 
-    // After a clock was ahead, the schedule counts from the present. Only the status can keep that moment.
+    // After a clock that was ahead is corrected, the schedule restarts from now. Only the status can persist that time.
     let created = cron.meta().creation_timestamp;
     let stored = cron.status().last_schedule_time.or(created.filter(|time| context.is_ahead(*time)));
 
-    // A clock that has jumped past the former time was behind. No time before that one was missed.
+    // If the clock jumped past the previously recorded time, it had been behind, so no run before that time was missed.
     let former = time_in(cron.meta(), FORMER_TIME).filter(|time| time.unix_ms() <= context.steady_since_ms);
     let last = latest(stored, &|job| time_in(job.meta(), SCHEDULED));
     let last = last.into_iter().chain(former).max_by_key(Time::unix_ms);
@@ -166,11 +168,11 @@ mod tests {
             ("*/5 * * * *", "", "2026-03-28T12:00:00Z 2026-03-28T12:05:00Z"),
             ("@midnight", "", "2026-03-28T00:00:00Z 2026-03-29T00:00:00Z"),
             ("0 0 1 * MON", "UTC", "2026-03-23T00:00:00Z 2026-03-30T00:00:00Z"),
-            // Summer time begins in between.
+            // Daylight saving time begins in between.
             ("0 9 * * ?", "Europe/Berlin", "2026-03-28T08:00:00Z 2026-03-29T07:00:00Z"),
             ("0 0 30 2 *", "", ""),
             ("0 0 29 2 *", "", "2024-02-29T00:00:00Z 2028-02-29T00:00:00Z"),
-            // A step of 1 leaves a field of days open, and a larger step restricts it.
+            // A step of 1 leaves a day field unrestricted, while a larger step restricts it.
             ("0 0 */1 * 1", "", "2026-03-23T00:00:00Z 2026-03-30T00:00:00Z"),
             ("0 0 1 * */1", "", "2026-03-01T00:00:00Z 2026-04-01T00:00:00Z"),
             ("0 0 5,* * 1", "", "2026-03-23T00:00:00Z 2026-03-30T00:00:00Z"),

@@ -1,5 +1,5 @@
-//! Keeps one pod of a DaemonSet on each node that its template allows. Each pod gets a node affinity for its node, and
-//! the scheduler binds it.
+//! The DaemonSet controller: keeps one pod on each node that its template allows. Each pod gets a node affinity for its
+//! node, and the scheduler binds it.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ struct TargetNode<'a> {
     new: Option<(&'a Object, bool)>,
     /// The node's pod with an outdated template, and whether that pod is available.
     old: Option<(&'a Object, bool)>,
-    /// Whether the node has a pod that has ended or is ending.
+    /// Whether the node has a terminated or terminating pod.
     is_clearing: bool,
 }
 

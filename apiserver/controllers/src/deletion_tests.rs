@@ -1,4 +1,4 @@
-//! Controllers that delete user data must spare the objects that only resemble their own.
+//! Tests that controllers which delete user data leave alone objects that only resemble their own.
 
 use minipod_api_types::rollout_sources::{COPY_OF, COPY_OF_VERSION};
 
@@ -18,7 +18,7 @@ fn reference_to_config_map(name: &str) -> String {
     format!("apiVersion: v1, kind: ConfigMap, name: {name}, uid: ConfigMap-{name}")
 }
 
-/// The StatefulSet `db`, whose three pods have the claims `data-db-0` to `data-db-2`.
+/// The StatefulSet `db`, whose three pods have the PVCs `data-db-0` to `data-db-2`.
 fn stateful_set(policy: &str) -> String {
     format!(
         "kind: StatefulSet\nmetadata: {{name: db}}\nspec: {{replicas: 3, podManagementPolicy: Parallel, \

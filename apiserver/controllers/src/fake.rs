@@ -1,4 +1,5 @@
-//! A cluster in memory, with a clock that tests advance. After each change it performs plans until no task is left.
+//! An in-memory cluster for controller tests, with a clock that the tests advance. After each change it executes plans
+//! until no task is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ pub const TEMPLATE: &str = "selector: {matchLabels: {app: a}}, \
 /// A mutating webhook for the writes of the controllers.
 pub type Webhook = Box<dyn FnMut(&mut Object)>;
 
-/// Looks at a cluster between two plans.
+/// Inspects a cluster between two plans.
 pub type Observer = Box<dyn FnMut(&mut Cluster)>;
 
 /// Says why admission refuses an object that a controller creates.
@@ -275,7 +276,7 @@ impl Cluster {
         }
     }
 
-    /// Loses all that is not stored, as a killed API server does.
+    /// Drops all in-memory state, as a killed API server does.
     pub fn restart(&mut self) {
         (self.triggers, self.due, self.timers, self.throttles, self.refusals) = Default::default();
         self.steady_since_ms = self.now.unix_ms();
@@ -340,7 +341,7 @@ impl Cluster {
         self.objects.list(Kind::from_name(kind).expect("a kind"), "").iter().map(|object| object.to_json()).collect()
     }
 
-    /// The values at a JSON pointer in all objects of a kind, with blanks between them.
+    /// The values at a JSON pointer in all objects of a kind, separated by spaces.
     pub fn column(&self, kind: &str, pointer: &str) -> String {
         let value = |json: &Json| json.pointer(pointer).map(|value| value.to_string().replace('"', ""));
         self.all(kind).iter().filter_map(value).collect::<Vec<_>>().join(" ")

@@ -1,30 +1,31 @@
-//! The controllers: they turn Deployments, Jobs and the other *workloads* into pods, and Services into endpoints.
+//! The controllers, which turn Deployments, Jobs and other workloads into pods, and Services into endpoints. They
+//! correspond to kube-controller-manager, but run inside the API server.
 //!
-//! Each controller is a pure function. It reads one object and its dependents from a [`ClusterView`],
-//! and returns a [`ControllerPlan`] of writes. [`Triggers`] says which objects need a new plan after a change. The API
-//! server performs the plans (`apiserver/src/controller_manager`).
+//! Each controller is a pure function. It reads one object and its dependents from a [`ClusterView`], and returns a
+//! [`ControllerPlan`]: the writes of one reconcile pass. [`Triggers`] determines which objects to reconcile after a
+//! change. The API server executes the plans (`apiserver/src/controller_manager`).
 //!
-//! A plan has only the next step. Its writes cause changes, and these changes cause the next plan. The API server makes
-//! the next plan only when its cache shows the writes of the previous plan. So no controller has to remember what it
-//! has asked for.
+//! A plan contains only the next step. Its writes cause changes, which trigger the next plan. The API server waits
+//! until its cache reflects the previous plan's writes before it plans again, so controllers need not track
+//! expectations.
 //!
-//! [`minipod_decisions`] has the rules that other parts of the API server need too.
+//! Rules that other parts of the API server also need are in [`minipod_decisions`].
 //!
-//! | module | what it decides |
+//! | module | responsibility |
 //! |---|---|
 //! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, `cron_job` | the pods and status of each kind |
-//! | `sources` | the ConfigMaps, Secrets and loaded images of a guarded Deployment's revisions |
-//! | `endpoints` | the EndpointSlices, the Endpoints and the status of a Service |
-//! | [`address_pool`] | which LoadBalancer has which address of the pool |
-//! | [`autoscaler`] | the number of replicas |
-//! | [`sidecar`] | the releases of helpers |
-//! | `sleep` | when a workload sleeps |
-//! | [`wake_check`] | whether a stopped workload could wake |
-//! | [`volumes`] | which PersistentVolume a claim gets, and to which nodes it is attached |
-//! | [`throttle`] | which writes wait because they have had no effect |
-//! | [`collector`] | which objects are deleted because their owners are gone |
-//! | `quota` | the usage of a ResourceQuota |
-//! | [`network`] | the Services in the form that nodes need |
+//! | `sources` | versions ConfigMaps, Secrets and cluster images for guarded rollouts, which roll back on failure |
+//! | `endpoints` | the EndpointSlices, Endpoints and status of a Service |
+//! | [`address_pool`] | allocates virtual IPs to LoadBalancer Services |
+//! | [`autoscaler`] | the HorizontalPodAutoscaler |
+//! | [`sidecar`] | rollouts of the sidecars that Sidecar objects inject |
+//! | `sleep` | when an idle workload is paused or scaled to zero |
+//! | [`wake_check`] | whether a workload that is scaled to zero could start again |
+//! | [`volumes`] | binds PersistentVolumes to PVCs, and attaches them to nodes |
+//! | [`throttle`] | delays repeated writes that have no effect |
+//! | [`collector`] | garbage collection of objects whose owners are gone |
+//! | `quota` | ResourceQuota usage |
+//! | [`network`] | converts Services into the form that nodes need |
 #![forbid(unsafe_code)]
 
 pub mod address_pool;

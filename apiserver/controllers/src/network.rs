@@ -1,4 +1,4 @@
-//! Puts a Service into the form that nodes need: addresses and ports instead of selectors and names.
+//! Converts a Service into the form that nodes need: addresses and ports instead of selectors and names.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     // The endpoints of a headless Service are only for DNS.
     let used = slices.iter().filter(|slice| spec.is_headless() || !service_traffic::is_slice_unproxied(slice.meta()));
 
-    // A connection that can wait for the next pod needs no ending one.
+    // If connections can be held until the next pod wakes, terminating pods are not needed as a fallback.
     let endpoints = endpoints(&spec.ports, used, wake_timeout_s.is_none());
     let mut route = ServiceRoute {
         key: key.to_owned(),
@@ -142,7 +142,7 @@ fn preferences(endpoints: &[HintedEndpoint], places_of: fn(&EndpointHints) -> Ve
     positions.into_iter().map(|(name, endpoints)| Preference { name: name.to_owned(), endpoints }).collect()
 }
 
-/// The addresses at which nodes answer for a LoadBalancer, without its source ranges.
+/// The addresses at which nodes serve a LoadBalancer, without its source ranges.
 fn balancer(service: &Service, exposure: &Exposure, is_balancer_on: bool, is_enforced: bool) -> LimitedBalancer {
     let mut balancer = LimitedBalancer::default();
     if !is_balancer_on {
@@ -157,7 +157,8 @@ fn balancer(service: &Service, exposure: &Exposure, is_balancer_on: bool, is_enf
     balancer
 }
 
-/// Adds the addresses at which nodes answer beside the cluster IP, and since when the Service asks for them.
+/// Adds the addresses at which nodes serve the Service besides its cluster IP, and when the Service first requested
+/// them.
 fn expose(exposure: &Exposure, mut balancer: LimitedBalancer, ranges: Option<Vec<&str>>, route: &mut ServiceRoute) {
     for ip in exposure.external_ips() {
         route.external_ips.push(ip.to_string());
@@ -213,7 +214,7 @@ mod tests {
         Object::from_json(kind, json).expect("an object").into()
     }
 
-    /// The route of a Service whose status has the address 203.0.113.1. The texts are YAML without braces.
+    /// The route of a Service whose status has the address 203.0.113.1. The strings are YAML without braces.
     fn route_of(meta: &str, spec: &str, switch: &str, slices: &[SharedObject]) -> ServiceRoute {
         let service = format!(
             "{{metadata: {{namespace: n, name: s, {meta}}}, \

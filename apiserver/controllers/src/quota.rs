@@ -1,4 +1,5 @@
-//! Counts the usage of a ResourceQuota anew. This releases the amounts of creations that have failed.
+//! The ResourceQuota controller: periodically recalculates usage. This releases quota that was charged for creations
+//! that then failed.
 
 use minipod_api_types::ResourceQuota;
 use minipod_decisions::quota::counted;
@@ -6,7 +7,7 @@ pub(crate) use minipod_decisions::quota::{is_counted, refusal_of_successor};
 
 use crate::{ControllerPlan, PlanContext, workload::ReconciledObject};
 
-/// Pause between two counts.
+/// The interval between recalculations.
 const RECOUNT_S: i64 = 10;
 
 pub(crate) fn plan(quota: &ReconciledObject<ResourceQuota>, context: &PlanContext, plan: &mut ControllerPlan) {

@@ -1,4 +1,4 @@
-//! Checks what objects use of a quota.
+//! Tests how objects are charged against a ResourceQuota.
 
 use minipod_api_types::{DecodedObject, ResourceQuota, inactive::quota_markers};
 use minipod_decisions::quota::charge;

@@ -14,7 +14,7 @@ use crate::{
     workload::{ReconciledObject, with_conditions},
 };
 
-/// Number of ended pods that stay, so that the user can see why they have failed.
+/// How many terminated pods are kept, so that users can see why they failed.
 const ENDED_PODS_KEPT: usize = 20;
 
 pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanContext, plan: &mut ControllerPlan) {
@@ -36,7 +36,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     let labels = template::labels(set.template());
     let has_all_labels = |pod: &Object| labels.iter().all(|(name, value)| pod.meta().labels.get(name) == Some(value));
     let terminating = pods::pods(&owned).filter(|(_, pod)| pods::is_stopping(pod));
-    // A ReplicationController has the same status, but for `terminatingReplicas`.
+    // A ReplicationController has the same status, except for `terminatingReplicas`.
     let mut status = ReplicaSetStatus {
         replicas: present,
         fully_labeled_replicas: count(active.iter().filter(|(pod, _)| has_all_labels(pod))),
@@ -74,7 +74,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     } else {
         copies.replace_harmed(&owned, context.view, plan);
     }
-    // After the pods, because the refusal of a plan's first creation stops the others.
+    // This comes after the pods, because if a plan's first creation is rejected, the others are skipped.
     copies.provide(&owned, plan);
     forget_old_failures(&owned, context, plan);
 }

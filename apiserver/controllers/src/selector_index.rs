@@ -11,7 +11,7 @@ use minipod_proto::{
 /// The kind and the key of an object that has a selector.
 type SelectorOwner = (Kind, String);
 
-/// Each selector is in one *bucket*: that of a label which it demands, or that of the selectors which demand none.
+/// Each selector is in one *bucket*: that of a label it requires, or the bucket for selectors that require none.
 #[derive(Default)]
 pub(crate) struct SelectorIndex {
     buckets: HashMap<u64, Vec<(SelectorOwner, LabelSelector)>>,

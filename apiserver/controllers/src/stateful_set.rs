@@ -1,4 +1,4 @@
-//! Keeps the numbered pods of a StatefulSet, and their volume claims.
+//! The StatefulSet controller: manages the numbered pods and their PersistentVolumeClaims (PVCs).
 //!
 //! A pod's name is its identity. A new pod can get the name only when the old one is gone, so no pod exists twice.
 
@@ -37,7 +37,8 @@ struct Set<'a> {
     current: &'a str,
     /// Pods below this number keep the current revision.
     partition: i64,
-    /// The effect of the set's sleep. It leaves `wanted` alone, because that decides which claims are deleted.
+    /// What sleep (pause or scale to zero) requires of the set. It does not change `wanted`, because that decides which
+    /// PVCs are deleted.
     order: SleepEffect,
 }
 
@@ -235,7 +236,7 @@ impl<'a> Set<'a> {
         plan.writes.len() == planned
     }
 
-    /// Creates the missing claims of the pods that wait. A user deletes such a claim to let its pod leave a node.
+    /// Recreates the missing PVCs of pending pods. A user deletes such a PVC to let its pod move off a node.
     fn restore_claims(&self, plan: &mut ControllerPlan) {
         let waits = |pod: &Pod| is_active(pod) && pod.node_name().is_none();
         for (number, _) in self.pods.range(self.wanted.clone()).filter(|(_, (_, pod))| waits(pod)) {
@@ -372,7 +373,7 @@ impl<'a> Set<'a> {
         }
 
         let Some(((object, highest), lower)) = surplus.split_first() else { return true };
-        // As in Kubernetes, an unhealthy pod goes only if it is the only one: the app may need it to recover.
+        // As in Kubernetes, an unhealthy pod is deleted only if it is the only one: the app may need it to recover.
         if self.is_healthy(highest, plan) || lower.iter().all(|(_, pod)| self.is_healthy(pod, plan)) {
             plan.delete_pods([*object], why);
         }
@@ -396,7 +397,7 @@ impl<'a> Set<'a> {
     }
 }
 
-/// Whether the condition `Ready` has been false since the node's first report. In doubt the answer is no.
+/// Whether the condition `Ready` has been false since the node's first report. When in doubt, returns false.
 ///
 /// No other condition of the node is older than that report. A reboot renews all conditions together, but it comes long
 /// after the pod's start. All these times are from the node's clock.
@@ -409,7 +410,7 @@ fn has_never_been_ready(pod: &Pod) -> bool {
     !is_ready(pod) && since_ms("Ready").is_some_and(|ready_ms| ready_ms <= first_ms)
 }
 
-/// Whether no process of the pod runs, because each container has ended right after its start. Without a probe, such a
+/// Whether no process of the pod runs, because each container has exited right after its start. Without a probe, such a
 /// container is ready for a moment at each start, so the condition `Ready` does not tell whether the pod has worked.
 fn only_crashes(pod: &Pod) -> bool {
     const LONGEST_RUN_MS: i64 = 2_000;

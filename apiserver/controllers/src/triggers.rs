@@ -1,4 +1,5 @@
-//! Says which objects need a new plan after a change of an object.
+//! Maps a change of an object to the objects that must be reconciled, like the event handlers of Kubernetes'
+//! controllers.
 
 use minipod_api_types::Service;
 use minipod_proto::{
@@ -138,7 +139,7 @@ impl Triggers {
 
         let controller = meta.controller();
         if let Some((owner_kind, key)) = controller.and_then(task_of) {
-            // A Deployment with the strategy Recreate waits for the end of its old pods. One that can sleep follows
+            // A Deployment with the strategy Recreate waits for its old pods to terminate. One that can sleep reacts to
             // the reports of its pods.
             let can_sleep = meta.annotations.contains_key(minipod_proto::sleep::OF_POD);
             if owner_kind == Kind::ReplicaSet && (meta.deletion_timestamp.is_some() || can_sleep) {

@@ -1,4 +1,5 @@
-//! Tests of the users of claims and images, in a cluster with controllers.
+//! Tests which pods count as users of PVCs and images, including the placeholder pods of workloads that are scaled to
+//! zero.
 
 use minipod_proto::{
     Kind, Resource, claims, manifest,
@@ -26,7 +27,7 @@ fn patched(object: &Object, patch: &str) -> Object {
     manifest::merge_patch(object, patch.as_bytes()).expect("a patch")
 }
 
-/// The workload `a` with two replicas and the depth `Stop`.
+/// The workload `a` with two replicas and the sleep depth `Stop` (scale to zero).
 fn workload(kind: Kind, state: &str) -> Object {
     let claims = if kind == Kind::StatefulSet { CLAIMS } else { "paused: false" };
     let condition =
@@ -57,7 +58,7 @@ fn names(pods: &[Pod]) -> String {
 }
 
 #[test]
-fn the_stand_ins_of_a_stateful_set_equal_its_pods() {
+fn the_placeholders_of_a_stateful_set_equal_its_pods() {
     let spec = format!("replicas: 2, ordinals: {{start: 5}}, podManagementPolicy: Parallel, {CLAIMS}, {TEMPLATE}");
     let mut cluster = Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{{spec}}}"));
     let update = "spec: {updateStrategy: {rollingUpdate: {partition: 1}}, \
@@ -77,7 +78,7 @@ fn the_stand_ins_of_a_stateful_set_equal_its_pods() {
 }
 
 #[test]
-fn a_stand_in_counts_until_its_real_pod_is_there() {
+fn a_placeholder_counts_until_its_real_pod_is_there() {
     for (kind, state, alone, with_first_pod) in [
         (Kind::Deployment, "Stopped", "a", ""),
         (Kind::Deployment, "WakeFailed", "a", ""),
@@ -123,7 +124,7 @@ fn a_stopped_workload_holds_its_claims_until_it_wants_them_no_longer() {
 }
 
 #[test]
-fn a_node_keeps_the_images_for_a_wake_and_for_the_way_back() {
+fn a_node_keeps_the_images_for_a_wake_and_for_the_rollback() {
     let sidecar = |newest: u8| {
         let stable = "{number: 1, released: true, image: {name: log, id: 'sha256:1', digest: 'sha256:2'}, \
                       template: {container: {name: log, image: log}}}";

@@ -1,4 +1,4 @@
-//! The object of a controller, with its spec and its status in their types.
+//! The object that a controller reconciles, with a typed spec and status.
 
 use std::ops::Deref;
 

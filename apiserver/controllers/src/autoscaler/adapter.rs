@@ -1,4 +1,4 @@
-//! The metrics of the types `Pods`, `Object` and `External`, which come from an *adapter* such as KEDA.
+//! Computes replica counts from `Pods`, `Object` and `External` metrics, which a metrics adapter such as KEDA provides.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{owner::count, pods};
 
-/// The answer to each query, or the reason why there is none.
+/// The response to each query, or its error.
 pub type AdapterResponses = BTreeMap<MetricQuery, Result<Vec<Sample>, String>>;
 
 pub(super) fn query(source: &AdapterSource, pods: &LabelSelector) -> Result<MetricQuery, String> {
@@ -73,7 +73,7 @@ fn rounded_up(replicas: f64) -> i64 {
     replicas.ceil().clamp(0.0, i32::MAX.into()) as i64
 }
 
-/// The target is the share of one replica, as for the length of a queue.
+/// For a per-replica target (`AverageValue`), such as a queue length.
 fn shared_by_pods(total_milli: f64, target_milli: f64, situation: &WorkloadState) -> Estimate {
     let existing = situation.scale.status_replicas;
     let stays = situation.tolerates(total_milli / (target_milli * existing as f64));
@@ -83,7 +83,7 @@ fn shared_by_pods(total_milli: f64, target_milli: f64, situation: &WorkloadState
     }
 }
 
-/// The target is for the value itself, which more ready pods would lower.
+/// For a target on the value itself (`Value`), which more ready pods would lower.
 fn of_whole(total_milli: f64, target_milli: f64, situation: &WorkloadState) -> Result<Estimate, String> {
     let ratio = total_milli / target_milli;
     let ready = count(situation.pods.iter().filter(|pod| pods::is_ready(pod)));
@@ -107,8 +107,8 @@ fn of_each_pod(samples: &[Sample], target_milli: f64, situation: &WorkloadState)
     let sum_milli: f64 = measured.iter().sum();
     let mean_milli = (sum_milli / measured.len() as f64).trunc();
 
-    // Pods without a value dampen the change. On the way up they count as idle. On the way down the running ones count
-    // as exactly on target.
+    // Pods without a value dampen the change. When scaling up they count as idle. When scaling down, the running ones
+    // count as exactly on target.
     let goes_up = mean_milli > target_milli;
     let counted = if goes_up { situation.pods.len() } else { started.len() };
     let assumed_milli = if goes_up { 0.0 } else { (counted - measured.len()) as f64 * target_milli };

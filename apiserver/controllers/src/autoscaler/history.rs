@@ -1,12 +1,12 @@
-//! Smooths the decisions of an autoscaler by its stabilization windows and rate limits.
+//! Applies a HorizontalPodAutoscaler's stabilization windows and rate limits to its recommendations.
 
 use minipod_api_types::{HPAScalingPolicy, HorizontalPodAutoscalerBehavior, ScalingPolicySelect, ScalingPolicyType};
 use minipod_proto::v1::Time;
 
 use super::{PERIOD_S, meter::UsageMeter};
 
-/// The default stabilization window for scaling down. The replicas do not fall below the highest number that the
-/// metrics have asked for within this window.
+/// The default stabilization window for scaling down. The replica count does not fall below the highest recommendation
+/// within this window.
 const DOWN_WINDOW_S: i64 = 300;
 /// How long `ScalingHistory` keeps its entries. This is the longest window or period that `behavior` may have.
 const RETENTION_S: i64 = 3_600;
@@ -14,14 +14,14 @@ const RETENTION_S: i64 = 3_600;
 /// The earlier decisions of one autoscaler. They exist only in memory, as in Kubernetes.
 #[derive(Debug, Default)]
 pub struct ScalingHistory {
-    /// The *wishes*: the numbers of replicas that the metrics have asked for, each with its time.
+    /// The replica counts that the metrics recommended, with their timestamps.
     recommendations: Vec<(Time, i64)>,
     /// The time of each scaling, and the number of replicas before it.
     pub(super) changes: Vec<(Time, i64)>,
     pub(super) meter: UsageMeter,
 }
 
-/// The replicas that remain of a wish.
+/// A recommended replica count after `behavior` is applied.
 #[derive(Clone, Copy)]
 pub(super) struct Smoothed {
     /// After the stabilization windows.
@@ -31,8 +31,8 @@ pub(super) struct Smoothed {
 }
 
 impl ScalingHistory {
-    /// Records `wish`, and returns the number of replicas that the stabilization windows and the rate limits of
-    /// `behavior` allow for it.
+    /// Records `recommendation`, and returns the number of replicas that the stabilization windows and the rate limits
+    /// of `behavior` allow for it.
     pub(super) fn smooth(
         &mut self,
         behavior: Option<&HorizontalPodAutoscalerBehavior>,
@@ -44,8 +44,8 @@ impl ScalingHistory {
             list.iter().filter(|(time, _)| (0..seconds).contains(&(now.seconds - time.seconds))).copied().collect()
         };
 
-        // Without recent wishes, another API server may have run this autoscaler until now. So the current number of
-        // replicas counts as a wish.
+        // Without recent recommendations, another API server may have run this autoscaler until now, so treat the
+        // current replica count as a recommendation.
         if within(&self.recommendations, 4 * PERIOD_S).is_empty() {
             self.recommendations.push((now, present));
         }

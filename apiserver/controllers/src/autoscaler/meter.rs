@@ -1,20 +1,20 @@
-//! Turns the CPU counters of containers into their average use since the autoscaler's last decision.
+//! Turns containers' CPU counters into their average usage since the autoscaler's last decision.
 //!
-//! The use within a moment says little about a program that works in bursts. And its noise would only add replicas,
-//! because an autoscaler scales up at once, and down only after minutes.
+//! An instantaneous sample says little about a bursty process. Its noise would also only ever add replicas, because an
+//! autoscaler scales up immediately but scales down only after minutes.
 
 use std::collections::HashMap;
 
 use minipod_proto::v1::{ContainerUsage, CpuCounter, Time};
 
-/// The shortest time for an average. A decision that follows sooner uses the previous average.
+/// The shortest averaging window. A decision that comes sooner reuses the previous average.
 const SHORTEST_WINDOW_US: u64 = 10_000_000;
 /// Older readings are dropped: another API server has made the decisions in between.
 const RETENTION_S: i64 = 120;
 /// An agent without counters measures only half a second. The mean of this many of its samples serves as the average.
 const SAMPLES: usize = 4;
 
-/// The use of one container.
+/// The resource usage of one container.
 pub(super) struct AveragedUsage<'a> {
     pub pod: &'a str,
     pub container: &'a str,
@@ -61,7 +61,7 @@ impl Reading {
 pub(super) struct UsageMeter(HashMap<(String, String), (Time, Reading)>);
 
 impl UsageMeter {
-    /// Records measurements, and returns the figures of their containers.
+    /// Records measurements, and returns the averaged usage of their containers.
     pub fn read<'a>(&mut self, usage: impl Iterator<Item = &'a ContainerUsage>, now: Time) -> Vec<AveragedUsage<'a>> {
         self.0.retain(|_, (time, _)| (0..RETENTION_S).contains(&(now.seconds - time.seconds)));
         let mut measurements = Vec::new();

@@ -1,6 +1,6 @@
 //! The HorizontalPodAutoscaler: sets the replicas of a workload according to metrics.
 //!
-//! The API server asks [`custom_workload`] and [`needs`] what to read, and gives the results to [`plan`].
+//! The API server calls [`custom_workload`] and [`needs`] to find out what to read, and gives the results to [`plan`].
 
 mod adapter;
 mod history;
@@ -31,20 +31,21 @@ use crate::{
 
 type Autoscaler = ReconciledObject<HorizontalPodAutoscaler>;
 
-/// Pause between two decisions.
+/// The interval between decisions.
 const PERIOD_S: i64 = 15;
-/// The reason why a [dormant](minipod_api_types::dormant) autoscaler does only what it did before the upgrade.
+/// The message for an autoscaler that an earlier version stored without effect. Until a client writes it again, it does
+/// only what it did before the upgrade.
 const LEGACY_OBJECT_MESSAGE: &str = "an earlier version has stored this autoscaler, when that had no effect; to turn it on, write \
     the autoscaler again, for example with minictl annotate";
 
-/// The facts for a decision that a [`ClusterView`] lacks.
+/// The inputs to a decision that a [`ClusterView`] does not provide.
 #[derive(Default)]
 pub struct AutoscalerInputs {
     /// The scale of the [`custom_workload`], or the reason why it has none.
     pub custom_scale: Option<Result<Scale, String>>,
     /// The measurements of [`AutoscalerNeeds::measured_pods`].
     pub usage: Vec<ContainerUsage>,
-    /// The answers to [`AutoscalerNeeds::queries`].
+    /// The responses to [`AutoscalerNeeds::queries`].
     pub answers: AdapterResponses,
 }
 
@@ -53,7 +54,7 @@ pub struct AutoscalerInputs {
 pub struct AutoscalerNeeds {
     /// The label selector of the pods whose CPU or memory counts.
     pub measured_pods: Option<String>,
-    /// The questions to adapters.
+    /// The queries to send to metrics adapters.
     pub queries: BTreeSet<MetricQuery>,
 }
 
@@ -139,7 +140,7 @@ pub fn plan(
     plan
 }
 
-/// One decision while it is made.
+/// A scaling decision in progress.
 struct Decision<'a> {
     scaler: &'a Autoscaler,
     inputs: &'a AutoscalerInputs,
@@ -149,7 +150,7 @@ struct Decision<'a> {
     conditions: Conditions,
 }
 
-/// The highest number of replicas that a metric asks for.
+/// The highest replica count that any metric proposes.
 struct Recommendation<'a> {
     replicas: i64,
     metric: &'a MetricSpec,
@@ -256,7 +257,7 @@ impl<'a> Decision<'a> {
             tolerated: tolerated_ratios(scaler.spec().behavior.as_ref().filter(|_| is_enforced(scaler.meta()))),
         };
 
-        // The work of a pod's start is no load, so the readings begin when the pod is ready.
+        // Startup work must not count as load, so readings begin when the pod is ready.
         let is_ready = |name: &str| {
             view.get(Kind::Pod, &scaler.key_of(name)).is_some_and(|pod| pod.as_pod().is_some_and(pods::is_ready))
         };

@@ -1,4 +1,4 @@
-//! The input and the output that all types of metrics share.
+//! The input and output of the replica calculation, shared by all autoscaler metric types.
 
 use std::ops::RangeInclusive;
 
@@ -13,7 +13,7 @@ const TOLERANCE: f64 = 0.1;
 pub(super) struct WorkloadState<'a> {
     pub scale: &'a Scale,
     pub selector: &'a LabelSelector,
-    /// The selected pods that have neither ended nor been deleted.
+    /// The selected pods that have neither terminated nor been deleted.
     pub pods: Vec<&'a Pod>,
     pub tolerated: RangeInclusive<f64>,
 }

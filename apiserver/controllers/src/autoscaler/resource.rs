@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{owner::count, pods};
 
-/// The beginning of the error that every new autoscaler has at first.
+/// The prefix of the error that every new autoscaler reports until it has metrics.
 pub(super) const NO_METRICS: &str = "no ready pod has figures";
 
 pub(super) fn propose(
@@ -42,7 +42,8 @@ pub(super) fn propose(
     let mut unready = Vec::new();
     let mut missing = Vec::new();
     for pod in &situation.pods {
-        // Helpers count only by name, so that another team's release does not scale the app.
+        // An injected sidecar counts only if the metric names it, so that another team's rollout does not scale the
+        // app.
         let is_meant = |container: &str| match source.container {
             Some(name) => name == container,
             None => pod.spec().helpers.iter().all(|helper| helper.name() != container),
@@ -67,7 +68,7 @@ pub(super) fn propose(
         let measurements = measurements
             .map(|measurement| if resource == CPU { measurement.cpu_milli } else { Some(measurement.memory_bytes) });
 
-        // A pod counts as measured only if all its measured containers have a figure.
+        // A pod counts as measured only if all its measured containers have a value.
         match measurements.reduce(|a, b| Some(a? + b?)).flatten() {
             _ if !pods::is_ready(pod) => unready.push(pod_target),
             None => missing.push(pod_target),

@@ -117,7 +117,7 @@ fn the_metrics_of_adapters_have_the_arithmetic_of_kubernetes() {
         (DELAY, 4, &[5, 5], "4 SucceededGetScale FailedGetObjectMetric"),
         (&DELAY.replace("Value, value", "AverageValue, averageValue"), 4, &[21], "3 "),
         (RATE, 4, &[10, 20, 10, 20], "6 "),
-        // Pods without a value count as idle on the way up, and as on target on the way down.
+        // Pods without a value count as idle when scaling up, and as on target when scaling down.
         (RATE, 4, &[15, 15], "4 "),
         (RATE, 4, &[1, 1], "3 "),
         // The values of pending pods do not count.
@@ -146,7 +146,7 @@ fn the_behavior_applies_to_the_metrics_of_adapters() {
 }
 
 #[test]
-fn an_autoscaler_of_an_earlier_release_ends_no_pod() {
+fn an_autoscaler_of_an_earlier_version_ends_no_pod() {
     let mut cluster = with_adapter(QUEUE, AT_ONCE, 4);
     cluster.patch("HorizontalPodAutoscaler h", "metadata: {annotations: null}");
     assert_eq!(decide(&mut cluster, &[0]), "4 SucceededGetScale FailedGetExternalMetric DesiredWithinRange");

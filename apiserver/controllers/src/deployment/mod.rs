@@ -1,8 +1,9 @@
-//! Moves the pods of a Deployment from its old ReplicaSets to the *new* ReplicaSet, which has the Deployment's current
-//! template.
+//! The Deployment controller: moves pods from the old ReplicaSets to the *new* ReplicaSet, which has the Deployment's
+//! current template.
 //!
-//! The annotations and conditions are those that `kubectl rollout` reads. The module [`guarded`] adds the rules for
-//! guarded releases.
+//! The annotations and conditions are those that `kubectl rollout` reads. The `guarded` module adds guarded rollouts,
+//! which observe each new pod and roll back automatically. A guarded Deployment's revisions also include its *sources*:
+//! the ConfigMaps and Secrets that its pods reference.
 
 mod guarded;
 mod scaling;
@@ -89,7 +90,7 @@ impl RolloutState<'_> {
 pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &mut ControllerPlan) {
     let Some(owned) = deployment.adopt_children((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
     let Some(mut sets) = StoredReplicaSet::read_all(owned, plan) else { return };
-    // The pods of the last good revision go last.
+    // The pods of the last good revision are deleted last.
     let stable = ReleaseVerdict::of(deployment.meta()).map(|verdict| verdict.stable).unwrap_or_default();
     sets.sort_by_key(|set| (set.name() == stable, created_ms(&set.object)));
     let spec = deployment.spec();
@@ -124,7 +125,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         )
     });
     let is_complete = status::write(&rollout, &sets, new.zip(revision), alteration.as_deref(), context, plan);
-    // Warn only together with a new status, so that a Deployment at rest writes no events.
+    // Warn only together with a new status, so that an unchanged Deployment writes no events.
     if let Some(message) = alteration
         && !plan.writes.is_empty()
     {
@@ -174,7 +175,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     }
     if is_complete || spec.paused || release.is_some_and(|release| release.phase() == ReleasePhase::RolledBack) {
         let history = old().filter(|set| !release.is_some_and(|release| release.is_stable(set)));
-        // helm 3 takes the oldest ReplicaSet with the Deployment's template for the new one, whatever its sources are.
+        // Helm 3 treats the oldest ReplicaSet with the Deployment's template as the new one, whatever its sources are.
         let released = new.map(|new| &sets[new]).filter(|new| release.is_some_and(|release| release.is_stable(new)));
         let (same_template_sets, history) =
             history.partition(|set| released.is_some_and(|new| has_same_template(new, set)));
@@ -183,8 +184,8 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     }
 }
 
-/// Finds the new ReplicaSet by its template, by its name, or by the meaning of its template. Without the second way, a
-/// webhook that changes the template of each ReplicaSet would make the Deployment create ever more of them.
+/// Finds the new ReplicaSet by an equal template, by name, or by a semantically equal template. Without the lookup by
+/// name, a webhook that mutates every ReplicaSet's template would make the Deployment create ReplicaSets forever.
 fn find_new(
     deployment: &StoredDeployment,
     sets: &[StoredReplicaSet],
@@ -196,7 +197,8 @@ fn find_new(
     let candidates = || (0..sets.len()).filter(|index| sources.are_in(sets[*index].meta()));
     let mut equal = candidates().filter(|index| without_hash(sets[*index].template()) == wanted);
 
-    // Revisions with sources share their template. The one that runs stays, also when the guard is removed.
+    // Revisions that differ only in sources share a template. Keep the running one, even if guarded rollouts are turned
+    // off.
     let has_sources =
         |set: &StoredReplicaSet| [COPIES, PINNED_IMAGES].iter().any(|name| set.meta().annotations.contains_key(*name));
     let rank = |index: &usize| (sets[*index].spec().replicas > 0, number(&sets[*index], REVISION));
@@ -279,8 +281,8 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Stored
     }
 }
 
-/// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. Sleep and the guard
-/// are no part of a revision, so every ReplicaSet has the present settings.
+/// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. The sleep and guarded
+/// rollout settings are not part of a revision, so every ReplicaSet has the current settings.
 fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment) {
     let is_setting = |name: &str| sleep::is_setting(name) || releases::SETTINGS.contains(&name);
     annotations.retain(|name, _| !is_setting(name));
@@ -288,7 +290,8 @@ fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &Stored
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
 }
 
-/// `twin` is the newest ReplicaSet with the same template. Its pins stay, so a change of sources releases no image.
+/// `same_template_set` is the newest ReplicaSet with the same template. Its image pins are carried over, so that
+/// changing a ConfigMap or Secret does not roll out a new image.
 fn create(
     rollout: &RolloutState,
     hash: &str,

@@ -37,7 +37,7 @@ impl Limits {
     }
 }
 
-/// The pods of one ReplicaSet that serve.
+/// The ready and available pods of one ReplicaSet.
 #[derive(Clone, Copy)]
 pub(super) struct PodCounts {
     pub ready: i64,
@@ -90,8 +90,8 @@ pub(super) fn roll(sizes: &mut [Size], new: usize, limits: &Limits) {
     }
 }
 
-/// One step of the way back to the ReplicaSet `stable`. The others keep only the available pods that the Deployment
-/// cannot spare yet. Unlike [`roll`], this does not wait for pods of `stable` that are sick.
+/// One step of a rollback to the ReplicaSet `stable`. The others keep only the available pods that the Deployment
+/// cannot spare yet. Unlike [`roll`], this does not wait for pods of `stable` that are unhealthy.
 pub(super) fn roll_back(sizes: &mut [Size], stable: usize, limits: &Limits) {
     let present = sizes[stable].replicas;
     sizes[stable].replicas = present.min(limits.replicas) + allowed_growth(sizes, present, limits);

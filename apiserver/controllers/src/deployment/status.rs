@@ -88,11 +88,11 @@ pub(super) fn write(
     let is_only_scaled = new.is_some() && all == updated && !has_new_revision;
     let is_evaluating = release.is_some_and(|release| release.is_evaluating);
     if let Some(failed) = release.filter(|release| release.phase().has_failed()) {
-        // kubectl, helm 4, Flux and Argo CD take no other reason for a failure.
+        // kubectl, Helm 4, Flux and Argo CD recognize only this reason as a failure.
         conditions.set(PROGRESSING, "False", TIMED_OUT, &failed.message());
     } else {
-        // The result of the previous release must not count for this one. That may be a failure with a guard that is
-        // removed now.
+        // The previous rollout's result must not count for this one. It may be a failure from before guarded rollouts
+        // were turned off.
         let was_failed = || conditions.get(releases::CONDITION)["status"] == "False";
         if release.map_or_else(was_failed, GuardedRollout::is_transition) {
             conditions.renew(PROGRESSING, "True", UPDATED, &format!("{name} makes progress"));

@@ -1,4 +1,4 @@
-//! Gives endpoints their zones, and those of a Service with a `trafficDistribution` their hints.
+//! Sets the zone of each endpoint, and its topology hints if the Service has a `trafficDistribution`.
 
 use minipod_api_types::service_traffic::{self, ZONE};
 use minipod_api_types::{Endpoint, EndpointHints, ForNode, ForZone, TrafficDistribution};
@@ -7,8 +7,8 @@ use minipod_proto::Kind;
 use super::StoredService;
 use crate::ClusterView;
 
-/// An endpoint is for its own zone. With `PreferSameNode` it is also for its own node, so that a node without an
-/// endpoint stays in its zone.
+/// An endpoint is hinted for its own zone. With `PreferSameNode` it is also hinted for its own node, so that a node
+/// without an endpoint stays in its zone.
 pub(super) fn add(mut endpoint: Endpoint, service: &StoredService, view: &dyn ClusterView) -> Endpoint {
     let node = endpoint.node_name.as_ref().and_then(|name| view.get(Kind::Node, name));
     endpoint.zone = node.and_then(|node| node.meta().labels.get(ZONE).filter(|zone| !zone.is_empty()).cloned());

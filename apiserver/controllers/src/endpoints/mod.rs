@@ -1,8 +1,8 @@
-//! Lists the addresses behind a Service in EndpointSlices, from which the nodes get their routes. Also writes the
-//! status of a Service (`status.rs`).
+//! The EndpointSlice controller: lists the addresses behind a Service in EndpointSlices, from which the nodes get their
+//! routes. Also writes the status of a Service (`status.rs`).
 //!
-//! The addresses come from the pods that the Service selects. They also go into an Endpoints object, for older
-//! programs. A Service without a selector takes its addresses from an Endpoints object that the user writes.
+//! The addresses come from the pods that the Service selects. They also go into an Endpoints object, for older clients.
+//! A Service without a selector takes its addresses from an Endpoints object that the user writes.
 
 mod hints;
 mod legacy;

@@ -67,7 +67,7 @@ impl Slice {
 
 /// Makes the slices of `owner` have exactly these endpoints. The owner is the Service, or its Endpoints object.
 /// `wake_timeout_s` tells nodes and gateways to hold connections while there is no endpoint. `ignored` tells gateways
-/// which requests are no use.
+/// which requests do not count as activity for sleep (scale to zero).
 pub(super) fn write(
     service: &StoredService,
     owner: &StoredDocument,

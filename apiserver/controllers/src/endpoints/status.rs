@@ -1,8 +1,7 @@
-//! Writes the status of a Service: the addresses at which a LoadBalancer answers, and the ports that the Service does
-//! not get.
+//! Writes a Service's status: the addresses of a LoadBalancer, and any port conflicts.
 //!
-//! The controller sees by itself when two Services ask for the same port in the same way. The nodes report all other
-//! conflicts, in their `status.refusedPorts`.
+//! The controller itself detects two Services that expose the same port in the same way. Nodes report all other
+//! conflicts in their `status.refusedPorts`.
 
 use minipod_api_types::{IpMode, LoadBalancerIngress};
 use minipod_proto::{
@@ -27,22 +26,22 @@ const LISTED: &str = "minipod.dev/listed-nodes";
 const CONFLICT: &str = "PortConflict";
 /// Maximum number of conflicts that the condition names.
 const NAMED: usize = 3;
-/// The time that nodes get to refuse a port, before a LoadBalancer lists them for the first time.
+/// How long nodes have to report a port conflict before a LoadBalancer first lists them.
 const CONFLICT_REPORT_WAIT_MS: i64 = 1_000;
 
-/// The address at which a node answers for LoadBalancers; `None` if the node is not ready or has no address.
+/// The address at which a node serves LoadBalancers; `None` if the node is not ready or has no address.
 pub(super) fn public_address(node: &Node) -> Option<&str> {
     node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| node.is_ready())
 }
 
-/// The addresses at which a Service answers, and the ports that it does not get.
+/// The addresses at which a Service is reachable, and its port conflicts.
 #[derive(Default)]
 struct Outcome<'a> {
     /// The addresses for the status of a LoadBalancer.
     addresses: Vec<&'a str>,
-    /// The ports that the Service gets nowhere, each as a sentence.
+    /// A message for each port that the Service gets on no node.
     lost: Vec<String>,
-    /// The ports that it does not get on single nodes.
+    /// A message for each port that it does not get on individual nodes.
     gaps: Vec<String>,
 }
 
@@ -72,7 +71,7 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
     let stored = &service.status().load_balancer.ingress;
     let may_list = match is_classless_balancer {
         true => stored.is_empty() || listed == Some(hash(stored)) || (is_on && are_of_nodes(stored, &nodes)),
-        // The Service is no LoadBalancer, unless it has a class. Then it belongs to another controller.
+        // Without a class, the Service is not a LoadBalancer. With one, it belongs to another controller.
         false => service.spec().load_balancer_class.is_none(),
     };
     if may_list {
@@ -101,12 +100,12 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
     }
 }
 
-/// The moving addresses that lie in none of the node's networks.
+/// The virtual IPs that are in none of the node's networks.
 pub(super) fn outside(node: &Node) -> Option<&[String]> {
     node.status().moving_addresses.as_ref().map(|state| state.outside.as_slice())
 }
 
-/// Whether the nodes have reported that none of them can hold a moving address.
+/// Whether the nodes have reported that none of them can own a virtual IP.
 fn is_outside(address: &str, nodes: &[&Node]) -> bool {
     let mut reports = nodes.iter().filter_map(|node| outside(node)).peekable();
     reports.peek().is_some() && reports.all(|outside| outside.iter().any(|it| it == address))

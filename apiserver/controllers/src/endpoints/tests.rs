@@ -54,7 +54,7 @@ fn a_mirrored_slice_keeps_the_fields_of_its_endpoints() {
 }
 
 #[test]
-fn a_named_port_of_a_helper_leads_to_the_version_that_serves() {
+fn a_named_port_of_an_injected_sidecar_leads_to_the_version_that_serves() {
     let version = |role: &str, port: u16| {
         let container = json!({"name": "h", "ports": [{"name": "proxy", "containerPort": port, "protocol": "TCP"}]});
         serde_json::from_value(json!({"runName": role, "role": role, "container": container})).expect("a version")

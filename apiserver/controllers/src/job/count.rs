@@ -114,7 +114,7 @@ impl<'a> JobPodCounts<'a> {
         let has_failed = conditions.is_true(FAILURE.0);
         let index_of = |pod: &Pod| annotation(pod, INDEX).filter(|index| *index < spec.index_count());
 
-        // The count of failures orders the pods of an index even if the clock has jumped between them.
+        // The failure count orders the pods of an index even if the clock has jumped between them.
         let order = |object: &Object, pod: &Pod| (annotation(pod, INDEX_FAILURES), creation_order(object, context));
         let mut newest = BTreeMap::new();
         for (object, pod) in pods::pods(owned) {

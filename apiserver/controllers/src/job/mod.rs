@@ -1,4 +1,4 @@
-//! Runs the pods of a Job until enough of them have succeeded, or too many have failed.
+//! The Job controller: runs pods until enough of them have succeeded, or too many have failed.
 
 mod completion;
 mod count;
@@ -39,7 +39,8 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
     let is_resumed = !is_suspended && conditions.is_true("Suspended");
     let stored_start = job.status().start_time.filter(|_| !is_resumed);
     let mut start = stored_start.or((!is_suspended).then_some(context.now));
-    // A start in the future stays in the status while the Job runs, because the present clock may be the wrong one.
+    // A start time in the future stays in the status while the Job runs, because the current clock may be the wrong
+    // one.
     let jumped_at = Time::from_unix_ms(context.steady_since_ms);
     let counted_start = start.map(|time| if context.is_ahead(time) { jumped_at } else { time });
 
@@ -51,7 +52,7 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
         } else if !job.is_terminating() {
             pending::adjust(job, &owned, &tally, context, plan);
             if is_suspended {
-                // As in Kubernetes, a Job loses its start when it is suspended. Queues wait for that.
+                // As in Kubernetes, suspending a Job clears its start time. Queueing controllers wait for that.
                 if !conditions.is_true("Suspended") {
                     start = None;
                     plan.events.push(("Suspended", "Job suspended".to_owned()));
@@ -91,7 +92,7 @@ fn finish(owned: &[SharedObject], tally: &JobPodCounts, conditions: &mut Conditi
     }
 }
 
-/// Removes the finalizer from the pods of an ended Job, and deletes the Job after its `ttlSecondsAfterFinished`.
+/// Removes the finalizer from the pods of a finished Job, and deletes the Job after its `ttlSecondsAfterFinished`.
 fn clean_up(job: &StoredJob, ended: Time, context: &PlanContext, plan: &mut ControllerPlan) {
     for pod in job.children(context.view, Kind::Pod).iter().filter(|pod| count::is_tracked(pod)) {
         plan.change(pod, MetadataChange::RemoveFinalizer(TRACKING));

@@ -93,8 +93,8 @@ pub(super) fn adjust(
     plan.create_pods(new.into_iter().map(Object::from), "the job has work left");
 }
 
-/// The text from which the names of new pods are derived. It changes when a pod has to be replaced, because a client
-/// may wait for the old name to go. An ignored failure changes no count, but it changes the Job's status.
+/// The string from which the names of new pods are derived. It changes when a pod has to be replaced, because a client
+/// may wait for the old name to disappear. An ignored failure changes no count, but it changes the Job's status.
 fn name_seed(job: &StoredJob, tally: &JobPodCounts) -> String {
     let meta = job.meta();
     let ignores_failures =
@@ -116,13 +116,13 @@ fn surplus<'a>(job: &StoredJob, tally: &JobPodCounts<'a>, wanted: i64) -> Vec<&'
     wrong.into_iter().chain(right.into_iter().skip(count_to_usize(wanted))).map(|(pod, _)| pod).take(BURST).collect()
 }
 
-/// The time at which a pod's last container ended, or else the pod's creation time.
+/// The time at which a pod's last container exited, or else the pod's creation time.
 fn ended(pod: &Pod, context: &PlanContext) -> Time {
     let complete = context.view.get(Kind::Pod, &pod.key());
     let status = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod).status();
     let containers = status.container_statuses.iter().chain(&status.init_container_statuses);
     let ends = containers.filter_map(|container| container.state.as_ref()?.terminated.as_ref()?.finished_at);
-    // The node's clock may be ahead. Ignore times that would delay the Job by more than the shortest pause.
+    // The node's clock may be ahead. Ignore times that would delay the Job by more than the initial back-off.
     let ends = ends.filter(|end| context.is_past(end.plus_seconds(-INITIAL_BACKOFF_S)));
     ends.chain(pod.meta().creation_timestamp).max_by_key(Time::unix_ms).unwrap_or_default()
 }
@@ -137,8 +137,8 @@ fn failures_in_a_row(owned: &[SharedObject], context: &PlanContext) -> Option<(i
     Some((count(&failed), ended(last, context)))
 }
 
-/// Whether the pause after failures still lasts. If so, this asks for a new plan at the end of the pause. `failures`
-/// has their number, and the time of the last failure.
+/// Whether the back-off after failures is still running. If so, requeues the Job for when it expires. `failures` has
+/// their number and the time of the last one.
 fn is_backing_off(failures: Option<(i64, Time)>, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     let failures = failures.filter(|(count, last)| *count > 0 && !context.is_ahead(*last));
     let due =

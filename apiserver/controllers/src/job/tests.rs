@@ -1,4 +1,4 @@
-//! Checks the times of Jobs, and their counts when writes get lost.
+//! Tests the timing of Jobs, and their counts when writes are lost.
 
 use crate::fake::{Cluster, TEMPLATE};
 
@@ -7,7 +7,7 @@ fn job(fields: &str) -> String {
 }
 
 #[test]
-fn the_pause_after_a_failure_doubles() {
+fn the_backoff_after_a_failure_doubles() {
     let mut cluster = Cluster::with(&job("backoffLimit: 3"));
     for pause_s in [10, 20, 40] {
         assert!(cluster.set_phase("", "Failed").pass(pause_s - 1).pending().is_empty(), "{pause_s}");

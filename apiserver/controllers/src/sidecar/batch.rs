@@ -1,4 +1,5 @@
-//! Chooses the pods that change next, within the limits of their workloads and their disruption budgets.
+//! Chooses the next batch of pods to update in a Sidecar rollout, within each workload's `maxUnavailable` and
+//! PodDisruptionBudgets.
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,18 +23,19 @@ use crate::{
 };
 
 /// For this long, a new pod that is not ready counts against its workload's limit. An app that never gets ready must
-/// not hold a release.
+/// not block a rollout.
 const STARTING_S: i64 = 30;
-/// The time for a hand-over and a probe. A harmed pod that needs longer keeps no other pod at the harmful revision.
+/// The time allowed for a sidecar handover and a probe. A broken pod that needs longer does not keep other pods on the
+/// bad revision.
 const RECOVERY_S: i64 = 15;
 
-/// The pods that change now.
+/// The pods to update now.
 #[derive(Debug, Default)]
 pub(super) struct PodBatch {
     pub changes: Vec<(ObjectRef, SidecarChange)>,
-    /// The uids of the workloads whose limits the changes use. A pod without a workload stands for itself.
+    /// The uids of the workloads whose limits the changes use. A pod without a workload counts as its own workload.
     pub workloads: HashSet<String>,
-    /// The pods that a disruption budget holds, by uid.
+    /// The pods that a disruption budget blocks, by uid.
     pub budgeted: HashMap<String, InjectionBlocker>,
     /// Whether a pod waits for its turn or for a budget.
     pub has_waiting: bool,
@@ -47,8 +49,8 @@ pub(super) struct BatchChooser<'a> {
     pub busy: &'a HashSet<String>,
 }
 
-/// Whether the change can take the pod out of its Services: by the helper's own state, or by a probe of the app. The
-/// removal of a first helper only restores the pod.
+/// Whether the change can take the pod out of its Services, through the sidecar's own state or the app's probes.
+/// Removing a newly added sidecar only restores the pod.
 fn can_make_unready(member: &SelectedPod, wanted: Option<&Revision>) -> bool {
     let Some(wanted) = wanted.filter(|_| member.is_running()) else { return false };
     let spec = member.pod.spec();
@@ -58,7 +60,7 @@ fn can_make_unready(member: &SelectedPod, wanted: Option<&Revision>) -> bool {
         || seconds_to_fail(others) > 0
 }
 
-/// Whether a pod that was well has begun to fail, apart from the gap of its hand-over.
+/// Whether a previously healthy pod has started to fail, apart from the brief downtime of its handover.
 fn is_failing(member: &SelectedPod) -> bool {
     member.evidence.as_ref().filter(|it| it.before == PriorHealth::Healthy).is_some_and(|it| match it.state {
         judge::UpdatedPodState::Up { probes, .. } => probes == ProbeResults::Failing,
@@ -67,7 +69,7 @@ fn is_failing(member: &SelectedPod) -> bool {
     })
 }
 
-/// Whether the pod is ready with its new version alone, and shows no sign of harm.
+/// Whether the pod is ready with only the new version running, and shows no sign of failure.
 fn serves_well(member: &SelectedPod) -> bool {
     member.evidence.as_ref().is_some_and(|it| matches!(it.state, judge::UpdatedPodState::Up { .. }))
         && !is_failing(member)
@@ -90,10 +92,13 @@ impl BatchChooser<'_> {
         let labels = rollout.first.as_ref().filter(|_| is_release).and_then(|it| LabelSelector::from_message(it).ok());
         let is_first = |member: &SelectedPod| labels.as_ref().is_some_and(|it| it.matches(&member.pod.meta().labels));
         due.sort_by_cached_key(|member| {
-            let tried_at =
-                if let UpdateState::UpdateFailed(setback) = &member.state { setback.at.unix_ms() } else { 0 };
+            let tried_at = if let UpdateState::UpdateFailed(failed_update) = &member.state {
+                failed_update.at.unix_ms()
+            } else {
+                0
+            };
             let unstable = member.current.filter(|current| current.revision != sidecar.status.stable_revision);
-            // Slow harm comes first to the pod that has changed first.
+            // A slow-acting failure shows first in the pod that was updated first.
             let changed_at = unstable.and_then(|current| current.since).map_or(i64::MAX, |since| since.seconds);
             // An old pod is the most likely one to outlast the step.
             let created_at = member.pod.meta().creation_timestamp.map(|time| time.seconds);
@@ -126,9 +131,9 @@ impl BatchChooser<'_> {
             let workload = member.serving_workload();
             let is_paced = can_make_unready(member, wanted) && (workload.is_some() || pace.has_budget(pod));
             let turn = match (member.is_on_trial(), is_on_trial(pod) || self.busy.contains(pod.uid())) {
-                // With two new helpers at once, no harm could be traced to its cause.
+                // With two new sidecars at once, a failure could not be attributed to either.
                 (false, true) if is_release => Err(UpdateBlocker::WorkloadLimit),
-                // Its gap would come on top of the harm.
+                // Restarting its sidecar would add downtime while other pods are still recovering.
                 (true, _) if is_paced && serves_well(member) && workload.is_some_and(|it| recovering.contains(it)) => {
                     Err(UpdateBlocker::WorkloadLimit)
                 }
@@ -153,8 +158,8 @@ impl BatchChooser<'_> {
         choice
     }
 
-    /// A pod that suffers from the last release gets well before it gets the next one. Otherwise it would count as
-    /// sick, and could not show that the next one is harmful too.
+    /// A pod that the previous rollout broke must recover before it gets the next revision. Otherwise it would count as
+    /// already unhealthy, and could not reveal that the next one is bad too.
     fn revision_to_recover_with(&self, member: &SelectedPod) -> Option<&Revision> {
         let Sidecar { spec, status, .. } = self.sidecar;
         let is_back = member.current.is_some_and(|current| current.revision == status.stable_revision);
@@ -164,7 +169,7 @@ impl BatchChooser<'_> {
         status.find(status.stable_revision).filter(|stable| suffers && stable.released && spec.rollout.auto_rollback)
     }
 
-    /// Whether a pod is down and goes back now, or has just begun to go back.
+    /// Whether a pod is down and is about to be rolled back, or has just started to.
     fn recovers(&self, member: &SelectedPod) -> bool {
         let since = member.current.filter(|it| it.on_trial && !it.replaces_unready).and_then(|it| it.since);
         match member.state {

@@ -1,18 +1,18 @@
-//! The facts that the controller keeps between two plans for a Sidecar. They are not stored: another API server finds
-//! them again.
+//! The state that the Sidecar controller keeps in memory between reconcile passes. It is not persisted: another API
+//! server can reconstruct it.
 
 use super::{observe::Observations, selected_pod::FailedUpdates, templates::TemplateResults};
 use crate::SharedObject;
 
-/// A verdict needs only the first few.
+/// Evaluating a rollout needs only the first few.
 const MAX_EVICTED_PODS: usize = 64;
 
-/// The facts about one Sidecar. Each plan drops those that are out of date.
+/// The in-memory state of one Sidecar. Each pass drops the outdated entries.
 #[derive(Default)]
 pub struct RolloutMemory {
     /// The changes that could not be performed.
     pub failed_updates: FailedUpdates,
-    /// The trials on the templates of workloads.
+    /// The results of dry runs against workload templates.
     pub templates: TemplateResults,
     pub(super) observations: Observations,
     pub(super) evicted: Vec<SharedObject>,

@@ -1,13 +1,16 @@
-//! Releases the revisions of Sidecars and ClusterSidecars in steps. [`minipod_decisions::sidecar`] has the rules for
-//! one pod. `docs/design/sidecars.md` has the reasons.
+//! The Sidecar controller: rolls out revisions of Sidecars and ClusterSidecars, the objects that inject a sidecar
+//! container into selected pods, in steps. Identifiers from the API call an injected sidecar a `helper` and a rollout a
+//! `release`. A revision is *verified* once a pod has run it successfully.
 //!
-//! | file | what it decides |
+//! The rules for a single pod are in [`minipod_decisions::sidecar`]. See `docs/design/sidecars.md` for the rationale.
+//!
+//! | file | what it determines |
 //! |---|---|
-//! | `member.rs` | how far one pod is |
-//! | `observe.rs` | what one pod shows to the [judge](minipod_decisions::release_judge) |
+//! | `selected_pod.rs` | the update state of one pod |
+//! | `observe.rs` | what a pod's status shows about the health of its revision |
 //! | `templates.rs` | whether workloads without pods could start with a revision |
-//! | `choice.rs` | which pods change next |
-//! | `release.rs` | whether a release goes on, is complete or has failed |
+//! | `batch.rs` | which pods to update next |
+//! | `rollout.rs` | whether a rollout continues, is complete or has failed |
 //! | `summary.rs` | the counts and messages in the status |
 
 mod batch;
@@ -43,7 +46,7 @@ use crate::{
     ControllerPlan, ControllerTask, ObjectRef, PlanContext, PlannedWrite, SharedObject, owner::StoredDocument,
 };
 
-/// Pause between two looks at the workloads while no pod has proved a revision. Their changes trigger no plan.
+/// How often to recheck the workloads while no pod has verified a revision. Their changes trigger no reconcile pass.
 const RECHECK_TEMPLATES_S: i64 = 5;
 
 /// The next step for a Sidecar.
@@ -51,17 +54,17 @@ const RECHECK_TEMPLATES_S: i64 = 5;
 pub struct SidecarPlan {
     /// The status and the events. They come first, so that no pod changes by a decision that is not stored.
     pub plan: ControllerPlan,
-    /// Changes that are only tried. If admission blames the revision for one of them, no pod changes.
+    /// Changes to dry-run first. If admission rejects one because of the revision, no pod is updated.
     pub trials: Vec<(ObjectRef, SidecarChange)>,
     /// The changes of pods.
     pub changes: Vec<(ObjectRef, SidecarChange)>,
     /// The uids of the workloads in which no other Sidecar may choose pods until the view shows `changes`.
     pub workloads: HashSet<String>,
-    /// Questions to admission. The answers belong into [`RolloutMemory::templates`].
+    /// Templates to dry-run through admission. The caller records the results in [`RolloutMemory::templates`].
     pub templates: Vec<TemplateTrial>,
 }
 
-/// Plans for the Sidecar with this key. If it is gone, the plan removes its helpers. `busy` has the
+/// Plans for the Sidecar with this key. If it is gone, the plan removes its injected sidecars. `busy` has the
 /// [`SidecarPlan::workloads`] of the plans that are being performed.
 pub fn plan(
     (kind, key): (Kind, &str),
@@ -76,7 +79,7 @@ pub fn plan(
     let mut selection = None;
 
     if let Some(owner) = owner {
-        // The helpers of an object that this build cannot read stay as they are.
+        // If this build cannot read the object, leave its injected sidecars as they are.
         let Some(mut sidecar) = owner.object.as_document().and_then(Sidecar::read) else { return out };
         // JSON has only whole seconds.
         sidecar.metadata.creation_timestamp = owner.meta().creation_timestamp;
@@ -164,7 +167,7 @@ fn plan_rollout(
     SidecarPlan { plan, trials, changes: choice.changes, workloads: choice.workloads, templates: template_checks.due }
 }
 
-/// The pods that have ended with a revision that is still judged. `evicted` loses all others.
+/// The pods that terminated with a revision that is still being evaluated. Removes all others from `evicted`.
 fn ended_pods<'a>(sidecar: &Sidecar, selected: &'a [SharedObject], evicted: &'a mut Vec<SharedObject>) -> Vec<&'a Pod> {
     let source = sidecar.source();
     let judged = history::unverified(&sidecar.status).map(|revision| revision.number);
@@ -179,7 +182,7 @@ fn ended_pods<'a>(sidecar: &Sidecar, selected: &'a [SharedObject], evicted: &'a 
     pods.filter(|pod| counts(pod) && uids.insert(pod.uid().to_owned())).collect()
 }
 
-/// The task of the Sidecar from which a pod in `namespace` has a helper.
+/// The task for the Sidecar that injected a container into a pod in `namespace`.
 pub fn task_of_source(source: &str, namespace: &str) -> Option<ControllerTask> {
     let (kind, name) = source.split_once('/')?;
     let kind = Kind::from_name(kind)?;

@@ -1,4 +1,6 @@
-//! Turns the status of a pod with a helper into evidence for the [judge](crate::release_judge).
+//! Turns the status of a pod with an injected sidecar into evidence for the rollout evaluator in `minipod_decisions`.
+//! In the pod's API, the sidecar is a `helper`, its observation period is a `watch`, and a pod under observation is
+//! `on_trial`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -20,10 +22,10 @@ use crate::{
     },
 };
 
-/// The reason of a pod that its node has ended, for example because a volume was full.
+/// The status reason of a pod that its node evicted, for example because a volume was full.
 pub(super) const EVICTED: &str = "Evicted";
-/// Trouble of an app has to do with a change if it lies this near to the change and its pause. This is twice the
-/// longest back-off of a crashing container.
+/// An app failure is attributed to an update if it occurs this close to the update and the step's pause. This is twice
+/// the maximum crash back-off.
 const NEAR_S: i64 = 600;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,32 +37,33 @@ enum Stage {
     Up,
 }
 
-/// The controller's own notes on a version in a pod. They need no node's clock, and no report that old agents lack.
+/// The controller's own observation of a sidecar version in a pod. It depends neither on a node's clock nor on reports
+/// that old agents do not send.
 #[derive(Debug)]
 pub(super) struct Observation {
     run_name: String,
     stage: Stage,
     /// When this controller has first seen the stage.
     since: Time,
-    /// The restarts of the app at the first look.
+    /// The app's restart count when it was first observed.
     restarts: i64,
     /// Whether the app has crashed shortly before the change.
     was_crashing: bool,
 }
 
-/// By the pod's uid. After a change of the leader the notes are lost, which only makes a watch longer.
+/// Keyed by pod uid. A leader change loses these, which only lengthens the observation period.
 pub(super) type Observations = HashMap<String, Observation>;
 
 pub(super) struct Observer<'a> {
     pub sidecar: &'a Sidecar,
     pub context: &'a PlanContext<'a>,
-    /// Whether a pod has run to its end with the newest revision.
+    /// Whether a pod has run to completion with the newest revision.
     pub has_success: bool,
     /// The result of [`failing_jobs`].
     pub failing_jobs: HashSet<String>,
 }
 
-/// The uids of the Jobs and CronJobs whose last pod has failed, among those with the stable revision or no helper.
+/// The uids of the Jobs and CronJobs whose last pod has failed, among those with the stable revision or no sidecar.
 pub(super) fn failing_jobs(sidecar: &Sidecar, selected: &[SharedObject], view: &dyn ClusterView) -> HashSet<String> {
     let source = sidecar.source();
     let status = &sidecar.status;
@@ -112,7 +115,8 @@ fn stage_of(member: &SelectedPod) -> Stage {
     }
 }
 
-/// Whether an unready app has had enough time beside its ready helper. With a startup probe, the node decides that.
+/// Whether an unready app has had enough time to start since its sidecar became ready. With a startup probe, the node
+/// decides that.
 fn has_had_its_start(pod: &Pod, seen: &Observation, now: Time) -> bool {
     const LEAST_S: i64 = 30;
     let apps = &pod.spec().containers;
@@ -132,7 +136,8 @@ fn breakage(report: &PodHelperStatus) -> Option<PodFinding> {
 }
 
 impl Observer<'_> {
-    /// The evidence on a pod's current version, and the notes for the next plan. `None` if the pod cannot show any.
+    /// The evidence on a pod's current version, and the observation for the next plan. `None` if the pod cannot show
+    /// any.
     pub fn of_member<'p>(
         &self,
         member: &SelectedPod<'p>,
@@ -159,7 +164,7 @@ impl Observer<'_> {
             before(pod, current, seen.was_crashing)
         };
 
-        // A workload stops only while all its pods are ready.
+        // A workload is scaled to zero only while all its pods are ready.
         let wake = if before == PriorHealth::New { self.wake_of(member) } else { None };
         if wake == Some(sleep::State::WakeFailed) || (before == PriorHealth::New && current.on_trial) {
             before = PriorHealth::Healthy;
@@ -181,7 +186,7 @@ impl Observer<'_> {
         Some((PodEvidence { pod, workload, before, state }, seen))
     }
 
-    /// The evidence of a pod that has ended.
+    /// The evidence from a terminated pod.
     pub fn of_ended<'p>(&self, pod: &'p Pod) -> Option<PodEvidence<'p>> {
         let version = pod.spec().helper_from(&self.sidecar.source(), Role::Current)?;
         let status = pod.status();
@@ -201,8 +206,8 @@ impl Observer<'_> {
         Some(PodEvidence { pod, workload, before, state: UpdatedPodState::Settled(finding) })
     }
 
-    /// The state of a stopped workload that waits for this pod, if no pod has proved its helper. A wake that had
-    /// failed before the release does not count.
+    /// The sleep state of a scaled-to-zero workload that is waiting for this pod, if no pod has verified its sidecar. A
+    /// wake that failed before the rollout does not count.
     pub fn wake_of(&self, member: &SelectedPod) -> Option<sleep::State> {
         let pod = Some(member.pod).filter(|pod| pod.meta().annotations.contains_key(sleep::OF_POD))?;
         let revision = self.sidecar.status.find(member.current?.revision).filter(|revision| !revision.released)?;
@@ -219,7 +224,7 @@ impl Observer<'_> {
         version.on_trial || version.since.is_none_or(|since| time.seconds < since.plus_seconds(seconds).seconds)
     }
 
-    /// The scheduler's complaint, if the version asks for something else than the proved revision.
+    /// The scheduler's message, if this version requests different resources than the verified revision.
     fn unschedulable_message(&self, pod: &Pod, version: &PodHelper) -> Option<String> {
         let status = &self.sidecar.status;
         let needs = |revision: Option<&Revision>| {
@@ -264,15 +269,15 @@ impl Observer<'_> {
         is_evaluating: bool,
     ) -> UpdatedPodState {
         let pod = member.pod;
-        // A deadline begins again with each stage, so that one bad moment fails no release. The stored times let it
-        // outlast a change of the leader, but they may lie in the future.
+        // The deadline restarts with each stage, so that a brief glitch does not fail the rollout. The stored
+        // timestamps let it survive a leader change, but they may be in the future.
         let since = |reported: Option<Time>| {
             let stored = current.since.into_iter().chain(reported).max_by_key(Time::unix_ms);
             earlier(stored.unwrap_or(seen.since), seen.since)
         };
         let Some(report) = member.report() else { return UpdatedPodState::Changing { since: since(None) } };
 
-        // The node ends its watch at the first harm, even if that does not count.
+        // The node stops observing at the first failure, even one that does not count.
         let watch = report.watch.as_ref().filter(|watch| watch.harm.is_empty());
         let probes = match watch {
             None => ProbeResults::Unreported,
@@ -281,14 +286,15 @@ impl Observer<'_> {
             Some(_) => ProbeResults::Failing,
         };
 
-        // The pods of short Jobs do not live through a watch.
+        // The pods of short Jobs do not last for a whole observation period.
         let is_short = self.has_success && matches!(pod.spec().restart_policy.as_str(), "Never" | "OnFailure");
 
-        // A pod that gets a proved revision after its release is watched too, so that its budget holds.
+        // A pod that gets a verified revision after the rollout is observed too, so that its disruption budget is
+        // respected.
         let is_latest = self.sidecar.status.revisions.last().is_some_and(|last| last.number == current.revision);
         let is_late = current.on_trial && is_latest && !current.previous_run_name.is_empty();
 
-        // Its probes must have passed again before a pod that has gone back gets the next revision.
+        // A pod that was rolled back must pass its probes again before it gets the next revision.
         let recovers = current.on_trial && !is_latest && history::unverified(&self.sidecar.status).is_some();
         match seen.stage {
             // The grace period of the old version does not count.

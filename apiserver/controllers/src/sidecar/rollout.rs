@@ -1,6 +1,8 @@
-//! Decides whether a release goes on, is complete or has failed.
+//! Decides whether a Sidecar's rollout continues, is complete or has failed. A revision is *verified* once a pod has
+//! run it successfully. The *stable* revision is the one that new pods get and that a rollback returns to.
 //!
-//! The status has the number of the step, and each pod has its revision. So another API server can go on at any time.
+//! The status records the step number and each pod records its revision, so another API server can take over at any
+//! time.
 
 use std::collections::HashSet;
 
@@ -25,20 +27,20 @@ use crate::{
     rollout_analysis::{self as judge, PodEvidence, PodFinding, PriorHealth, RolloutRules, RolloutVerdict},
 };
 
-/// How long a pod must be ready to prove a first revision. This is short, because an app may soon go to sleep.
+/// How long a pod must be ready to verify a first revision. This is short, because an app may soon go to sleep.
 const FIRST_VERIFICATION_S: i64 = 2;
-/// The same for a helper that has crashed, for example because it was installed before its backend.
+/// The same for a sidecar that has crashed, for example because it was installed before its backend.
 const FIRST_VERIFICATION_AFTER_CRASH_S: i64 = 60;
-/// After this time a step goes on without the pods that budgets hold. Otherwise one budget would keep a revision
-/// unproved for ever, and any later crash would roll all pods back.
+/// After this time, a step continues without the pods that disruption budgets block. Otherwise one budget could keep a
+/// revision unverified forever, and any later crash would roll back all pods.
 const DISRUPTION_BUDGET_TIMEOUT_S: i64 = 600;
 
-/// One decision on a Sidecar.
+/// Plans one reconcile pass of a Sidecar's rollout.
 pub(super) struct RolloutPlanner<'a> {
     sidecar: &'a Sidecar,
     members: &'a [SelectedPod<'a>],
     chooser: &'a BatchChooser<'a>,
-    /// The pods that have ended with the newest revision.
+    /// The pods that have terminated with the newest revision.
     ended: &'a [PodEvidence<'a>],
     rules: RolloutRules,
     now: Time,
@@ -48,7 +50,7 @@ pub(super) struct RolloutPlanner<'a> {
     pub choice: PodBatch,
 }
 
-/// Whether a pod that has the revision was well before. Only such pods count for the size of a step.
+/// Whether a pod that has the revision was healthy before. Only such pods count for the size of a step.
 fn was_healthy(member: &SelectedPod) -> bool {
     member.current.is_some_and(|current| !current.replaces_unready)
         && member.evidence.as_ref().is_none_or(|evidence| evidence.before != PriorHealth::Unhealthy)
@@ -79,12 +81,12 @@ impl<'a> RolloutPlanner<'a> {
             choice: PodBatch::default(),
         };
 
-        // A client may have overwritten the status. The next write of the spec mends it.
+        // A client may have overwritten the status. The next write of the spec repairs it.
         if sidecar.status.find(sidecar.status.revision).is_some() && !release.pin_image() {
             release.status.phase = release.next_phase(observer, template_checks);
         }
 
-        // After a new failure or a new image the members are out of date, and the next plan follows at once.
+        // After a new failure or a new image the pod states are out of date, and the next plan follows at once.
         if release.status.revisions == sidecar.status.revisions {
             release.finish_observations();
         }
@@ -169,7 +171,8 @@ impl<'a> RolloutPlanner<'a> {
         true
     }
 
-    /// A first revision that had no pod to change is stable at once, but is a way back only after a pod has run it.
+    /// A first revision that had no pod to change is stable at once, but is a rollback target only after a pod has run
+    /// it.
     fn verify_first_revision(&mut self) {
         let Sidecar { status, metadata, .. } = self.sidecar;
         let Some(first) = status.find(status.stable_revision).filter(|it| !it.released && it.failure.is_empty()) else {
@@ -196,7 +199,8 @@ impl<'a> RolloutPlanner<'a> {
         }
     }
 
-    /// Gives the places of the pods whose result is known back to their workloads and budgets.
+    /// Stops observing the pods whose result is known, so that they stop counting against their workloads' limits and
+    /// disruption budgets.
     fn finish_observations(&mut self) {
         let changing: HashSet<String> = self.choice.changes.iter().map(|(pod, _)| pod.uid.clone()).collect();
         for member in self.members.iter().filter(|it| it.is_on_trial() && it.is_reachable) {
@@ -232,11 +236,11 @@ impl<'a> RolloutPlanner<'a> {
         if has_rest || wait.is_some() { going } else { done }
     }
 
-    /// Finds a failure that comes before any new helper starts.
+    /// Finds a failure that comes before any new sidecar starts.
     fn find_refusal(&self) -> Option<String> {
         let refusal = self.members.iter().find_map(|member| match &member.state {
-            UpdateState::UpdateFailed(setback) if setback.blames_revision => {
-                Some(format!("admission refuses pod {} with it: {}", member.pod.key(), setback.obstacle.message))
+            UpdateState::UpdateFailed(failed_update) if failed_update.blames_revision => {
+                Some(format!("admission refuses pod {} with it: {}", member.pod.key(), failed_update.obstacle.message))
             }
             _ => None,
         });
@@ -278,12 +282,12 @@ impl<'a> RolloutPlanner<'a> {
             if is_last { !self.members.iter().any(SelectedPod::must_change) } else { reached >= size_of(step) };
         let is_filled = is_filled || (*verdict == RolloutVerdict::Verified && self.is_held_only_by_budgets());
 
-        // The watch begins again when its pods are gone. The pods of short Jobs have to share one.
+        // The observation period restarts when its pods are gone. The pods of short Jobs have to share one.
         if !self.trying().any(works) && !self.has_success() {
             self.status.step_done_at = None;
         }
 
-        // A revision must not get on only because the nodes of its pods are silent.
+        // A revision must not advance just because the nodes of its pods are unreachable.
         if lacks_verification
             && self.members.iter().any(|it| it.could_try() && !(it.is_trying() && it.report().is_some()))
         {
@@ -299,7 +303,8 @@ impl<'a> RolloutPlanner<'a> {
         }
 
         if is_last {
-            // Without proof, new pods get the revision from now on, and the release is judged when they have tried it.
+            // If no pod has verified the revision, new pods get it from now on, and the rollout is evaluated once they
+            // have run it.
             if !lacks_verification || self.status.stable_revision == 0 {
                 self.status.stable_revision = self.status.revision;
                 self.edit_revision(self.status.revision, |revision| revision.released = !lacks_verification);
@@ -325,7 +330,7 @@ impl<'a> RolloutPlanner<'a> {
             && self.members.iter().all(|it| !is_on_trial(it.pod) && (!it.must_change() || is_held(it)))
     }
 
-    /// Begins the pause of a step whose pods are ready, or goes on with it. Returns whether it is over.
+    /// Starts or continues the observation period of a step whose pods are ready. Returns whether it is over.
     fn watch_step(&mut self) -> bool {
         // The wall clock may have been set back.
         self.status.step_done_at.take_if(|at| at.seconds > self.now.seconds);
@@ -345,14 +350,15 @@ impl<'a> RolloutPlanner<'a> {
         let wanted = history::wanted(self.sidecar);
         let awaits_proof = !self.trying().any(works) && self.members.iter().any(|it| it.is_running() && it.could_try());
 
-        // One pod goes ahead and finds the image for all others.
+        // One pod is updated first, and resolves the image for all others.
         let needs_image = wanted.is_some_and(|it| it.image.is_none())
             && self.members.iter().any(|it| it.may_change(self.now) && it.is_running() && !it.is_unready());
-        let is_looking = is_changing && self.trying().any(was_well);
+        let is_looking = is_changing && self.trying().any(was_healthy);
         let allowed = if needs_image { count.min(usize::from(!is_looking)) } else { count };
         self.choice = self.chooser.choose(allowed, count == usize::MAX && !awaits_proof);
 
-        // Each namespace has its own rules. If one refuses the revision, the release ends before its first pod.
+        // Each namespace has its own admission rules. If one rejects the revision, the rollout fails before any pod is
+        // updated.
         let begins = !self.choice.changes.is_empty() && self.trying().next().is_none();
         if begins && self.sidecar.metadata.namespace.is_empty() {
             let mut samples: Vec<_> =

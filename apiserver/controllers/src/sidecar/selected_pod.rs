@@ -1,4 +1,5 @@
-//! Says how far each selected pod is on its way to the wanted revision.
+//! Determines how far each pod that a Sidecar selects has progressed towards the desired revision of its injected
+//! sidecar.
 
 use std::collections::HashMap;
 
@@ -21,13 +22,13 @@ use crate::{
     rollout_analysis::{PodEvidence, PodFinding},
 };
 
-/// Pause between two looks at a pod that waits for something without a trigger, such as its node.
+/// How often to recheck a pod that waits for something that triggers no reconcile pass, such as its node.
 pub(super) const RECHECK_S: i64 = 2;
-/// The pauses before a change is tried again for a pod that waits, and for one that is skipped.
+/// The retry delays for a waiting pod and for a skipped pod.
 const RETRY_WAITING_S: i64 = 2;
 const RETRY_SKIPPED_S: i64 = 30;
 
-/// The setbacks of one Sidecar, by the pod's uid.
+/// The failed pod updates of one Sidecar, by pod uid.
 pub type FailedUpdates = HashMap<String, FailedSidecarChange>;
 
 #[derive(Debug)]
@@ -38,9 +39,9 @@ pub(super) enum UpdateState {
     Outdated,
     /// The last attempt has failed.
     UpdateFailed(FailedSidecarChange),
-    /// An attempt would be in vain.
+    /// An attempt cannot succeed.
     Blocked(InjectionBlocker),
-    /// The pod has no helper and is not meant to get one, mostly because it is older than the Sidecar.
+    /// The pod has no injected sidecar and is not meant to get one, mostly because it is older than the Sidecar.
     LeftOut,
 }
 
@@ -50,10 +51,11 @@ pub(super) struct SelectedPod<'a> {
     pub pod: &'a Pod,
     pub current: Option<&'a PodHelper>,
     pub state: UpdateState,
-    /// Whether the pod's node is ready, knows helpers, and has reported the pod. Otherwise its status says nothing.
+    /// Whether the pod's node is ready, supports injected sidecars, and has reported the pod. Otherwise its status says
+    /// nothing.
     pub is_reachable: bool,
     pub workload: Option<OwnerReference>,
-    /// How the pod fares with its current version, if that matters and the pod can show it.
+    /// The pod's health with its current sidecar version, if that is relevant and known.
     pub evidence: Option<PodEvidence<'a>>,
 }
 
@@ -72,15 +74,16 @@ impl<'a> SelectedPod<'a> {
             let of_node = node_obstacle(pod, context.view);
             let is_reachable = of_node.is_none();
             let revision = wanted.as_ref().map_or(0, |wanted| wanted.revision);
-            let setback = known.remove(&pod.meta().uid).filter(|setback| setback.revision == revision);
-            let state = match (state_of(pod, current, wanted.as_ref(), sidecar), of_node, setback) {
+            let failed_update =
+                known.remove(&pod.meta().uid).filter(|failed_update| failed_update.revision == revision);
+            let state = match (state_of(pod, current, wanted.as_ref(), sidecar), of_node, failed_update) {
                 (UpdateState::Outdated, Some(obstacle), _) => UpdateState::Blocked(obstacle),
                 (UpdateState::Updated, Some(obstacle), _) if obstacle.reason == BlockerReason::NodeTooOld => {
                     UpdateState::Blocked(obstacle)
                 }
-                (UpdateState::Outdated, None, Some(setback)) => {
-                    failed_updates.insert(pod.meta().uid.clone(), setback.clone());
-                    UpdateState::UpdateFailed(setback)
+                (UpdateState::Outdated, None, Some(failed_update)) => {
+                    failed_updates.insert(pod.meta().uid.clone(), failed_update.clone());
+                    UpdateState::UpdateFailed(failed_update)
                 }
                 (state, ..) => state,
             };
@@ -105,7 +108,7 @@ impl<'a> SelectedPod<'a> {
         }
     }
 
-    /// The uid of the workload whose replicas stand in for each other. The pods of a Job do not.
+    /// The uid of the workload, if its replicas are interchangeable. The pods of a Job are not.
     pub fn serving_workload(&self) -> Option<&str> {
         self.pod.meta().controller().filter(|owner| owner.kind != Kind::Job.name())?;
         Some(&self.workload.as_ref()?.uid)
@@ -115,7 +118,7 @@ impl<'a> SelectedPod<'a> {
         Some(self.evidence.as_ref()?.finding(&steps::rules(sidecar), now))
     }
 
-    /// Whether this Sidecar has put the pod on trial.
+    /// Whether this Sidecar is observing the pod after an update (`on_trial`).
     pub fn is_on_trial(&self) -> bool {
         self.current.is_some_and(|current| current.on_trial)
     }
@@ -175,7 +178,7 @@ impl<'a> SelectedPod<'a> {
         self.is_trying() || (is_in_line && (self.is_running() || self.is_unready()))
     }
 
-    /// Whether a release cannot be complete before this pod has changed.
+    /// Whether the rollout cannot complete until this pod is updated.
     pub fn must_change(&self) -> bool {
         match &self.state {
             UpdateState::Outdated => true,
@@ -188,14 +191,14 @@ impl<'a> SelectedPod<'a> {
 
     /// Whether a change can be tried now.
     pub fn may_change(&self, now: Time) -> bool {
-        let UpdateState::UpdateFailed(setback) = &self.state else {
+        let UpdateState::UpdateFailed(failed_update) = &self.state else {
             return matches!(self.state, UpdateState::Outdated);
         };
-        let pause_s = if setback.obstacle.reason.is_temporary() { RETRY_WAITING_S } else { RETRY_SKIPPED_S };
-        !(setback.at.unix_ms()..setback.at.plus_seconds(pause_s).unix_ms()).contains(&now.unix_ms())
+        let pause_s = if failed_update.obstacle.reason.is_temporary() { RETRY_WAITING_S } else { RETRY_SKIPPED_S };
+        !(failed_update.at.unix_ms()..failed_update.at.plus_seconds(pause_s).unix_ms()).contains(&now.unix_ms())
     }
 
-    /// The change that gives the pod a revision, or takes its helper away.
+    /// The change that gives the pod a revision, or removes its sidecar.
     pub fn change_to(
         &self,
         sidecar: &Sidecar,
@@ -207,7 +210,7 @@ impl<'a> SelectedPod<'a> {
         let Some(revision) = revision else { return (target, SidecarChange::Remove { source }) };
         let mut version = versions::of(sidecar, revision, self.joins_later());
 
-        // A gap is better than a rollback that waits for room.
+        // Brief downtime is better than a rollback that waits for capacity.
         let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
         version.overlaps &=
             !(goes_back && self.obstacle().is_some_and(|obstacle| obstacle.reason == BlockerReason::NoRoom));
@@ -216,7 +219,7 @@ impl<'a> SelectedPod<'a> {
             return (target, SidecarChange::RollBack { source, on_trial });
         }
 
-        // A rollback waits for the pods that the release has harmed.
+        // A rollback waits for the pods that the rollout broke.
         let replaces_unready = self.is_unready() && (!goes_back || self.current.is_some_and(|it| it.replaces_unready));
         (target, SidecarChange::Install(Box::new(PodHelper { replaces_unready, on_trial, ..version })))
     }
@@ -247,7 +250,7 @@ fn is_wanted_version(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool
     version.source_uid == wanted.source_uid && version.revision == wanted.revision && !has_other_image
 }
 
-/// Why the node of a pod cannot change its helpers now.
+/// Why the node of a pod cannot change its injected sidecars now.
 pub(super) fn node_obstacle(pod: &Pod, view: &dyn ClusterView) -> Option<InjectionBlocker> {
     let name = pod.node_name()?;
     let object = view.get(Kind::Node, name);

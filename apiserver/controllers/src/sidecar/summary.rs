@@ -33,7 +33,7 @@ pub(super) fn fill(
     let is_temporary = |member: &SelectedPod| Some(obstacle(member, choice)?.reason.is_temporary());
     let waits = |member: &SelectedPod| is_temporary(member) == Some(true);
 
-    // After the rollback of a first revision no pod is meant to have a helper.
+    // After the rollback of a first revision no pod is meant to have a sidecar.
     let has_sidecar = history::wanted(sidecar).is_some();
     let newest = (&sidecar.metadata.uid, status.revision);
     status.observed_generation = sidecar.metadata.generation;
@@ -56,7 +56,7 @@ fn obstacle<'a>(member: &'a SelectedPod, choice: &'a PodBatch) -> Option<&'a Inj
     choice.budgeted.get(member.pod.uid()).or(member.obstacle())
 }
 
-/// The problems of the pods. Each reason gets its turn, so that a frequent one hides no other.
+/// The pods' problems, taken round-robin by reason so that a frequent reason hides no other.
 fn problems(members: &[SelectedPod], choice: &PodBatch, has_sidecar: bool) -> Vec<PodProblem> {
     let mut counts = std::collections::BTreeMap::<String, usize>::new();
     let mut ranked = Vec::new();

@@ -1,4 +1,5 @@
-//! Tries an unproved revision on the pods that workloads would make, where no pod is there to get it.
+//! Dry-runs a Sidecar revision that no pod has verified yet against the pod templates of workloads that currently have
+//! no pod to update.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,7 +25,7 @@ use crate::{ClusterView, PlanContext, needed_config};
 enum Outcome {
     NotSelected,
     Passed,
-    /// The pod would start without the helper.
+    /// The pod would start without the sidecar.
     Skipped {
         why: String,
         had_sidecar: bool,
@@ -45,19 +46,19 @@ pub struct TemplateResults {
     outcomes: HashMap<String, (TrialSubject, Outcome)>,
 }
 
-/// The state of the trials.
+/// The state of the dry runs.
 #[derive(Debug, Default)]
 pub(super) struct TemplateChecks {
     pub due: Vec<TemplateTrial>,
     /// Whether a workload has not been tried at all, or would have to wait.
     pub is_open: bool,
     pub failure: Option<String>,
-    /// Names a workload whose pods would wait, or start without the helper.
+    /// Names a workload whose pods would wait, or start without the sidecar.
     pub note: Option<String>,
 }
 
 impl TemplateResults {
-    /// Notes the answer of admission.
+    /// Records the admission result.
     pub fn note(&mut self, trial: TemplateTrial, refusal: Option<String>) {
         let subject = trial.subject;
         let failed = |why| Outcome::Failed(format!("admission refuses {} with it: {why}", subject.name));
@@ -153,7 +154,8 @@ impl TemplateResults {
         template_checks
     }
 
-    /// Takes the least of several messages, so that the status does not change with the order of a hash table.
+    /// Picks the alphabetically first of several messages, so that the status does not change with the order of a hash
+    /// table.
     fn sum_up(&self, template_checks: &mut TemplateChecks, has_pods: bool) {
         let mut failures = Vec::new();
         let mut skips = Vec::new();

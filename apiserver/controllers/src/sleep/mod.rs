@@ -1,10 +1,11 @@
-//! Decides when a Deployment or a StatefulSet sleeps. [`minipod_decisions::sleep`] has the effects, and the wakes.
+//! Decides when an idle Deployment or StatefulSet *sleeps*: its pods are paused (`Freeze`) or it is scaled to zero
+//! (`Stop`) until a client connects. [`minipod_decisions::sleep`] implements the effects and waking.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `state.rs` | decides the next state of a workload |
+//! | `state.rs` | decides a workload's next sleep state |
 //! | `refusal.rs` | decides whether a workload may sleep |
-//! | `triggers.rs` | says which objects need a new plan |
+//! | `triggers.rs` | which objects to reconcile after a change |
 
 mod refusal;
 mod state;

@@ -1,4 +1,5 @@
-//! Decides whether a workload may sleep. It may not if some of its clients could not wake it.
+//! Decides whether an idle workload may sleep (be paused or scaled to zero). It may not if some of its clients would be
+//! unable to wake it.
 
 use minipod_api_types::{
     Ingress, NetworkPolicy, Protocol, Service, SharedObject, TrafficPolicy, TypedObject, service_traffic::other_proxy,
@@ -87,7 +88,7 @@ fn tests_any(selector: &LabelSelector, labels: &[&str]) -> bool {
     keys.any(|key| labels.contains(&key.as_str()))
 }
 
-/// NetworkPolicies need the number of a port to judge a connection.
+/// NetworkPolicies need the port number to evaluate a connection.
 fn of_added_ports(
     services: &[TypedObject<Service>],
     next: &Pod,
@@ -123,7 +124,7 @@ fn of_service(service: &TypedObject<Service>) -> Option<String> {
     Some(format!("the Service {} {property}", service.name()))
 }
 
-/// Other controllers call the endpoints, and not the Service.
+/// Third-party ingress controllers connect to the endpoints directly, bypassing the Service.
 fn of_ingresses(service: &TypedObject<Service>, view: &dyn ClusterView) -> Option<String> {
     let mut ingresses = view.list_typed::<Ingress>(&service.meta().namespace);
     ingresses.retain(|ingress| ingress.spec.leads_to(service.name()));

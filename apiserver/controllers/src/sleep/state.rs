@@ -1,4 +1,5 @@
-//! Decides the next state of a workload from the reports of its pods.
+//! Decides a workload's next sleep state from the activity that its pods report. An idle workload *sleeps* by being
+//! paused (`Freeze`) or scaled to zero (`Stop`). A *hold* is a request to keep it awake for some time.
 
 use minipod_proto::{
     sleep::{AFTER, CannotWake, Depth, Hold, Obstacle, POD_CONDITION, Settings, Sleeping, State, WOKEN_BY},
@@ -9,11 +10,13 @@ use super::{SleepStatus, name_of, refusal::refusal, settings_of};
 use crate::{ControllerPlan, PlanContext, SharedObject, owner::StoredDocument, owner::count, pods};
 
 /// The time from the removal of the endpoints to the deletion of the pods. All nodes hold new connections by then, and
-/// a pod that has still got one has reported it. The stored time is rounded down, so at least 2 s remain.
+/// a pod that still received one has reported it. The stored time is rounded down, so at least 2 s remain.
 const FALLING_ASLEEP_S: i64 = 3;
-/// The other objects of a new workload's manifest, such as its Service, come within this time. No refusal comes before.
+/// The other objects in a new workload's manifest, such as its Service, arrive within this time. Sleep is not refused
+/// before then.
 const CREATION_GRACE_S: i64 = 5;
-/// The time between two plans for a refused workload. Its pods and their policies trigger none.
+/// The requeue interval for a workload that may not sleep. Changes to its pods and their policies trigger no reconcile
+/// pass.
 const REFUSED_REQUEUE_S: i64 = 60;
 const ROLLING_OUT: &str = "it stays awake until its rollout is done";
 /// Follows the name of the client in the message of [`State::WakeFailed`].
@@ -64,12 +67,12 @@ pub(crate) fn next_status(
     SleepStatus {
         sleeping: Some(Sleeping { state, since: same.map_or(context.now, |stored| stored.since), message }),
         cannot_wake: facts.next_obstacle(state).filter(|_| !has_come_up),
-        // The start of the pods does not use up a hold.
+        // The pods' startup time does not count against a hold.
         hold: facts.hold.map(|old| if has_come_up { Hold { since: context.now, ..old } } else { old }),
     }
 }
 
-/// Whether the pods of a stopped workload may still be starting. They have the time of a wake for that.
+/// Whether the pods of a stopped workload may still be starting. They have until the wake timeout.
 pub(crate) fn is_waking(
     workload: &StoredDocument,
     sleeping: &Sleeping,
@@ -85,10 +88,10 @@ struct SleepInputs<'a> {
     workload: &'a StoredDocument,
     settings: Settings,
     rollout: Rollout,
-    /// The pods that are neither deleted nor ended.
+    /// The pods that are neither deleted nor terminated.
     pods: Vec<&'a Pod>,
     stored: Option<&'a Sleeping>,
-    /// `None` also if the stored one is over.
+    /// `None` also if the stored hold has expired.
     hold: Option<Hold>,
     cannot_wake: Option<CannotWake>,
     context: &'a PlanContext<'a>,
@@ -148,7 +151,7 @@ impl SleepInputs<'_> {
         }
     }
 
-    /// `wake_check` writes and removes all other causes than a failed wake.
+    /// Handles only a failed wake. `wake_check` sets and clears all other causes.
     fn next_obstacle(&self, state: State) -> Option<CannotWake> {
         let failed =
             || CannotWake { cause: Obstacle::NoReadyPod, since: self.context.now, message: self.no_ready_pod() };

@@ -1,4 +1,5 @@
-//! The life of sleeping workloads in a cluster in memory. The tests report for the nodes.
+//! Tests the lifecycle of sleeping workloads (paused or scaled to zero while idle) in an in-memory cluster. The tests
+//! send the nodes' reports.
 
 use minipod_kube_schema::text;
 use minipod_proto::{
@@ -92,7 +93,7 @@ pub(crate) fn request(client: &str) -> WakeRequest {
     WakeRequest { service: "default/s".into(), port: 80, client: client.into(), bridge_address, ..Default::default() }
 }
 
-/// Does what the session of a node does for a client from outside.
+/// Wakes the workload as a node's session does for an external client.
 pub(crate) fn wake(cluster: &mut Cluster) -> &mut Cluster {
     let context = cluster.context();
     let WakeDecision::Workloads { keys, message } = decide_wake(&request("192.0.2.7"), "n", context.view) else {
@@ -174,7 +175,7 @@ fn the_gateway_may_answer_for_a_workload_only_while_that_sleeps_and_can_wake() {
 }
 
 #[test]
-fn an_annotation_that_an_earlier_release_has_stored_has_no_effect() {
+fn an_annotation_that_an_earlier_version_has_stored_has_no_effect() {
     let cluster =
         running(&[&workload("Deployment", "Stop", "").replace(", minipod.dev/enforced: 'true'", ""), SERVICE]);
     assert_eq!((state(&cluster), cluster.column("Pod", OF_PODS).as_str()), ("none", ""));
@@ -336,7 +337,7 @@ fn a_workload_that_a_client_could_not_wake_stays_awake() {
 }
 
 #[test]
-fn policies_judge_a_connection_by_the_labels_of_the_template() {
+fn policies_evaluate_a_connection_by_the_labels_of_the_template() {
     let policy = |name, spec| format!("kind: NetworkPolicy\nmetadata: {{name: {name}}}\nspec: {spec}");
     let ingress = policy(
         "in",
@@ -377,7 +378,7 @@ fn policies_judge_a_connection_by_the_labels_of_the_template() {
 }
 
 #[test]
-fn the_autoscaler_of_a_sleeping_workload_rests() {
+fn the_autoscaler_of_a_sleeping_workload_is_inactive() {
     let scaler = "kind: HorizontalPodAutoscaler\nmetadata: {name: h}\n\
         spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: a}, maxReplicas: 5}";
     let mut cluster = stopped("Deployment", "", &[scaler]);
@@ -414,7 +415,7 @@ fn no_replica_set_has_settings_that_an_undo_could_bring_back() {
         let copies = format!("/metadata/annotations/minipod.dev~1{name}");
         assert_eq!(cluster.patch("Deployment a", &set("'90'")).column("ReplicaSet", &copies), "90 90");
         assert_eq!(cluster.patch("Deployment a", &set("null")).column("ReplicaSet", &copies), "");
-        // Earlier releases have left such copies.
+        // Earlier versions have left such copies.
         assert_eq!(cluster.patch(&old, &set("'5'")).column("ReplicaSet", &copies), "");
     }
 

@@ -1,4 +1,5 @@
-//! Says which objects need a new plan because of a workload that sleeps.
+//! Determines which objects to reconcile after a change that affects a workload with sleep (pause or scale to zero
+//! while idle) enabled.
 
 use minipod_api_types::{TypedObject, service_traffic};
 use minipod_apiserver_ingress::ingress;
@@ -39,7 +40,7 @@ pub(crate) fn after(
             tasks = with_replica_sets(services.flat_map(|service| workloads_of(&service, view)).collect(), view);
         }
         Kind::Sidecar | Kind::ClusterSidecar => {
-            // The counts in the status change often, and do not decide about the helper of a new pod.
+            // The counts in the status change often, and do not affect the injected sidecar of a new pod.
             let release = |state: Option<&Object>| {
                 let Sidecar { status, .. } = Sidecar::read(state?.as_document()?)?;
                 Some((status.revision, status.stable_revision, status.phase, status.step, status.revisions))
@@ -93,7 +94,7 @@ fn replica_sets(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<Contro
     sets.iter().map(|set| ControllerTask::Control(Kind::ReplicaSet, set.key())).collect()
 }
 
-/// ReplicaSets tell their pods the ports of the Services, which may be those of a helper.
+/// ReplicaSets tell their pods the ports of the Services, which may be those of an injected sidecar.
 fn with_replica_sets(workloads: Vec<StoredDocument>, view: &dyn ClusterView) -> Vec<ControllerTask> {
     workloads.iter().map(task_of).chain(workloads.iter().flat_map(|workload| replica_sets(workload, view))).collect()
 }

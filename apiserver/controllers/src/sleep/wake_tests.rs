@@ -1,4 +1,5 @@
-//! Wakes on request, and the things that a pod has beyond its template.
+//! Tests waking a sleeping workload on request, and pods that have more than their template specifies, such as injected
+//! sidecars.
 
 use minipod_proto::{
     sleep::{DeniedWake, Depth, Hold},
@@ -88,7 +89,7 @@ fn denied_connections_leave_one_trace_a_minute_until_the_next_wake() {
 }
 
 #[test]
-fn the_ports_of_helpers_count_while_a_workload_is_stopped() {
+fn the_ports_of_sidecars_count_while_a_workload_is_stopped() {
     for (allowed, wakes) in [("9000", true), ("proxy", true), ("8080", false)] {
         let mut cluster = stopped("Deployment", "", &[SIDECAR, &policy("app: a", allowed)]);
         cluster.patch("Service s", "spec: {ports: [{port: 80, targetPort: proxy}]}");

@@ -1,7 +1,9 @@
-//! Makes the copies of a ReplicaSet, and gives its pods their names.
+//! Creates snapshot *copies* of the ConfigMaps and Secrets (the *sources*) that a guarded Deployment's ReplicaSet uses,
+//! and points its pods at them, so that a rollback also restores the configuration.
 //!
-//! The name of a copy comes from the uid and the resourceVersion of its source, so it tells nothing about the content.
-//! Each ReplicaSet that has a copy is one of its owners, and the garbage collector deletes the copy after the last one.
+//! A copy's name is derived from the uid and resourceVersion of its source, so it reveals nothing about the content.
+//! Every ReplicaSet that uses a copy is one of its owners, and the garbage collector deletes the copy after the last
+//! one.
 
 use std::collections::BTreeMap;
 
@@ -30,14 +32,14 @@ enum CopyState {
     Due(SharedObject),
     /// The copy does not exist, and the recorded version is gone. This is the present source.
     Lost(Option<SharedObject>),
-    /// The source was absent at the release, or this server cannot decrypt the copy.
+    /// The source was absent at rollout time, or this server cannot decrypt the copy.
     Untouchable,
 }
 
 /// The copies that a ReplicaSet names. It is empty without a guarded Deployment.
 pub(crate) struct CopiesOfSet<'a> {
     set: &'a StoredDocument,
-    /// Whether new pods get the copies. After the removal of the guard, only the earlier pods need them.
+    /// Whether new pods get the copies. Once guarded rollouts are turned off, only the earlier pods need them.
     is_guarded: bool,
     /// Each source with the name of its copy.
     copies: Vec<(SourceName, String, CopyState)>,
@@ -119,8 +121,8 @@ impl<'a> CopiesOfSet<'a> {
         }
     }
 
-    /// Deletes the pods from before the guard that a changed source has reached, once they are not ready. Their
-    /// successors get the copies.
+    /// Deletes unready pods that predate guarded rollouts and are affected by a changed source. Their replacements get
+    /// the copies.
     pub fn replace_harmed(&self, owned: &[SharedObject], view: &dyn ClusterView, plan: &mut ControllerPlan) {
         let mut harmed = BTreeMap::new();
         for (source, name, state) in self.copies.iter().filter(|_| self.is_guarded) {
@@ -138,7 +140,7 @@ impl<'a> CopiesOfSet<'a> {
     }
 }
 
-/// The pods that name this object and are not ready.
+/// The pods that reference this object and are not ready.
 fn unready_users<'a>(kind: Kind, name: &str, owned: &'a [SharedObject]) -> impl Iterator<Item = &'a Object> {
     let unready = pods::pods(owned).filter(|(_, pod)| pods::is_active(pod) && !pods::is_ready(pod));
     unready.filter(move |(_, pod)| names(pod, kind, name)).map(|(object, _)| object)
@@ -149,7 +151,7 @@ fn names(pod: &Pod, kind: Kind, name: &str) -> bool {
     references_in(&mut spec).iter().any(|(named_kind, named, _)| *named_kind == kind && named.as_str() == name)
 }
 
-/// A copy has no label, annotation or type of its source, because other programs find their objects by these.
+/// A copy has no label, annotation or type of its source, because other controllers find their objects by these.
 fn creation(original: &Object, name: &str, owner: OwnerReference) -> Option<PlannedWrite> {
     let annotations = [(COPY_OF, original.meta().name.clone()), (COPY_OF_VERSION, version_of(original))];
     let metadata = Some(ObjectMeta {
@@ -171,7 +173,7 @@ fn creation(original: &Object, name: &str, owner: OwnerReference) -> Option<Plan
     Some(PlannedWrite::Create(copy))
 }
 
-/// A token Secret gets no copy: the API server fills it, and its token ends with it.
+/// A token Secret gets no copy: the API server fills it, and deleting it revokes the token.
 pub(super) fn is_token(source: &Object) -> bool {
     matches!(&source.kind, Some(object::Kind::Secret(secret)) if secret.r#type == TOKEN_SECRET)
 }
@@ -184,7 +186,7 @@ fn version_of(original: &Object) -> String {
     format!("{}/{}", original.meta().uid, original.meta().resource_version)
 }
 
-/// The end of the name of a copy that is made now.
+/// The name suffix for a copy that is created now.
 pub(super) fn suffix_for(original: &Object) -> String {
     hash_for_name(&version_of(original), SUFFIX_LENGTH)
 }

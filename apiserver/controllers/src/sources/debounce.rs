@@ -1,5 +1,5 @@
-//! Lets a release wait until its Deployment and its sources have stopped changing. One `apply` writes them one after
-//! the other, and no pod should get a state in between.
+//! Delays a guarded rollout until the Deployment and its *sources* (ConfigMaps and Secrets) have stopped changing. One
+//! `apply` writes them one after another, and no pod should see an intermediate state.
 
 use minipod_api_types::rollout_sources::CONDITION;
 use minipod_proto::v1::Time;
@@ -10,15 +10,15 @@ use crate::{
     owner::{self, StoredDocument},
 };
 
-/// The pause after a change of the Deployment. It is short, because each release with sources waits this long.
+/// The delay after a change of the Deployment. It is short, because each rollout with sources waits this long.
 const SHORT_DEBOUNCE_MS: i64 = 300;
-/// The pause after a change of sources alone, or while one is missing. helm writes Services and roles in between.
+/// The delay after a change of sources alone, or while one is missing. helm writes Services and roles in between.
 const LONG_DEBOUNCE_MS: i64 = 2_000;
 /// A source that changes all the time must not hold up the Deployment for ever.
 const LONGEST_WAIT_S: i64 = 10;
 
 impl WantedSources {
-    /// Whether a release that is about to begin must wait. Then the plan writes only conditions, so the rest of the
+    /// Whether a rollout that is about to begin must wait. Then the plan writes only conditions, so the rest of the
     /// status still describes the earlier generation. `is_first` says that the Deployment has no ReplicaSet.
     pub fn waits_for_quiet(
         &self,
@@ -46,7 +46,7 @@ impl WantedSources {
             return false;
         }
 
-        // The times of a condition have whole seconds, so the message has the end of the pause.
+        // Condition timestamps have a resolution of one second, so the message carries the deadline.
         let start = format!("{versions} generation={generation} untilMs=");
         let stored_ms = conditions.message(CONDITION).strip_prefix(&start).and_then(|end| end.parse::<i64>().ok());
         let now_ms = context.now.unix_ms();
@@ -58,7 +58,7 @@ impl WantedSources {
         }
 
         conditions.set(CONDITION, "False", "AwaitsFurtherChanges", &format!("{start}{until_ms}"));
-        // kubectl and helm would take the failure of the earlier release for the result of its repair.
+        // kubectl and Helm would mistake the previous rollout's failure for the result of the fix.
         if conditions.reason("Progressing") == "ProgressDeadlineExceeded" {
             conditions.renew("Progressing", "True", "ReplicaSetUpdated", "a new release is about to begin");
         }

@@ -1,4 +1,5 @@
-//! Finds the objects that need a new plan after a change of a ConfigMap, a Secret or a loaded image.
+//! Finds the objects to reconcile after a change to a ConfigMap, Secret or cluster image that a guarded rollout depends
+//! on.
 
 use std::collections::{BTreeSet, HashMap};
 

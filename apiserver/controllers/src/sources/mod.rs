@@ -1,17 +1,18 @@
-//! Makes the content of ConfigMaps, Secrets and loaded images a part of a guarded Deployment's revisions.
+//! Makes the content of ConfigMaps and Secrets (*sources*) and of cluster images (from `minictl image load`) part of a
+//! guarded Deployment's revisions, so that a rollback restores them too.
 //!
-//! The template of a ReplicaSet keeps the original names, because helm finds ReplicaSets by their templates. Its
-//! annotations name the copies and the versions of the images, and its pods get these names.
-//! [`minipod_api_types::release_sources`] has the annotations.
+//! A ReplicaSet's template keeps the original names, because Helm finds ReplicaSets by their templates. Its annotations
+//! list snapshot *copies* of the sources and the pinned image versions, and its pods reference those.
+//! `minipod_api_types` defines the annotations.
 //!
-//! | file | what it decides |
+//! | file | what it determines |
 //! |---|---|
-//! | `named.rs` | which sources a pod names |
-//! | `wanted.rs` | which copies the Deployment's present revision has |
-//! | `quiet.rs` | how long a release waits for further changes |
-//! | `pins.rs` | which version of each loaded image a ReplicaSet has |
-//! | `copies.rs` | when a copy is made and deleted, and which names a pod gets |
-//! | `index.rs` | which objects need a new plan after a change of a source |
+//! | `references.rs` | which sources a pod references |
+//! | `wanted.rs` | which copies the Deployment's current revision uses |
+//! | `debounce.rs` | how long a rollout waits for more changes |
+//! | `pins.rs` | which version of each cluster image a ReplicaSet uses |
+//! | `copies.rs` | when a copy is created and deleted, and which names a pod gets |
+//! | `index.rs` | which objects to reconcile after a source changes |
 
 mod copies;
 mod debounce;

@@ -1,4 +1,5 @@
-//! Pins the loaded images of a guarded ReplicaSet, so that its pods keep their version when the tag is loaded again.
+//! Pins the cluster images (from `minictl image load`) of a guarded Deployment's ReplicaSet, so that its pods keep
+//! their version when the tag is loaded again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Finds the places where a pod names ConfigMaps and Secrets. Pull secrets do not count: a new password of a registry
-//! is no new version of an app, and old pods need it too.
+//! Finds a pod's references to ConfigMaps and Secrets (its *sources*). Image pull secrets do not count: a new registry
+//! password is not a new version of the app, and old pods need it too.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ pub(super) fn references_in(spec: &mut PodSpec) -> Vec<SourceReference<'_>> {
 pub(super) fn sources_of(deployment: &ObjectMeta, spec: &mut PodSpec) -> BTreeMap<SourceName, bool> {
     let mut sources = BTreeMap::new();
     for (kind, name, optional) in references_in(spec) {
-        // No object has a name with a separator of the records.
+        // No valid object name contains one of the annotation's separators.
         if !name.is_empty() && !name.contains([',', '=', ' ']) {
             *sources.entry(SourceName { kind, name: name.clone() }).or_default() |= optional != Some(true);
         }

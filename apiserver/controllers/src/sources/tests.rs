@@ -1,4 +1,4 @@
-//! Changes the sources of a guarded Deployment, in virtual time.
+//! Tests changes to the ConfigMaps, Secrets and cluster images of a Deployment with guarded rollouts, in virtual time.
 
 use minipod_api_types::rollout_sources::{ABSENT, COPY_OF};
 use minipod_cluster_images::object_name;
@@ -120,7 +120,7 @@ fn only_the_secrets_depend_on_a_secrets_content() {
 }
 
 #[test]
-fn only_a_new_content_is_a_release() {
+fn only_a_new_content_is_a_rollout() {
     let token = "kind: Secret\nmetadata: {name: s}\ntype: kubernetes.io/service-account-token";
     let ignores = format!("{GUARD}, minipod.dev/release-ignores: 'configmap/m, Secret/other'");
     for (secret, annotations, object, patch, is_release) in [
@@ -139,7 +139,7 @@ fn only_a_new_content_is_a_release() {
         let before = cluster.names("Pod");
         succeed(cluster.patch(object, patch));
         assert_eq!(cluster.names("Pod") != before, is_release, "{annotations}: {object} {patch}");
-        // The earlier revision has the same template, so it goes, and its copies with it.
+        // The earlier revision has the same template, so it is deleted along with its copies.
         assert!(cluster.all("ConfigMap").len() <= 2 && cluster.all("Secret").len() <= 2, "{object} {patch}");
     }
 }
@@ -155,7 +155,7 @@ fn the_old_revision_keeps_its_content_and_comes_back_with_it() {
 }
 
 #[test]
-fn the_changes_of_one_apply_are_one_release_in_each_order() {
+fn the_changes_of_one_apply_are_one_rollout_in_each_order() {
     let changes = [("ConfigMap m", "data: {k: two}"), ("Secret s", "data: {k: dHdv}"), ("Deployment a", NEW_TEMPLATE)];
     for first in 0..changes.len() {
         let mut cluster = usual();
@@ -169,7 +169,7 @@ fn the_changes_of_one_apply_are_one_release_in_each_order() {
 }
 
 #[test]
-fn a_source_that_never_rests_delays_a_release_only_for_a_while() {
+fn a_source_that_keeps_changing_delays_a_rollout_only_for_a_while() {
     let mut cluster = usual();
     for second in 0..12 {
         cluster.patch("ConfigMap m", &format!("data: {{k: v{second}}}")).pass(1);
@@ -179,7 +179,7 @@ fn a_source_that_never_rests_delays_a_release_only_for_a_while() {
 }
 
 #[test]
-fn the_first_release_waits_for_a_source_that_follows_it() {
+fn the_first_rollout_waits_for_a_source_that_follows_it() {
     let mut cluster = Cluster::with(&format!("{MAP}\n---\n{}", deployment("a", GUARD, USES_BOTH)));
     succeed(create(cluster.pass(1), SECRET));
     assert_eq!((cluster.created(Kind::ReplicaSet), phase(&cluster)), (1, ReleasePhase::Released));
@@ -187,7 +187,7 @@ fn the_first_release_waits_for_a_source_that_follows_it() {
 }
 
 #[test]
-fn an_optional_source_comes_and_goes_by_releases() {
+fn an_optional_source_comes_and_goes_by_rollouts() {
     let mut cluster = running(&[SECRET], GUARD, &USES_BOTH.replace("name: m}", "name: m, optional: true}"));
     let absent = format!("no ConfigMap m-{ABSENT}");
     assert_eq!(content_of_pod(create(&mut cluster, MAP)), absent);
@@ -218,12 +218,12 @@ fn a_deleted_copy_comes_back_with_the_best_content_that_is_left() {
     fail(cluster.patch("ConfigMap m", "data: {k: two}")).delete(&copy);
     assert!(content_of_pod(&cluster).starts_with("no ConfigMap"), "a ready pod keeps its files");
     assert_eq!(content_of_pod(cluster.set_phase(&pod, "Running")), "two");
-    // That pod has not proved the new content.
+    // That pod has not verified the new content.
     assert_eq!((phase(cluster.pass(5)), cluster.names("Pod")), (ReleasePhase::RolledBack, pod));
 }
 
 #[test]
-fn a_refused_copy_fails_the_release() {
+fn a_refused_copy_fails_the_rollout() {
     let mut cluster = usual();
     cluster.admission = Some(|_, object| (object.kind_of() == Some(Kind::ConfigMap)).then_some("exceeded quota"));
     fail(cluster.patch("ConfigMap m", "data: {k: two}"));
@@ -241,7 +241,7 @@ fn a_copy_goes_with_its_last_replica_set() {
 }
 
 #[test]
-fn the_guard_comes_and_goes_without_new_pods() {
+fn guarded_rollouts_turn_on_and_off_without_new_pods() {
     let mut cluster = running(&[MAP, SECRET], "", USES_BOTH);
     let pod = cluster.names("Pod");
     assert_eq!(cluster.names("ConfigMap"), "m");
@@ -282,7 +282,7 @@ fn a_revision_keeps_the_version_of_its_loaded_image() {
 }
 
 #[test]
-fn a_change_of_a_source_releases_no_loaded_image() {
+fn a_change_of_a_source_rolls_out_no_loaded_image() {
     let name = object_name("app:1");
     let first = "id: 'sha256:1', load: 1";
     let second = "id: 'sha256:2', load: 2";

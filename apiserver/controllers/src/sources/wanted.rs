@@ -1,4 +1,5 @@
-//! Decides which copies the present revision of a Deployment has.
+//! Decides which snapshot copies of its *sources* (ConfigMaps and Secrets) a guarded Deployment's current revision
+//! uses.
 
 use minipod_api_types::rollout_sources::{ABSENT, COPIES, SourceName, SourceTable};
 use minipod_proto::{
@@ -19,7 +20,7 @@ pub(crate) struct WantedSources {
     copies: SourceTable,
     /// The resourceVersion of each source; empty for a missing one.
     pub(super) versions: SourceTable,
-    /// Whether a source is missing without which no pod starts.
+    /// Whether a required source is missing.
     pub(super) lacks_needed_one: bool,
 }
 
@@ -46,7 +47,7 @@ impl WantedSources {
                     (equal.or_else(|| Some(suffix_for(&original))), Some(original.meta().resource_version.clone()))
                 }
                 None if is_locked(&source, &key, view) => (latest, None),
-                // The deletion begins no release, which could only fail. The source is often made again at once.
+                // A deletion does not start a rollout, which could only fail. The source is often recreated right away.
                 None if is_needed => {
                     wanted.lacks_needed_one = true;
                     (latest.filter(|suffix| suffix != ABSENT), Some(String::new()))
@@ -60,18 +61,18 @@ impl WantedSources {
         wanted
     }
 
-    /// Whether a ReplicaSet has these copies. One from before the guard has followed the sources, so it has their
-    /// present content. So neither the arrival of the guard nor its removal replaces a pod.
+    /// Whether a ReplicaSet uses these copies. One that predates guarded rollouts uses the sources directly, so it has
+    /// their current content. Turning guarded rollouts on or off therefore replaces no pod.
     pub fn are_in(&self, set: &ObjectMeta) -> bool {
         !self.is_guarded || !set.annotations.contains_key(COPIES) || SourceTable::copies_of(set) == self.copies
     }
 
-    /// A text that tells the revisions with one template apart. It is empty without sources.
+    /// A string that distinguishes revisions with the same template. It is empty without sources.
     pub fn record(&self) -> String {
         self.copies.to_string()
     }
 
-    /// Names the copies in the metadata of the new ReplicaSet.
+    /// Lists the copies in the metadata of the new ReplicaSet.
     pub fn note_copies(&self, set: &mut ObjectMeta) {
         if self.is_guarded {
             set.annotations.entry(COPIES.to_owned()).or_insert_with(|| self.record());
@@ -79,7 +80,7 @@ impl WantedSources {
     }
 }
 
-/// The suffix of an earlier copy with the present content. So a change of labels is no release, and a return to the
+/// The suffix of an earlier copy with the current content. So a change of labels starts no rollout, and a return to the
 /// old content is a return to the old ReplicaSet.
 fn equal_copy(
     deployment: &StoredDocument,

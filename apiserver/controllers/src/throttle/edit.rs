@@ -1,4 +1,4 @@
-//! Finds the fields that an update changes.
+//! Finds the fields that an update changes, so that the write throttle can tell whether a webhook undid the update.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -48,7 +48,7 @@ impl Edit {
         self.0.iter().all(|(path, value)| is_same_but_for_zeros(path.iter().fold(&json, |json, key| &json[key]), value))
     }
 
-    /// Is equal for two edits that differ at most in times.
+    /// A hash that is equal for edits that differ only in timestamps.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         for (path, value) in self.0.iter().filter(|(path, _)| !path.last().is_some_and(|key| is_time(key))) {
@@ -71,7 +71,8 @@ fn keys(json: &Json) -> impl Iterator<Item = &String> {
     json.as_object().into_iter().flat_map(|fields| fields.keys())
 }
 
-/// Whether a field such as `lastUpdateTime` holds a time. A repeated write has a later time, and is still the same.
+/// Whether a field, such as `lastUpdateTime`, holds a timestamp. A repeated write has a later one but is still the same
+/// write.
 fn is_time(field: &str) -> bool {
     field.ends_with("Time")
 }

@@ -1,14 +1,14 @@
-//! Keeps a controller from repeating writes that have no effect.
+//! Throttles controller writes that have no effect.
 //!
-//! A controller writes until the cluster has the wanted state. If a mutating webhook changes each write, that state
-//! never comes. So each task has a [`WriteThrottle`], which learns the results of the task's writes, and holds back the writes
-//! that go round in a circle. All other writes of the task still happen at once.
+//! A controller writes until the cluster reaches the desired state. If a mutating webhook changes every write, it never
+//! does. Each task therefore has a [`WriteThrottle`], which records the results of the task's writes and delays those
+//! that loop. The task's other writes are not delayed.
 //!
-//! | circle | sign | the brake |
+//! | loop | detected by | response |
 //! |---|---|---|
-//! | the controller would not count a new object | [`OwnershipCheck`] | later creations begin with a dry run |
-//! | an update is undone | the stored object lacks the change | holds back the same update |
-//! | any other creation without progress | the same creation, with the same status | allows one object in each pause |
+//! | the controller would not recognize a new object | [`OwnershipCheck`] | later creations begin with a dry run |
+//! | an update is undone | the stored object lacks the change | delays the same update |
+//! | any other creation without progress | the same creation, with the same status | one object per back-off period |
 
 mod edit;
 mod ownership;
@@ -32,16 +32,18 @@ use crate::{ControllerPlan, PlanContext, PlannedWrite};
 /// The reason of the warning event about writes that are held back.
 pub const REASON: &str = "WritesHeldBack";
 
-/// Number of equal updates that are undone before the first pause.
+/// How many identical updates may be undone before the back-off starts.
 const FREE_UPDATES: u32 = 3;
 /// Number of updates of one object that are undone in a row before even a different update waits for a second.
 const FREE_DIFFERENT_UPDATES: u32 = 20;
-/// Number of equal creations before the first pause. A drain may cause a few, if it deletes pods as fast as they come.
+/// How many identical creations are allowed before the back-off starts. A drain may cause a few, if it deletes pods as
+/// fast as they are created.
 const FREE_CREATIONS: u32 = 20;
-/// The first pause is a second, and doubles up to this. Each attempt renews the warning, which expires after an hour.
+/// The back-off starts at one second, and doubles up to this. Each attempt renews the warning, which expires after an
+/// hour.
 const MAX_BACKOFF_S: i64 = 1_800;
-/// The brake forgets a write that was not repeated for this long after its pause. This is more than the longest delay
-/// of a retry, and less than the time between two Jobs of a CronJob.
+/// The throttle forgets a write that is not repeated within this time after its back-off. This is longer than the
+/// maximum retry delay, and shorter than the interval between a CronJob's Jobs.
 const RETENTION_S: i64 = 40;
 
 /// The result of a write that has succeeded.
@@ -51,7 +53,7 @@ pub enum WriteEffect {
     Created {
         /// Whether the object was stored with other names, owners, labels or annotations than the controller gave it.
         is_altered: bool,
-        /// Whether the controller counts the stored object, see [`OwnershipCheck`].
+        /// Whether the controller recognizes the stored object, see [`OwnershipCheck`].
         is_counted: bool,
     },
     /// An object was updated.
@@ -91,7 +93,7 @@ impl WriteEffect {
     }
 }
 
-/// How often a write was made, and when last.
+/// How often a write was made, and when it was last made.
 #[derive(Debug, Clone, Copy, Default)]
 struct Repeats {
     count: u32,
@@ -104,13 +106,13 @@ impl Repeats {
         self.last = now;
     }
 
-    /// The end of the pause, if the first `free` writes are used up.
+    /// When the back-off expires; `None` until the first `free` writes are used up.
     fn backoff_end(self, free: u32) -> Option<Time> {
         let doublings = self.count.checked_sub(free)?.min(16);
         Some(self.last.plus_seconds((1_i64 << doublings).min(MAX_BACKOFF_S)))
     }
 
-    /// Whether the write still counts. It does not if the clock was set back, so that no pause lasts too long.
+    /// Whether the write still counts. It does not if the clock was set back, so that no back-off lasts too long.
     fn is_recent(self, free: u32, now: Time) -> bool {
         let end = self.backoff_end(free).unwrap_or(self.last).plus_seconds(RETENTION_S);
         (self.last.unix_ms()..end.unix_ms()).contains(&now.unix_ms())
@@ -135,8 +137,8 @@ pub struct WriteThrottle {
     creations: HashMap<u64, Repeats>,
     /// The fingerprint of the creations in the plan that is being performed.
     planned: Option<u64>,
-    /// Whether the last creation was altered. Then the circle may lead through other controllers or a node, and the
-    /// task may have nothing to write in between.
+    /// Whether the last creation was altered. Then the loop may run through other controllers or a node, and the task
+    /// may have nothing to write in between.
     is_suspect: bool,
     needs_dry_run: bool,
     /// The warning, while creations are held back.
@@ -146,13 +148,13 @@ pub struct WriteThrottle {
 }
 
 impl WriteThrottle {
-    /// Whether the brake knows nothing, so that it need not be kept.
+    /// Whether the throttle has no state and can be dropped.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.updates.is_empty() && self.creations.is_empty() && !self.needs_dry_run
     }
 
-    /// Whether a dry run must show that the controller would count a new object, before the object is created.
+    /// Whether a dry run must show that the controller would recognize a new object, before the object is created.
     #[must_use]
     pub fn needs_dry_run(&self) -> bool {
         self.needs_dry_run
@@ -184,7 +186,7 @@ impl WriteThrottle {
         let of_creations = self.delay_creations(plan, subject, context);
         self.refusal = of_creations.as_ref().map(|hold| hold.message.clone());
         for hold in of_creations.into_iter().chain(of_updates) {
-            // The events describe writes, and a request for a new plan at once expects their results.
+            // The events describe the removed writes, and an immediate requeue would expect their results.
             plan.events.clear();
             plan.again_at = plan.again_at.filter(|time| !context.is_past(*time));
             plan.wake_at(hold.until);
@@ -194,7 +196,7 @@ impl WriteThrottle {
         }
     }
 
-    /// Learns the effects of the writes that [`WriteThrottle::hold`] has left in the plan.
+    /// Records the effects of the writes that [`WriteThrottle::hold`] has left in the plan.
     pub fn learn(&mut self, effects: Vec<WriteEffect>, now: Time) {
         let mut is_first_creation = true;
         for effect in effects {
@@ -285,7 +287,7 @@ impl WriteThrottle {
     }
 }
 
-/// A pause of a write.
+/// How long a write is delayed, and why.
 struct WriteDelay {
     until: Time,
     message: String,
@@ -302,14 +304,14 @@ fn creation_fingerprint(new: &Object, subject: &Object) -> u64 {
     (new.kind_of(), &subject.meta().uid, subject.meta().generation).hash(&mut hasher);
     let mut status = subject.to_json()["status"].take();
 
-    // A condition may report the pause itself.
+    // A condition may report the back-off itself.
     if let Some(fields) = status.as_object_mut() {
         fields.shift_remove("conditions");
     }
 
     edit::hash_without_times(&status, &mut hasher);
     match new.kind_of() {
-        // A status counts neither endpoints nor claims.
+        // A status counts neither endpoints nor PVCs.
         Some(Kind::EndpointSlice) => new.as_document().map(|slice| &slice.content).hash(&mut hasher),
         Some(Kind::PersistentVolumeClaim) => new.meta().name.hash(&mut hasher),
         _ => {}

@@ -1,4 +1,5 @@
-//! Says whether a controller will count an object that it creates. If not, it would create another one, without end.
+//! Checks that a controller will recognize an object it created as its own after admission has mutated it. Otherwise
+//! the controller would keep creating replacements forever.
 
 use minipod_api_types::DecodedObject;
 use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
@@ -8,7 +9,7 @@ use crate::{daemon_set::node_of, job::INDEX, revisions};
 /// The labels by which controllers recognize their objects, beside those of the selector.
 const OWN_LABELS: [&str; 2] = [revisions::LABEL, "endpointslice.kubernetes.io/managed-by"];
 
-/// The way in which the controller of one object finds the objects that it has created.
+/// The criteria by which an object's controller recognizes the objects it created.
 #[derive(Debug, Default)]
 pub struct OwnershipCheck {
     kind: Option<Kind>,
@@ -26,8 +27,8 @@ impl OwnershipCheck {
     /// Checks the object that is `stored` when the controller creates `wanted`.
     ///
     /// # Errors
-    /// The message for the user when the controller would not count the object. It has no generated name, so that
-    /// repeated warnings are counted in one event.
+    /// The message for the user when the controller would not recognize the object. It has no generated name, so that
+    /// repeated warnings are aggregated into one event.
     pub fn check(&self, wanted: &Object, stored: &Object) -> Result<(), String> {
         let kind = wanted.kind_of().unwrap_or(Kind::Custom);
         let is_selected = matches!(kind, Kind::Pod | Kind::ReplicaSet | Kind::ControllerRevision);

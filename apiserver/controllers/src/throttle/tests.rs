@@ -1,4 +1,4 @@
-//! Runs the controllers against webhooks that work against them.
+//! Tests the write throttle by running the controllers against webhooks that undo their writes.
 
 use minipod_proto::{Kind, v1::Object};
 use serde_json::{Value as Json, json};

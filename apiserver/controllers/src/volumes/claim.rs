@@ -1,4 +1,5 @@
-//! Decides the next step for a claim that has no directory: finds its PersistentVolume, and follows that volume.
+//! Reconciles a PersistentVolumeClaim (PVC) that is not backed by a node directory of the built-in provisioner: finds
+//! its PersistentVolume, and tracks that volume's state.
 
 use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim as Claim};
 use minipod_volume_binding::{StorageIndex, volume::Volume};

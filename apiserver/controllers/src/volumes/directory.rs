@@ -1,5 +1,5 @@
-//! Gives the directory of a claim a PersistentVolume, which shows its node and its path. Pods do not depend on that
-//! volume. Only its reclaim policy has an effect.
+//! Creates a PersistentVolume for each PVC that the built-in provisioner backs with a directory on a node. The volume
+//! shows the node and path. Pods do not depend on it; only its reclaim policy has an effect.
 
 use minipod_api_types::{LocalVolumeSource, ReclaimPolicy, StorageClassReclaimPolicy, VolumeNodeAffinity};
 use minipod_proto::{

@@ -1,4 +1,5 @@
-//! Gives the ephemeral volumes of a pod their claims. The pod owns them, so the garbage collector deletes them with it.
+//! Creates the PersistentVolumeClaims for a pod's generic ephemeral volumes. The pod owns them, so the garbage
+//! collector deletes them with it.
 
 use minipod_proto::{
     Kind, Resource, claims,
@@ -14,7 +15,7 @@ pub enum EphemeralStep {
     Create(Claim),
     /// Replaces the claim, if the stored one still has this resourceVersion.
     Put(Claim),
-    /// Another claim has the name. The text says so to users.
+    /// Another PVC has the name. The string is the message for users.
     Conflict(String),
 }
 

@@ -1,4 +1,5 @@
-//! Binds PersistentVolumes to claims, releases them, and gives each directory of a claim a PersistentVolume.
+//! Binds PersistentVolumes to PersistentVolumeClaims (PVCs), and releases them. It also creates a PersistentVolume for
+//! each node directory with which the built-in provisioner backs a PVC.
 //!
 //! A binding is two writes, as in Kubernetes: first the volume gets the claim's uid in `claimRef`, then the claim gets
 //! `volumeName`. Each write succeeds only if its object is unchanged. So any number of API servers may plan at once: if
@@ -42,7 +43,7 @@ pub enum BindingStep {
 pub struct BindingPlan {
     /// The next write.
     pub step: Option<BindingStep>,
-    /// A state that users should learn.
+    /// A state to report to users in an event.
     pub notice: Option<StorageNotice>,
 }
 

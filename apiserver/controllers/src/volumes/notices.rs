@@ -1,4 +1,4 @@
-//! Finds the states of claims and volumes that users should learn from an event.
+//! Finds the states of PersistentVolumeClaims and PersistentVolumes that are reported to users in events.
 
 use minipod_api_types::PersistentVolumePhase;
 use minipod_proto::{

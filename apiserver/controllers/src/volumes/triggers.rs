@@ -1,4 +1,4 @@
-//! Says which volumes and claims need a new plan after a change of an object.
+//! Determines which PersistentVolumes and PersistentVolumeClaims to reconcile after an object changes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Decides the next state of a PersistentVolume from the claim that it names.
+//! Decides the next phase of a PersistentVolume from the PersistentVolumeClaim in its `claimRef`.
 
 use minipod_api_types::{PersistentVolumePhase as Phase, PersistentVolumeStatus, ReclaimPolicy};
 use minipod_proto::{Kind, Resource, claims, v1::Time};

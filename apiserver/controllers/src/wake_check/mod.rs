@@ -1,8 +1,9 @@
-//! Decides whether the pods of a workload with the depth `Stop` could run again, without starting them.
+//! Checks whether the pods of a workload that scales to zero (sleep depth `Stop`) could run again, without starting
+//! them.
 //!
-//! The API server takes [`CheckedWorkload::next_pods`] through admission, gives the result to [`CheckedWorkload::find`], and writes
-//! [`CheckedWorkload::plan`]. The workload's controller then acts on the condition `CannotWake`. In doubt there is no finding:
-//! a wake that fails shows the rest.
+//! The API server runs [`CheckedWorkload::next_pods`] through admission, passes the result to
+//! [`CheckedWorkload::find`], and executes [`CheckedWorkload::plan`]. The workload's controller then acts on the
+//! `CannotWake` condition. When in doubt, the check reports nothing: a failed wake reveals the remaining cases.
 
 mod placement;
 #[cfg(test)]
@@ -25,13 +26,13 @@ use crate::{
     workload::ReconciledObject,
 };
 
-/// The pods of a StatefulSet that are checked. Each of them passes the webhooks.
+/// How many pods of a StatefulSet are checked. Each goes through the admission webhooks.
 const MAX_PODS: usize = 16;
 
 /// An obstacle with its message.
 pub type WakeFinding = (Obstacle, String);
 
-/// A workload that needs the check: it is stopped, is about to stop, or has a finding that may have gone.
+/// A workload that needs the check: it is stopped, is about to stop, or has a finding that may be resolved.
 pub struct CheckedWorkload {
     workload: StoredDocument,
     state: State,
@@ -61,7 +62,7 @@ impl CheckedWorkload {
         self.state == State::FallingAsleep && self.stored.is_none()
     }
 
-    /// The pods as their controller would send them. One pod stands for all of a Deployment.
+    /// The pods as their controller would send them. One pod represents all pods of a Deployment.
     #[must_use]
     pub fn next_pods(&self, context: &PlanContext) -> Vec<Pod> {
         let unused = &mut ControllerPlan::default();
@@ -110,7 +111,7 @@ impl CheckedWorkload {
     #[must_use]
     pub fn plan(&self, finding: Option<WakeFinding>, now: Time) -> ControllerPlan {
         let mut plan = ControllerPlan::default();
-        // Only a ready pod ends that cause, which is the controller's.
+        // That cause belongs to the workload's controller, and only a ready pod clears it.
         let stored = self.stored.as_ref().filter(|it| it.cause != Obstacle::NoReadyPod);
         if stored.map(|it| (it.cause, it.message.clone())) == finding {
             return plan;
@@ -124,7 +125,7 @@ impl CheckedWorkload {
         plan
     }
 
-    /// The pods whose room and quota the next ones get.
+    /// The existing pods, whose capacity and quota the next ones will take over.
     fn present_pods(&self, view: &dyn ClusterView) -> Vec<SharedObject> {
         let mut all = view.dependents(&self.workload.meta().uid);
         let of_sets: Vec<SharedObject> = all.iter().flat_map(|set| view.dependents(&set.meta().uid)).collect();
@@ -134,7 +135,7 @@ impl CheckedWorkload {
     }
 
     fn missing_claim(&self, pod: &Pod, view: &dyn ClusterView) -> Option<WakeFinding> {
-        // A StatefulSet makes the claims `TEMPLATE-POD` again.
+        // A StatefulSet recreates the PVCs named `TEMPLATE-POD`.
         let is_made = |name: &str| name.strip_suffix(pod.name()).is_some_and(|stem| stem.ends_with('-'));
         let exists = |name: &str| view.get(Kind::PersistentVolumeClaim, &self.workload.key_of(name)).is_some();
         let name = claims::of_pod(pod).into_iter().find(|name| !exists(name) && !is_made(name))?;
@@ -151,7 +152,7 @@ pub fn refused(why: &str) -> WakeFinding {
     (Obstacle::Admission, format!("the API server refuses its pod: {why}"))
 }
 
-/// A pod starts without the helpers that are not required.
+/// The pod without its optional injected sidecars, which it does not need to start.
 fn essential_part(pod: &Pod) -> Pod {
     let mut pod = pod.clone();
     helpers::hide(&mut pod);

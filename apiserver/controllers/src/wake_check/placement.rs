@@ -1,4 +1,5 @@
-//! Looks for a node on which a pod can run with its claims. It leaves out the rules between pods.
+//! Looks for a node on which the pod of a scaled-to-zero workload could run with its PVCs. It ignores inter-pod
+//! constraints such as affinity.
 
 use minipod_decisions::cluster_images::is_fetchable;
 use minipod_proto::{
@@ -11,7 +12,7 @@ use minipod_volume_binding::volume::Volume;
 use super::WakeFinding;
 use crate::{ClusterView, SharedObject, pods};
 
-/// A node lists at most so many images, so a full list proves no lack.
+/// A node lists at most this many images, so a full list does not prove that an image is missing.
 const MAX_LISTED_IMAGES: usize = 50;
 /// No registry has this name.
 const ONLY_LOADED: &str = "minipod.local/";
@@ -21,7 +22,7 @@ pub type HasCapacity<'a> = &'a dyn Fn(&str, &Pod, &[SharedObject]) -> bool;
 
 pub(super) struct NodeSearch<'a> {
     pub pod: &'a Pod,
-    /// The pod without the helpers that it can lack.
+    /// The pod without its optional injected sidecars.
     pub essential: &'a Pod,
     /// The pods that the workload still has.
     pub present: &'a [SharedObject],
@@ -30,8 +31,8 @@ pub(super) struct NodeSearch<'a> {
     pub has_capacity: HasCapacity<'a>,
 }
 
-/// The reason against a node. With a later one, the node comes closer to fitting. None has an amount, because each new
-/// message costs a write.
+/// Why a node does not fit. Later variants are closer to fitting. None includes a quantity, because each new message
+/// costs a write.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum UnfitReason {
     Labels,
@@ -63,7 +64,7 @@ impl NodeSearch<'_> {
         let stored: Vec<SharedObject> = claims::of_pod(self.pod).into_iter().filter_map(get).collect();
         let claims: Vec<&Claim> = stored.iter().filter_map(|it| it.as_claim()).collect();
 
-        // A move or a restore is changing the place of the data.
+        // A move or a restore is relocating the data.
         if claims.iter().any(|claim| claim.data().hold.is_some()) {
             return None;
         }
@@ -95,7 +96,8 @@ impl NodeSearch<'_> {
             .filter_map(|claim| self.view.get(Kind::PersistentVolume, claim.volume_name()));
         let volumes: Vec<Volume> = stored.filter_map(|it| Volume::read(it.as_document()?)).collect();
 
-        // The scheduler knows no images. A stopped workload may still have luck, but a running one must not rely on it.
+        // The scheduler ignores images. A stopped workload may still land on a node that has them, but a running one
+        // must not rely on that.
         for node in nodes.iter().take_while(|_| !self.is_down).filter_map(|it| it.as_node()) {
             if let Some(lack @ UnfitReason::Image(_)) =
                 self.missing_image(node).and_then(|_| self.unfit_reason(node, &volumes))
@@ -124,7 +126,7 @@ impl NodeSearch<'_> {
         let name = node.name();
         let labels = &node.meta().labels;
 
-        // A pod that names its node passes no scheduler.
+        // A pod with a `nodeName` bypasses the scheduler.
         let is_scheduled = self.pod.node_name().is_none();
         let taint = scheduling::untolerated(&node.spec().taints, &spec.tolerations).filter(|_| is_scheduled);
         if is_scheduled && !scheduling::node_matches(spec, labels, name) {

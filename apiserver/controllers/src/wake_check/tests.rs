@@ -1,4 +1,5 @@
-//! The tests take the API server's part, with an admission that changes nothing.
+//! Tests the check whether a scaled-to-zero workload could start again. The tests act as the API server, with no-op
+//! admission.
 
 use minipod_proto::{
     Kind,
@@ -13,7 +14,7 @@ use crate::{
     sleep::tests::{CLAIMS, SERVICE, create, is_available, report_idle, running, state, status, wake, workload},
 };
 
-/// The node `full` has no room.
+/// The node `full` has no free capacity.
 fn node(name: &str, spec: &str) -> String {
     let status = "conditions: [{type: Ready, status: 'True'}], images: [{names: ['docker.io/library/there:latest']}]";
     format!("kind: Node\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\nstatus: {{{status}}}")
@@ -26,7 +27,7 @@ fn claim(name: &str, node: &str, of_metadata: &str) -> String {
     )
 }
 
-/// A workload that is falling asleep. `of_pod` and `of_container` have further fields.
+/// A workload that is falling asleep. `of_pod` and `of_container` have additional fields.
 fn unused(workload: &str, (of_pod, of_container): (&str, &str), others: &[&str]) -> Cluster {
     let workload = workload.replace("containers: [{", &format!("{of_pod} containers: [{{{of_container} "));
     let mut cluster = running(&[others, &[&*workload, SERVICE]].concat());
@@ -148,7 +149,7 @@ fn each_pod_of_a_stateful_set_has_its_own_claims() {
 }
 
 #[test]
-fn a_pod_needs_only_its_required_helpers() {
+fn a_pod_needs_only_its_required_sidecars() {
     let mut pod = Pod::default();
     for (name, required) in [("proxy", true), ("log", false)] {
         let container = Some(Container { name: name.into(), ..Container::default() });
@@ -184,7 +185,7 @@ fn an_obstacle_keeps_a_workload_awake_or_unready_until_it_is_gone() {
         assert_eq!(check(create(&mut cluster, MAP)), "");
         assert_eq!(shown(&cluster), ("Stopped", 2, 0));
 
-        // A wake is tried all the same, and only a ready pod ends its failure.
+        // A wake is tried anyway, and only a ready pod clears its failure.
         check(cluster.delete("ConfigMap m"));
         assert_eq!(check(wake(&mut cluster).pass(61)), MISSING);
         assert_eq!(check(create(&mut cluster, MAP)), "NoReadyPod: no pod was ready within 60 s");

@@ -1,5 +1,5 @@
-//! Turns the pods of one ReplicaSet into evidence for the [judge](crate::release_judge), and keeps the times of their
-//! watch in the record.
+//! Evaluates the pods of one ReplicaSet during a guarded rollout. It turns their statuses into evidence for the rollout
+//! evaluator in `minipod_decisions`, and tracks their observation period in the rollout's record.
 
 use minipod_proto::{Kind, Resource, claims, releases::FailedPod};
 
@@ -14,7 +14,8 @@ use crate::{
     rollout_analysis::{self, PodEvidence, PodFinding, PriorHealth, ProbeResults, RolloutRules, UpdatedPodState},
 };
 
-/// How long a pod may lack room, admission or a ConfigMap. A refused creation is repeated after at most 20 s.
+/// How long a pod may be blocked by a lack of capacity, by admission or by a missing ConfigMap. A rejected creation is
+/// retried within 20 s.
 const BLOCKED_TIMEOUT_S: i64 = 30;
 /// A cause may quote a webhook or a registry, and has to fit into an annotation.
 const MAX_CAUSE_CHARS: usize = 1000;
@@ -36,29 +37,29 @@ impl RolloutFailure {
     }
 }
 
-/// The result of a look at the pods.
+/// The result of evaluating the pods.
 pub(super) enum EvaluationResult {
     Failed(RolloutFailure),
-    /// A watch or a deadline runs.
+    /// An observation period or deadline is running.
     Open,
-    /// All pods that can run have passed their watch. There may be none.
+    /// All pods that can run have passed their observation period. There may be none.
     Passed,
 }
 
-/// The complete pods of a ReplicaSet, without those that have ended in an earlier attempt.
+/// The fully decoded pods of a ReplicaSet, except those that terminated in an earlier attempt.
 pub(super) fn pods_since(set: Option<&StoredReplicaSet>, since_ms: i64, context: &PlanContext) -> Vec<SharedObject> {
     let owned = set.map(|set| set.children(context.view, Kind::Pod)).unwrap_or_default();
-    // The time of a creation has whole seconds.
+    // Creation timestamps have a resolution of one second.
     let counts = |pod: &&SharedObject| {
         pod.as_pod().is_some_and(|pod| !pod.is_terminal()) || created_ms(pod) / 1000 >= since_ms / 1000
     };
     owned.iter().filter(counts).filter_map(|pod| context.view.get(Kind::Pod, &pod.key())).collect()
 }
 
-/// The pods of one ReplicaSet before the judge.
+/// The pods of one ReplicaSet, and the context needed to evaluate them.
 pub(super) struct ReplicaSetEvaluation<'a> {
     pub pods: Vec<ObservedPod<'a>>,
-    /// Why admission refuses further pods.
+    /// Why admission rejects additional pods.
     pub refusal: Option<&'a str>,
     /// Whether the ReplicaSet is missing, or has not created all its pods.
     pub lacks_pods: bool,
@@ -67,7 +68,7 @@ pub(super) struct ReplicaSetEvaluation<'a> {
     pub rules: RolloutRules,
     /// Whether the old pods run and none of them is ready. A lost readiness then has a common cause.
     pub is_stable_down: bool,
-    /// Whether pods are ending, which gives their room and their quota back.
+    /// Whether pods are terminating, which frees capacity and quota.
     pub frees_capacity: bool,
     pub context: &'a PlanContext<'a>,
 }
@@ -77,13 +78,13 @@ impl ReplicaSetEvaluation<'_> {
         self.pods.iter().filter(|seen| seen.stage == PodStage::Ready)
     }
 
-    /// Judges the pods, and updates the times in `progress`.
+    /// Evaluates the pods, and updates the times in `progress`.
     pub fn run(&self, progress: &mut RolloutProgress, plan: &mut ControllerPlan) -> EvaluationResult {
         let rules = &self.rules;
         let now = self.context.now;
         self.note_changes(progress);
 
-        // A pod without room holds no step, because the end of the step makes room.
+        // An unschedulable pod does not block the step, because finishing the step frees capacity.
         let placed = self.pods.iter().filter(|seen| seen.stage != PodStage::Unschedulable);
         let evidence: Vec<PodEvidence> = placed.map(|seen| self.evidence(seen, progress, plan)).collect();
         let evidence: Vec<&PodEvidence> = evidence.iter().collect();
@@ -96,11 +97,11 @@ impl ReplicaSetEvaluation<'_> {
         let wait = rollout_analysis::wait(&evidence, rules, now);
         wait.and_then(|wait| wait.until).into_iter().for_each(|until| plan.wake_at(until));
 
-        // The judge leaves a long pause to its caller.
+        // The evaluator leaves a long observation period to its caller.
         let watch_s = self.ready().map(|seen| seen.seconds_to_be_killed().max(rules.observation_s())).max();
         let end = watch_s.map(|watch_s| timer_start(progress.ready_since_ms, self.context).plus_seconds(watch_s));
         if wait.is_some() || end.is_some_and(|end| !self.context.has_come(end, plan)) {
-            // A second watch of proved pods, after a start of the API server, is no progress.
+            // Observing verified pods again after an API server restart is not progress.
             if wait.is_some_and(|wait| wait.is_changing) || count(self.ready()) > progress.proved {
                 progress.blocked_since_ms = None;
             }
@@ -136,7 +137,7 @@ impl ReplicaSetEvaluation<'_> {
         let since = timer_start(seen.since_ms.max(progress.since_ms), context);
         let mut has_lasted = |seconds: i64| context.has_come(since.plus_seconds(seconds), plan);
 
-        // The first release has no pods to protect, so it does not wait for a readiness probe that has just passed.
+        // The first rollout has no pods to protect, so it does not wait for a readiness probe that has just passed.
         let (before, probes) = if self.rules.has_predecessor {
             (PriorHealth::Healthy, ProbeResults::Unreported)
         } else {
@@ -160,7 +161,7 @@ impl ReplicaSetEvaluation<'_> {
         PodEvidence { pod: seen.pod, workload: String::new(), before, state }
     }
 
-    /// The lack of room or the refusal that has stopped all progress for too long.
+    /// The failure, if a lack of capacity or an admission rejection has blocked all progress for too long.
     fn blocked_failure(&self, progress: &mut RolloutProgress, plan: &mut ControllerPlan) -> Option<RolloutFailure> {
         let homeless = self.pods.iter().find(|seen| seen.stage == PodStage::Unschedulable);
         let (cause, is_final) = match (self.refusal, homeless) {
@@ -180,7 +181,7 @@ impl ReplicaSetEvaluation<'_> {
             }
         };
 
-        // Each proved step lets old pods end.
+        // Each verified step lets old pods terminate.
         if self.frees_capacity || count(self.ready()) > progress.proved {
             progress.blocked_since_ms = None;
             return None;
@@ -192,8 +193,8 @@ impl ReplicaSetEvaluation<'_> {
         is_over.then(|| RolloutFailure::new(&cause, None))
     }
 
-    /// Whether a pod may lack room only for now: a node is drained or lost, other pods make way, or a claim is not
-    /// ready.
+    /// Whether a pod may be unschedulable only temporarily: a node is drained or lost, other pods are being preempted,
+    /// or a PVC is not ready.
     fn may_find_capacity(&self, seen: &ObservedPod) -> bool {
         let is_away =
             |object: &SharedObject| object.as_node().is_some_and(|node| !node.is_ready() || node.spec().unschedulable);

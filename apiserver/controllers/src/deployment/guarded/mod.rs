@@ -1,14 +1,15 @@
-//! Guards the releases of a Deployment: a new pod counts as available only after its watch, and a failed release goes
-//! back. `docs/design/releases.md` has the reasons.
+//! Guarded rollouts for Deployments. A new pod counts as available only once it is *verified*: it has stayed healthy
+//! for an observation period. A failed rollout is rolled back to the *stable* ReplicaSet, the last verified one. The
+//! API calls a guarded rollout a `release`. See `docs/design/releases.md` for the rationale.
 //!
-//! | file | what it decides |
+//! | file | purpose |
 //! |---|---|
-//! | `record.rs` | what is stored about a release |
-//! | `observe.rs` | what the status of one pod says |
-//! | `trial.rs` | what the pods of a ReplicaSet show together, by the [judge](crate::release_judge) |
-//! | `phases.rs` | the next phase |
-//! | `report.rs` | the conditions and the events |
-//! | `triggers.rs` | which changes of pods need a new plan |
+//! | `record.rs` | the persisted state of a rollout |
+//! | `observe.rs` | interprets the status of one pod |
+//! | `evaluation.rs` | evaluates all pods of a ReplicaSet together |
+//! | `phases.rs` | decides the next phase |
+//! | `report.rs` | conditions and events |
+//! | `triggers.rs` | which pod changes trigger a reconcile pass |
 
 mod evaluation;
 mod observe;
@@ -34,16 +35,17 @@ use super::{
 };
 use crate::{ControllerPlan, PlanContext, owner::count, pods};
 
-/// The annotation of a ReplicaSet with the last phase of its failed release, for `minictl rollout history`.
+/// The annotation of a ReplicaSet with the last phase of its failed rollout, for `minictl rollout history`.
 pub(super) const FAILED_AS: &str = "minipod.dev/release-failed-as";
 
-/// The newest release of a guarded Deployment, as one plan sees it.
+/// The latest rollout of a guarded Deployment, as one reconcile pass sees it.
 pub(super) struct GuardedRollout {
     stored: Option<RolloutRecord>,
     next: RolloutRecord,
-    /// Whether a deadline or a watch of the release runs, so that the Deployment needs no deadline of its own.
+    /// Whether one of the rollout's deadlines or observation periods is running, so that the Deployment needs no
+    /// progress deadline of its own.
     pub is_evaluating: bool,
-    /// For each ReplicaSet. A pod of the new one is available only after its watch.
+    /// The counts of each ReplicaSet. A pod of the new one is available only after its observation period.
     pub counts: Vec<PodCounts>,
 }
 
@@ -77,7 +79,7 @@ impl GuardedRollout {
         self.stored.as_ref() != Some(&self.next)
     }
 
-    /// Whether this is the last ReplicaSet that has passed its watch.
+    /// Whether this is the last ReplicaSet that has passed its observation period.
     pub fn is_stable(&self, set: &StoredReplicaSet) -> bool {
         set.name() == self.next.verdict.stable
     }
@@ -102,7 +104,7 @@ pub(super) fn note_record(release: Option<&GuardedRollout>, annotations: &mut BT
     };
 }
 
-/// Marks the ReplicaSet of a failed release. The mark stays until that ReplicaSet is tried again.
+/// Marks the ReplicaSet of a failed rollout. The annotation stays until that ReplicaSet is retried.
 pub(super) fn note_failure(release: Option<&GuardedRollout>, set: &str, annotations: &mut BTreeMap<String, String>) {
     let Some(phase) = release.filter(|release| release.next.verdict.set == set).map(GuardedRollout::phase) else {
         return;
@@ -111,7 +113,7 @@ pub(super) fn note_failure(release: Option<&GuardedRollout>, set: &str, annotati
     annotations.extend(phase.has_failed().then(|| (FAILED_AS.to_owned(), phase.reason().to_owned())));
 }
 
-/// Limits the ready pods that the ReplicaSet on trial reports. helm 3 reads nothing else, and ends its wait when they
+/// Caps the ready pods that an unverified ReplicaSet reports. Helm 3 reads nothing else, and stops waiting when they
 /// reach [`Limits::min_available`].
 pub(super) fn note_ready_limit(
     release: Option<&GuardedRollout>,

@@ -1,5 +1,5 @@
-//! Reads the status of one pod. No text of this file has a container's output, because users who may not read logs can
-//! read Deployments.
+//! Interprets one pod's status for a guarded rollout. No message here includes container output, because users who may
+//! not read logs can read Deployments.
 
 pub(super) use minipod_decisions::pod_stage::PodStage;
 use minipod_decisions::pod_stage::{containers, crash, has_begun, stage_of};
@@ -12,24 +12,24 @@ use minipod_proto::{
 
 use crate::{ClusterView, PlanContext, needed_config, rollout_analysis::seconds_to_fail};
 
-/// The reason of a pod that its node has ended, for example because a volume was full.
+/// The status reason of a pod that its node evicted, for example because a volume was full.
 const EVICTED: &str = "Evicted";
 
-/// A pod that can show something about its revision.
+/// A pod whose status is evidence about the health of its revision.
 pub(super) struct ObservedPod<'a> {
     pub pod: &'a Pod,
     pub stage: PodStage,
     /// The container that `why` is about.
     pub container: &'a str,
-    /// The stage in words.
+    /// A description of the stage.
     pub why: String,
-    /// The last time at which the pod, or its node, has begun to be as it is.
+    /// When the pod or its node last changed state.
     pub since_ms: i64,
 }
 
 impl<'a> ObservedPod<'a> {
-    /// `None` for a pod that is deleted, or whose node is away: that is no fault of a release. Each container may have
-    /// ended `allowed_exits` times.
+    /// `None` for a pod that is deleted or whose node is unavailable, since the rollout is not to blame for that. Each
+    /// container may have exited `allowed_exits` times.
     pub fn of(pod: &'a Pod, allowed_exits: i64, context: &PlanContext) -> Option<ObservedPod<'a>> {
         let ready = pod.condition("Ready");
         let is_disrupted = pod.condition_true(DISRUPTION_TARGET) && pod.status().reason != EVICTED;
@@ -60,12 +60,12 @@ impl<'a> ObservedPod<'a> {
         Some(ObservedPod { pod, stage, container, why, since_ms: since_ms.max().unwrap_or(0) })
     }
 
-    /// Whether a process of the pod's revision has shown the fault. Otherwise the pod could not start.
+    /// Whether the failure came from a running process. Otherwise the pod could not start.
     pub fn has_run(&self) -> bool {
         containers(self.pod).any(|(_, status)| status.name == self.container && has_begun(status))
     }
 
-    /// The most exits of one container.
+    /// The highest exit count among the containers.
     pub fn most_exits(&self) -> i64 {
         containers(self.pod)
             .filter_map(|(spec, status)| crash(self.pod, spec, status))
@@ -74,7 +74,7 @@ impl<'a> ObservedPod<'a> {
             .unwrap_or(0)
     }
 
-    /// A text that changes when a container restarts, or the pod is unready for a moment.
+    /// A string that changes when a container restarts, or the pod is unready for a moment.
     pub fn fingerprint(&self) -> String {
         let restarts: i64 = containers(self.pod).map(|(_, status)| i64::from(status.restart_count)).sum();
         let ready_ms =
@@ -83,7 +83,7 @@ impl<'a> ObservedPod<'a> {
         format!("{uid} {restarts} {};", ready_ms.unwrap_or(0))
     }
 
-    /// The longest time from a fault until a liveness probe has ended its container. The container stays ready while
+    /// The longest time from a failure until a liveness probe has killed its container. The container stays ready while
     /// it ignores SIGTERM, so the time includes the grace period.
     pub fn seconds_to_be_killed(&self) -> i64 {
         let spec = self.pod.spec();

@@ -1,4 +1,5 @@
-//! Decides the next phase of a release.
+//! The state machine of a guarded rollout. In `Watching`, new pods are in their observation period; `GoingBack` is the
+//! rollback to the *stable* (last verified) ReplicaSet; `Held` waits for permission to roll back.
 //!
 //! ```text
 //!             ┌─▶ Released
@@ -28,9 +29,10 @@ use crate::{
     sources::CopiesOfSet,
 };
 
-/// The watch of pods that have run and failed before. It is longer than the first pauses between crashes.
+/// The observation period for pods that have run and failed before. It is longer than the first crash back-offs.
 const RECOVERY_S: i64 = 60;
-/// A stable revision that never starts at the first attempt must not make a bad release return for ever.
+/// Limits retries, so that a stable revision that never starts on the first attempt cannot bring a bad rollout back
+/// forever.
 const MAX_RETRIES: u32 = 3;
 
 /// The inputs of the decision.
@@ -44,7 +46,8 @@ pub(super) struct PhaseInputs<'a> {
 }
 
 impl<'a> PhaseInputs<'a> {
-    /// The next record, and whether a watch or a deadline runs. `wanted` is the name of the new ReplicaSet.
+    /// The next record, and whether an observation period or deadline is running. `wanted` is the name of the new
+    /// ReplicaSet.
     pub fn next(
         &self,
         stored: Option<RolloutRecord>,
@@ -56,7 +59,7 @@ impl<'a> PhaseInputs<'a> {
             record.verdict.stable.clear();
         }
 
-        // A Deployment without replicas has proved nothing, so the watch comes with its next pods.
+        // A Deployment without replicas has verified nothing, so its next pods are observed.
         let lacks_verification =
             record.verdict.phase == ReleasePhase::Released && record.is_unverified(&wanted) && self.replicas() > 0;
         if record.verdict.set != wanted || lacks_verification {
@@ -91,7 +94,7 @@ impl<'a> PhaseInputs<'a> {
         self.sets.iter().all(|set| set.name() == name || (set.spec().replicas == 0 && set.status().replicas == 0))
     }
 
-    /// The record of a Deployment that has not been guarded so far. The revision that runs counts as proved.
+    /// The record of a Deployment that has not been guarded so far. The running revision counts as verified.
     fn adopt(&self) -> RolloutRecord {
         let is_finished =
             self.deployment.status().conditions.iter().any(|condition| condition.reason == "NewReplicaSetAvailable");
@@ -107,7 +110,7 @@ impl<'a> PhaseInputs<'a> {
         record
     }
 
-    /// Changes the phase, and forgets the times of the last one.
+    /// Enters a phase, and resets the previous phase's timers.
     fn enter(&self, phase: ReleasePhase, record: &mut RolloutRecord) {
         let RolloutProgress { proved, could_not_start, retries, .. } = record.progress;
         let since_ms = self.context.now.unix_ms();
@@ -121,7 +124,7 @@ impl<'a> PhaseInputs<'a> {
     /// The phase that follows a failure.
     fn after_failure(&self, record: &RolloutRecord) -> ReleasePhase {
         let Some((stable, _)) = self.find(&record.verdict.stable) else { return ReleasePhase::Failed };
-        // A revision in between may have changed the data that only the stable one still names.
+        // An intermediate revision may have changed data in PVCs that only the stable revision still references.
         let has_claims =
             |workload: &SharedObject| templates::pod_of(workload).is_some_and(|pod| !claims::of_pod(&pod).is_empty());
         let is_held =
@@ -170,7 +173,7 @@ impl<'a> PhaseInputs<'a> {
         pods_since(self.find(name).map(|(set, _)| set), record.progress.since_ms, self.context)
     }
 
-    /// Returns whether a watch or a deadline runs.
+    /// Observes the new pods. Returns whether an observation period or deadline is running.
     fn watch(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) -> bool {
         let name = record.verdict.set.clone();
         let found = self.find(&name);
@@ -178,7 +181,7 @@ impl<'a> PhaseInputs<'a> {
         let mut is_evaluating = false;
         if needs_proof {
             let after_failure = self.after_failure(record);
-            // A quick verdict helps only where the old pods can return.
+            // Failing fast helps only if a rollback is possible.
             let of_start = if after_failure == ReleasePhase::GoingBack { 0 } else { ALLOWED_STARTUP_EXITS };
             let owned = self.pods_of(&name, record);
             let evaluation = self.evaluation(&name, &owned, record.progress.forgiven_exits.max(of_start), record);
@@ -210,7 +213,7 @@ impl<'a> PhaseInputs<'a> {
         is_evaluating
     }
 
-    /// Waits for the permission to go back, or for the pods to recover.
+    /// Waits for permission to roll back, or for the pods to recover.
     fn hold(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) {
         let name = record.verdict.set.clone();
         let phase = self.after_failure(record);
@@ -221,7 +224,7 @@ impl<'a> PhaseInputs<'a> {
         let owned = self.pods_of(&name, record);
         let mut evaluation = self.evaluation(&name, &owned, i64::MAX, record);
 
-        // Only the watch matters here: the release has failed already.
+        // Only the observation period matters here: the rollout has already failed.
         evaluation.pods.retain(|seen| seen.stage == PodStage::Ready);
         evaluation.refusal = None;
         if !record.progress.could_not_start {
@@ -281,7 +284,7 @@ impl<'a> PhaseInputs<'a> {
         }
     }
 
-    /// Whether the failed ReplicaSet still has pods that are not proved.
+    /// Whether the failed ReplicaSet still has pods that are not verified.
     fn is_shrinking(&self, record: &RolloutRecord) -> bool {
         self.find(&record.verdict.set).is_some_and(|(set, counts)| {
             set.spec().replicas.max(set.status().replicas) > counts.available.min(record.progress.proved)

@@ -1,4 +1,5 @@
-//! The record of a release. It is an annotation of the Deployment, and the controller remembers nothing else.
+//! The persisted state of a guarded rollout. It is stored in an annotation on the Deployment, and the controller keeps
+//! no other state.
 
 use minipod_proto::{
     releases::{RECORD, ReleaseVerdict},
@@ -21,25 +22,25 @@ pub(super) struct RolloutRecord {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct RolloutProgress {
-    /// The start of the attempt, or of the way back.
+    /// When the attempt or the rollback started.
     pub since_ms: i64,
-    /// How many new pods have passed their watch.
+    /// How many new pods are verified, meaning that they passed their observation period.
     pub proved: i64,
     /// A hash of the ready pods, which changes when one of them restarts or is unready for a moment.
     pub ready_pods: String,
-    /// When `ready_pods` has changed last. The watch counts from there.
+    /// When `ready_pods` last changed. The observation period starts then.
     pub ready_since_ms: i64,
-    /// Since when nothing moves because admission refuses a pod, or no node has room.
+    /// Since when the rollout has been blocked because admission rejects a pod or no node has capacity.
     pub blocked_since_ms: Option<i64>,
-    /// Whether a pod waits for a user's files.
+    /// Whether a pod is waiting for a user to upload files.
     pub awaits_upload: bool,
-    /// The exits of a container that no longer count, because the release has recovered from them.
+    /// The exits of a container that no longer count, because the rollout has recovered from them.
     pub forgiven_exits: i64,
-    /// Whether all pods that have failed so far could not even start. Then the cause may lie outside of the release.
+    /// Whether all pods that have failed so far could not even start. Then the cause may be unrelated to the rollout.
     pub could_not_start: bool,
     /// Why the stable revision does not start.
     pub stable_cause: String,
-    /// How often the controller has begun this release again.
+    /// How often the controller has retried this rollout.
     pub retries: u32,
 }
 
@@ -48,7 +49,7 @@ impl RolloutProgress {
         *self == RolloutProgress::default()
     }
 
-    /// Lets the times of a clock that was ahead begin again.
+    /// Resets timestamps that were written while the clock was ahead.
     pub fn correct_times(&mut self, context: &PlanContext) {
         for time_ms in [&mut self.since_ms, &mut self.ready_since_ms].into_iter().chain(&mut self.blocked_since_ms) {
             *time_ms = context.corrected(Time::from_unix_ms(*time_ms)).unix_ms();
@@ -61,7 +62,7 @@ impl RolloutRecord {
         serde_json::from_str(deployment.annotations.get(RECORD)?).ok()
     }
 
-    /// The record of a release that begins now.
+    /// The record of a rollout that begins now.
     pub fn begin(set: String, stable: String, now: Time) -> RolloutRecord {
         RolloutRecord {
             verdict: ReleaseVerdict { set, stable, ..ReleaseVerdict::default() },
@@ -73,14 +74,14 @@ impl RolloutRecord {
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// Whether the ReplicaSet with this name is the new one, and has not passed its watch.
+    /// Whether the ReplicaSet with this name is the new one, and has not passed its observation period.
     pub fn is_unverified(&self, set: &str) -> bool {
         set == self.verdict.set && set != self.verdict.stable
     }
 }
 
-/// The start of a watch or a deadline with a stored time. It begins again when the API server starts or its clock
-/// jumps, because the nodes may not have reported what has happened meanwhile.
+/// The start of an observation period or deadline with a stored time. It restarts when the API server starts or its
+/// clock jumps, because the nodes may not have reported what has happened meanwhile.
 pub(super) fn timer_start(stored_ms: i64, context: &PlanContext) -> Time {
     Time::from_unix_ms(stored_ms.max(context.steady_since_ms))
 }

@@ -1,4 +1,4 @@
-//! Shows the verdict of a release in conditions and events.
+//! Reports the state of a guarded rollout in the Deployment's conditions and events.
 
 use minipod_proto::releases::{BACK_WITH_CLAIMS, CONDITION, ReleasePhase};
 
@@ -8,8 +8,8 @@ use crate::{Conditions, ControllerPlan};
 const RETRY: &str = "A change of the template or of its ConfigMaps and Secrets, or `rollout restart`, tries again";
 
 impl GuardedRollout {
-    /// Whether the plan begins another release or another phase. The record of a running Deployment that gets its
-    /// guard is no news.
+    /// Whether the plan starts another rollout or phase. Turning on guarded rollouts for a running Deployment does not
+    /// count.
     pub fn is_transition(&self) -> bool {
         let next = &self.next.verdict;
         self.stored.as_ref().map_or(next.phase != ReleasePhase::Released, |stored| {
@@ -17,7 +17,7 @@ impl GuardedRollout {
         })
     }
 
-    /// The verdict in words.
+    /// Describes the state of the rollout.
     pub fn message(&self) -> String {
         let verdict = &self.next.verdict;
         let progress = &self.next.progress;

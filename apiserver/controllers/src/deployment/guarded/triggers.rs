@@ -1,4 +1,5 @@
-//! Says which changes of pods concern a release. A crash need not change any count of a ReplicaSet.
+//! Maps pod changes to the guarded rollouts that they affect. Watching ReplicaSets is not enough, because a crash need
+//! not change any of their counts.
 
 use std::collections::HashMap;
 
@@ -10,7 +11,7 @@ use minipod_proto::{
 
 use crate::ControllerTask;
 
-/// The ReplicaSets of the releases that are not over. Without such a release, a change of a pod costs nothing here.
+/// The ReplicaSets of unfinished guarded rollouts. Without such a rollout, a pod change costs nothing here.
 #[derive(Default)]
 pub(crate) struct WatchedSets {
     /// The key of the Deployment, by the key of the ReplicaSet.
@@ -18,7 +19,7 @@ pub(crate) struct WatchedSets {
 }
 
 impl WatchedSets {
-    /// Follows the changes of Deployments, and returns the task for a change of a pod.
+    /// Tracks Deployment changes, and returns the task to run for a pod change.
     pub fn after(&mut self, kind: Kind, before: Option<&Object>, after: Option<&Object>) -> Option<ControllerTask> {
         if kind == Kind::Deployment {
             for set in before.into_iter().flat_map(watched_sets) {

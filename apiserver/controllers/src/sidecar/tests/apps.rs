@@ -1,4 +1,5 @@
-//! Releases to apps with replicas, probes and budgets, on nodes that need time.
+//! Tests Sidecar rollouts to apps with replicas, probes and disruption budgets, on nodes that take time to apply
+//! changes.
 
 use minipod_proto::{
     disruption::is_on_trial,
@@ -7,7 +8,7 @@ use minipod_proto::{
 
 use super::*;
 
-/// The images that harm a pod, with the age in seconds at which they make it unready.
+/// The images that break a pod, with the age in seconds at which they make it unready.
 const HARMS: [(&str, i64); 3] = [("wrong-upstream", 30), ("slow-crash", 24), ("kills-app", 18)];
 /// An image that makes its pod unready only after the observation period, and the age at which it does.
 const LATE_CRASH_IMAGE: &str = "late-crash";
@@ -15,7 +16,7 @@ const LATE_CRASH_AFTER_S: i64 = 45;
 const HAND_OVER_S: i64 = 3;
 const PASSED_S: i64 = 33;
 
-/// Reports as an agent does. With the label `old-agent` it reports no watch.
+/// Reports as an agent does. With the label `old-agent` it reports no observation period.
 fn slow_report(pod: &mut Pod, now: Time) {
     let mut reports = Vec::new();
     let mut is_ready = pod.spec().containers[0].image == "good";
@@ -86,9 +87,9 @@ impl World {
     }
 }
 
-/// Two Sidecars release at once, while the leader changes. One of the new helpers may be harmful.
+/// Two Sidecars roll out at once while the leader changes. One of the new revisions may be bad.
 #[test]
-fn no_release_takes_an_app_down() {
+fn no_rollout_takes_an_app_down() {
     for seed in 0..12_usize {
         let mut state = seed as u64;
         let mut roll = |sides: usize| {
@@ -195,7 +196,7 @@ fn a_rollback_is_immediate_only_for_pods_that_do_not_serve() {
 }
 
 #[test]
-fn a_pod_on_trial_serves_while_an_earlier_one_recovers_but_not_for_long() {
+fn a_pod_under_observation_serves_while_an_earlier_one_recovers_but_not_for_long() {
     for (app, seconds, least) in [("good", 9, 3), ("bad", 18, 2)] {
         let mut world = World::with_apps(&[("a", 4)]);
         world.release(LATE_CRASH_IMAGE);
@@ -213,7 +214,7 @@ fn a_pod_on_trial_serves_while_an_earlier_one_recovers_but_not_for_long() {
 }
 
 #[test]
-fn a_hasty_second_release_is_judged_too() {
+fn a_hasty_second_rollout_is_evaluated_too() {
     // After 3 s no probe has failed yet, so the pod needs no time to recover.
     for (seconds, phase) in [(3, Phase::RolledBack), (15, Phase::Progressing), (33, Phase::Progressing)] {
         let mut world = World::with_apps(&[("a", 1)]);
@@ -253,7 +254,7 @@ fn labels_choose_the_first_pods() {
 }
 
 #[test]
-fn a_sick_app_neither_fails_nor_holds_a_release() {
+fn an_unhealthy_app_neither_fails_nor_holds_a_rollout() {
     let mut world = World::with_apps(&[("a", 2), ("b", 2)]);
     world.pods[..3].iter_mut().for_each(|pod| pod.spec_mut().containers[0].image = "bad".into());
     world.release("better");

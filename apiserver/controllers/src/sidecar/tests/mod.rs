@@ -1,4 +1,4 @@
-//! Releases in a cluster in memory. The name of a helper's image says how it behaves.
+//! Tests Sidecar rollouts in an in-memory cluster. The image name of an injected sidecar determines its behaviour.
 
 mod apps;
 mod without_pods;
@@ -26,7 +26,7 @@ struct World {
     others: Vec<Object>,
     agent: fn(&mut Pod, Time),
     tick_s: i64,
-    /// The pods for which the node has no room.
+    /// The pods for which the node has no capacity.
     lacking_capacity: Vec<&'static str>,
     /// The number of pods with the newest revision, each time that it has changed.
     counts: Vec<usize>,
@@ -146,13 +146,13 @@ impl World {
             let pod = self.pods.iter_mut().find(|pod| pod.key() == target.key).expect("a pod");
             if self.lacking_capacity.contains(&pod.name()) {
                 let obstacle = BlockerReason::NoRoom.because("full");
-                let setback = FailedSidecarChange {
+                let failed_update = FailedSidecarChange {
                     revision: change.revision(pod),
                     obstacle,
                     blames_revision: false,
                     at: self.now,
                 };
-                self.memory.failed_updates.insert(target.uid.clone(), setback);
+                self.memory.failed_updates.insert(target.uid.clone(), failed_update);
             } else {
                 *pod = change.apply(pod, self.now).expect("the helper fits");
             }
@@ -198,7 +198,7 @@ fn report(pod: &mut Pod, now: Time) {
 }
 
 #[test]
-fn a_release_goes_in_steps_and_new_pods_get_the_stable_revision() {
+fn a_rollout_goes_in_steps_and_new_pods_get_the_stable_revision() {
     let mut world = World::new(30);
     world.release("better");
     assert_eq!((world.run(10), &world.counts[..]), (Phase::Progressing, &[0, 1][..]));
@@ -213,7 +213,7 @@ fn a_release_goes_in_steps_and_new_pods_get_the_stable_revision() {
 }
 
 #[test]
-fn a_broken_release_stops_at_its_first_step_and_goes_back_in_time() {
+fn a_broken_rollout_stops_at_its_first_step_and_rolls_back_in_time() {
     for (image, seconds, why) in [
         ("crashes", 1, "has crashed: exit code 1"),
         ("missing", 1, "cannot get its image"),
@@ -235,7 +235,7 @@ fn a_broken_release_stops_at_its_first_step_and_goes_back_in_time() {
 }
 
 #[test]
-fn a_bad_moment_late_in_a_release_does_not_fail_it() {
+fn a_bad_moment_late_in_a_rollout_does_not_fail_it() {
     let mut world = World::new(3);
     world.edit(|spec| spec.rollout.pause_seconds = 300);
     world.release("better");
@@ -286,7 +286,7 @@ fn a_settled_sidecar_costs_no_write_and_its_pace_is_no_revision() {
 }
 
 #[test]
-fn a_corrected_selector_brings_the_helpers_back() {
+fn a_corrected_selector_brings_the_sidecars_back() {
     let mut world = World::new(2);
     world.edit(|spec| spec.selector.get_or_insert_default().match_labels = [("a".into(), "typo".into())].into());
     world.run(1);
@@ -345,7 +345,7 @@ fn a_pause_or_a_failure_without_rollback_leaves_the_pods_alone() {
 }
 
 #[test]
-fn a_release_waits_for_room_and_for_nodes() {
+fn a_rollout_waits_for_capacity_and_for_nodes() {
     type Hinder = fn(&mut World);
     let cases: [(Hinder, &str, usize); 3] = [
         (|world| world.lacking_capacity.push("p0"), "NoRoom", 2),
@@ -366,8 +366,8 @@ fn a_release_waits_for_room_and_for_nodes() {
 }
 
 #[test]
-fn a_step_does_not_grow_when_a_node_falls_silent_and_comes_back() {
-    // The step has 3 of the 30 pods. If the silent node has all 3, one other pod is watched in their place.
+fn a_step_does_not_grow_when_a_node_becomes_unreachable_and_comes_back() {
+    // The step has 3 of the 30 pods. If the unreachable node has all 3, one other pod is observed in their place.
     for (updated_there, updated) in [(0, 3), (2, 3), (3, 4)] {
         let mut world = World::new(30);
         world.edit(|spec| spec.rollout.pause_seconds = 3600);

@@ -1,11 +1,11 @@
-//! Releases to workloads that have no pod, or only pods that are left out.
+//! Tests Sidecar rollouts to workloads that have no pods, or only pods that predate the Sidecar.
 
 use minipod_proto::{sidecars::Attach, sleep};
 
 use super::*;
 
 impl World {
-    /// No pod runs, but one has proved revision 1.
+    /// No pod runs, but one has verified revision 1.
     fn after_verification() -> World {
         let mut world = World::new(1);
         world.run(3);
@@ -31,7 +31,7 @@ impl World {
 }
 
 #[test]
-fn a_release_without_pods_is_judged_by_the_first_one() {
+fn a_rollout_without_pods_is_evaluated_by_the_first_one() {
     for (mut world, image, phase, stable) in [
         (World::after_verification(), "better", Phase::Complete, 2),
         (World::after_verification(), "crashes", Phase::RolledBack, 1),
@@ -102,7 +102,7 @@ fn an_app_that_wakes_while_a_config_map_is_missing_keeps_the_stable_revision() {
 }
 
 #[test]
-fn a_job_that_has_failed_before_fails_no_release() {
+fn a_job_that_has_failed_before_fails_no_rollout() {
     for (before, phase) in [("Failed", Phase::Complete), ("Succeeded", Phase::RolledBack)] {
         let mut world = World::after_verification();
         for (number, end) in ["Failed", before, "Failed", "Failed"].into_iter().enumerate() {

@@ -20,7 +20,7 @@ pub use self::triggers::{AttachmentTask, attachment_tasks_after};
 use super::{StorageNotice, attachment_name, is_out_of_service, volume_by_name};
 use crate::{ClusterView, SharedObject, owner::document};
 
-/// The beginning of a CSI volume's name in the status of a node.
+/// The prefix of a CSI volume's name in the status of a node.
 const PREFIX: &str = "kubernetes.io/csi/";
 
 /// The next writes for one volume.
@@ -41,7 +41,7 @@ pub struct Detach {
     pub meta: ObjectMeta,
     /// Its node.
     pub node: String,
-    /// The Node must still have this revision, because its agent may take the volume into use. 0 for a deleted Node.
+    /// The Node must still have this revision, because its agent may start using the volume. 0 for a deleted Node.
     pub node_revision: i64,
 }
 
@@ -61,7 +61,7 @@ impl Attachment {
 
 type Attachments = BTreeMap<CsiVolume, Vec<Attachment>>;
 
-/// Plans for the volume with this handle. Several PersistentVolumes may stand for it.
+/// Plans for the volume with this handle. Several PersistentVolumes may refer to it.
 #[must_use]
 pub fn plan(handle: &str, index: &StorageIndex, view: &dyn ClusterView) -> AttachmentPlan {
     let names: Vec<&str> = index.keys(StorageQuery::VolumesOfHandle, handle).collect();
@@ -166,7 +166,7 @@ fn read_attachments<'a>(keys: impl IntoIterator<Item = &'a str>, view: &dyn Clus
     all
 }
 
-/// The attachment, after its volume if the handle is known.
+/// The attachment, paired with its volume if the handle is known.
 fn read_attachment(object: &Object, view: &dyn ClusterView) -> Option<(Option<CsiVolume>, Attachment)> {
     let VolumeAttachment { spec, status, .. } = VolumeAttachment::of_document(object.as_document()?);
     let meta = object.meta().clone();
@@ -177,7 +177,7 @@ fn read_attachment(object: &Object, view: &dyn ClusterView) -> Option<(Option<Cs
     Some((csi, Attachment { meta, node: spec.node_name, is_for_many_nodes, status }))
 }
 
-/// The bound pods that use a volume and have not ended.
+/// The bound pods that use a volume and have not terminated.
 fn users_of(volume: &Volume, index: &StorageIndex, view: &dyn ClusterView) -> Vec<SharedObject> {
     let mut users = Vec::new();
     for key in index.keys(StorageQuery::ClaimsOfVolume, &volume.meta.name) {
@@ -187,7 +187,7 @@ fn users_of(volume: &Volume, index: &StorageIndex, view: &dyn ClusterView) -> Ve
         let Some(claim) = claim.filter(|claim| !claim.is_directory() && volume.is_bound_to(claim)) else { continue };
         let is_user = |pod: &Pod| !pod.is_terminal() && claims::check_owner(pod, claim).is_ok();
         let pods = index.keys(StorageQuery::PodsOfClaim, key).filter_map(|key| view.get(Kind::Pod, key));
-        // The pod may be newer than the index, and another one of the same name.
+        // The pod may be newer than the index, and be a different pod with the same name.
         let has_claim = |pod: &Pod| claims::all_of_pod(pod).contains(claim.name());
         users.extend(pods.filter(|pod| pod.as_pod().is_some_and(|pod| has_claim(pod) && is_user(pod))));
     }

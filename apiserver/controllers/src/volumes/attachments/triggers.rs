@@ -1,4 +1,4 @@
-//! Says which attachments need a new plan after a change of an object.
+//! Determines which VolumeAttachments to reconcile after an object changes.
 
 use std::collections::BTreeSet;
 

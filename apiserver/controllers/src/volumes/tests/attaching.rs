@@ -27,7 +27,7 @@ impl Cluster {
         self.objects.remove(&(Kind::Pod, format!("default/{name}"))).expect("a pod");
     }
 
-    /// Plays the attacher.
+    /// Acts as the CSI external-attacher.
     pub(super) fn confirm_attachments(&mut self) {
         let attachments = self.objects.iter_mut().filter(|((kind, _), _)| *kind == Kind::VolumeAttachment);
         for document in attachments.filter_map(|(_, object)| object.as_document_mut()) {

@@ -1,4 +1,4 @@
-//! Counts the objects that the triggers and the plans read for one change, until nothing is left to do.
+//! Tests that the number of objects which the volume controllers read for one change does not grow with the cluster.
 
 use super::*;
 

@@ -175,7 +175,7 @@ impl Cluster {
     }
 
     /// A task that no change has triggered must have nothing to do, and the few volumes that a claim's plan reads must
-    /// lead to the same wait as all volumes.
+    /// lead to the same reason for waiting as all volumes.
     fn check_nothing_is_missed(&self) {
         let all = inventory(self);
         for ((kind, key), object) in &self.objects {
@@ -286,7 +286,7 @@ fn the_volume_of_a_user_is_never_deleted() {
 }
 
 #[test]
-fn a_volume_of_an_earlier_release_has_no_effect() {
+fn a_volume_of_an_earlier_version_has_no_effect() {
     let mut cluster = Cluster::default();
     cluster.add(Kind::PersistentVolume, "v", "claimRef: {namespace: default, name: c}");
     cluster.add(Kind::PersistentVolumeClaim, "c", "");

@@ -1,4 +1,4 @@
-//! Each kind of bad release goes back, and no tool takes it for a success.
+//! Tests that every kind of bad guarded rollout is rolled back, and that neither kubectl nor Helm reports success.
 
 use minipod_proto::{
     Kind,
@@ -11,7 +11,7 @@ use crate::{fake::Cluster, pods};
 
 const LIVENESS: &str = "livenessProbe: {exec: {command: [a]}, periodSeconds: 4}";
 
-/// The fields of the new pods, a part of the cause, and the most seconds until the pods are back.
+/// The fields of the new pods, a substring of the expected cause, and the maximum seconds until the rollback completes.
 fn kinds() -> Vec<(String, &'static str, i64)> {
     let probed = |image: &str| format!("containers: [{{name: c, image: {image}, {READINESS}}}]");
     vec![
@@ -56,7 +56,7 @@ fn admission(cluster: &Cluster, object: &Object) -> Option<&'static str> {
     }
 }
 
-/// Kills the API server after each step of the release, and loses some of its writes.
+/// Kills the API server after each step of the rollout, and loses some of its writes.
 fn restart_at_each_step(cluster: &mut Cluster, last: &mut String) {
     let record = cluster.column("Deployment", &format!("/metadata/annotations/{}", RECORD.replace('/', "~1")));
     let step = record + &cluster.column("ReplicaSet", "/spec/replicas");
@@ -77,7 +77,7 @@ fn goes_back(is_killed: bool) {
             assert!(!helm_succeeds(cluster, 3), "{cause}");
             let owned = cluster.context().view.list(Kind::Pod, "");
 
-            // The surge limits the sizes of the ReplicaSets, so a lost deletion leaves a further pod for a moment.
+            // The surge limits the sizes of the ReplicaSets, so a lost deletion leaves an extra pod for a moment.
             let active = pods::pods(&owned).filter(|(_, pod)| pods::is_active(pod)).count();
             assert!(is_killed || active <= 4, "{cause}");
 
@@ -107,17 +107,17 @@ fn goes_back(is_killed: bool) {
 }
 
 #[test]
-fn bad_releases_go_back_with_their_cause() {
+fn bad_rollouts_roll_back_with_their_cause() {
     goes_back(false);
 }
 
 #[test]
-fn bad_releases_go_back_although_the_server_dies_at_each_step() {
+fn bad_rollouts_roll_back_although_the_server_dies_at_each_step() {
     goes_back(true);
 }
 
 #[test]
-fn a_wrong_config_map_goes_back() {
+fn a_wrong_config_map_rolls_back() {
     let container = format!("image: app, envFrom: [{{configMapRef: {{name: settings}}}}], {READINESS}");
     for is_killed in [false, true] {
         let mut world = World::new(GUARD, "replicas: 3", &container);
@@ -140,7 +140,7 @@ fn a_wrong_config_map_goes_back() {
 }
 
 #[test]
-fn each_strategy_hides_an_unproved_release_and_keeps_its_bounds() {
+fn each_strategy_hides_an_unverified_rollout_and_keeps_its_bounds() {
     // The strategy, the pods that helm 3 wants, and the pods that must stay.
     for (spec, for_helm, least) in [
         ("replicas: 1", 1, 1),
@@ -167,7 +167,7 @@ fn each_strategy_hides_an_unproved_release_and_keeps_its_bounds() {
 }
 
 #[test]
-fn a_good_release_takes_only_the_time_of_its_watches() {
+fn a_good_rollout_takes_only_the_time_of_its_observation_periods() {
     let mut first = World::new(GUARD, "replicas: 3", &format!("image: good, {READINESS}"));
     assert_eq!(first.run_until(ReleasePhase::Released), 5);
     for (annotations, container, seconds) in [
@@ -176,7 +176,7 @@ fn a_good_release_takes_only_the_time_of_its_watches() {
         ("", format!("image: good-but-reported-late, {READINESS}"), 3 * (2 + 7)),
         ("", format!("image: good-2, {LIVENESS}"), 3 * (13 + 3)),
         ("minipod.dev/release-watch: 1s", "image: good-2".to_owned(), 3),
-        // The watch is longer than the deadline.
+        // The observation period is longer than the deadline.
         ("minipod.dev/release-watch: 45s", "image: good-2".to_owned(), 3 * 45),
     ] {
         let mut world = World::released("replicas: 3");

@@ -1,4 +1,4 @@
-//! Guarded releases together with the other features of Deployments, and with trouble that is not their fault.
+//! Tests how guarded rollouts interact with other Deployment features, and with failures that they did not cause.
 
 use minipod_proto::{
     Resource,
@@ -34,7 +34,7 @@ fn undo_ends_a_failure_without_a_new_pod_and_restart_tries_again() {
 }
 
 #[test]
-fn a_release_during_another_one_goes_back_to_the_last_good_revision() {
+fn a_rollout_during_another_one_rolls_back_to_the_last_good_revision() {
     for (between, seconds) in [("never-ready", 5), ("good-2", 3), ("good-2", 10)] {
         let mut world = World::released("replicas: 3");
         world.release(between).run(seconds).release("exits").run_until(RolledBack);
@@ -46,7 +46,7 @@ fn a_release_during_another_one_goes_back_to_the_last_good_revision() {
 }
 
 #[test]
-fn a_pause_holds_the_steps_and_not_the_way_back() {
+fn a_pause_holds_the_steps_and_not_the_rollback() {
     let mut world = World::released("replicas: 3");
     world.release("good-2").patch("spec: {paused: true}").run(2 * DEADLINE_S);
     assert_eq!((world.images().as_str(), world.verdict().phase), ("good good good good-2", Watching));
@@ -66,21 +66,21 @@ fn scaling_works_in_each_phase() {
         assert_eq!((world.images().as_str(), world.verdict().phase), (images, RolledBack));
     }
 
-    // A template that has had no pods is watched when it gets some.
+    // A template that has had no pods is observed when it gets some.
     world.patch("spec: {replicas: 0, revisionHistoryLimit: 0}").release("exits");
     assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
 
     world.patch("spec: {replicas: 2}").run_until(RolledBack);
     assert_eq!(world.images(), "good good");
 
-    // More pods of a released revision are no release.
+    // Scaling up a verified revision does not start a rollout.
     world.release("good").patch("spec: {replicas: 4}");
     assert_eq!(world.verdict().phase, Released);
     assert_eq!(kubectl_succeeds(&world.run(1).cluster), Some(true));
 }
 
 #[test]
-fn a_first_release_stays_and_may_recover() {
+fn a_first_rollout_stays_and_may_recover() {
     let mut world = World::new(GUARD, "replicas: 2", "image: recovers");
     assert_eq!(world.run_until(Failed), 14, "two exits are allowed");
     assert_eq!((world.images().as_str(), kubectl_succeeds(&world.cluster)), ("recovers recovers", Some(false)));
@@ -101,7 +101,7 @@ fn an_upload_has_no_deadline() {
 }
 
 #[test]
-fn claims_go_back_only_with_permission() {
+fn claims_roll_back_only_with_permission() {
     let mut world = World::released(RECREATE);
     world.patch(CLAIM).run_until(Released);
     world.release("exits").run_until(Held);
@@ -112,7 +112,7 @@ fn claims_go_back_only_with_permission() {
 }
 
 #[test]
-fn a_release_goes_on_when_the_registry_is_back() {
+fn a_rollout_goes_on_when_the_registry_is_back() {
     for (image, end, images) in [("good-2", Released, "good-2"), ("absent", RolledBack, "good")] {
         let mut world = World::released(RECREATE);
         world.is_registry_down = true;
@@ -130,7 +130,7 @@ fn a_release_goes_on_when_the_registry_is_back() {
 }
 
 #[test]
-fn a_lost_or_drained_node_fails_no_release() {
+fn a_lost_or_drained_node_fails_no_rollout() {
     let mut world = World::released("replicas: 3");
     world.node = "two";
     world.release("good-2").run(2).node = "one";
@@ -160,7 +160,7 @@ fn a_full_cluster_makes_room_step_by_step() {
 }
 
 #[test]
-fn pods_that_were_sick_before_hold_nothing() {
+fn pods_that_were_unhealthy_before_block_nothing() {
     for (image, end) in [("good", Released), ("leaks", Waiting)] {
         let mut world = World::new(GUARD, "replicas: 2", "image: gives-up");
         world.run_until(Released);
@@ -170,7 +170,7 @@ fn pods_that_were_sick_before_hold_nothing() {
 }
 
 #[test]
-fn the_guard_comes_and_goes_without_a_new_pod() {
+fn guarded_rollouts_turn_on_and_off_without_a_new_pod() {
     let mut world = World::new("minipod.dev/release: Guarded", "replicas: 3", &format!("image: good, {READINESS}"));
     let pods = world.run(1).cluster.names("Pod");
     assert!(world.condition("Released").is_null(), "an earlier release has stored the annotation");
@@ -181,7 +181,8 @@ fn the_guard_comes_and_goes_without_a_new_pod() {
     assert!(!world.cluster.all("Deployment")[0].to_string().contains("release-record"));
     assert_eq!(world.cluster.names("Pod"), pods);
 
-    // The guard may come together with a bad template. Without it, Kubernetes' rollout goes on.
+    // Guarded rollouts may be turned on together with a bad template. Once they are turned off, the ordinary rollout
+    // continues.
     let template = "spec: {template: {spec: {containers: [{name: c, image: exits}]}}}";
     world.patch(&format!("{{metadata: {{annotations: {{{GUARD}}}}}, {template}}}")).run_until(RolledBack);
     assert_eq!(world.cluster.names("Pod"), pods);
@@ -193,7 +194,7 @@ fn the_guard_comes_and_goes_without_a_new_pod() {
 }
 
 #[test]
-fn a_workload_sleeps_only_while_it_is_released() {
+fn a_workload_sleeps_only_while_its_rollout_is_complete() {
     for (depth, asleep, changes_source) in
         [(Depth::Stop, "Stopped", false), (Depth::Stop, "Stopped", true), (Depth::Freeze, "Frozen", false)]
     {
@@ -232,7 +233,7 @@ fn a_workload_sleeps_only_while_it_is_released() {
 }
 
 #[test]
-fn a_watch_begins_again_after_a_restart_or_a_step_of_the_clock() {
+fn an_observation_period_begins_again_after_a_restart_or_a_step_of_the_clock() {
     for is_restart in [true, false] {
         let mut world = World::released("replicas: 1");
         world.release("good-2").run(5);

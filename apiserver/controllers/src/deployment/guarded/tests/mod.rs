@@ -1,4 +1,4 @@
-//! Whole releases in virtual time.
+//! Tests of complete guarded rollouts, in virtual time.
 
 mod bad_rollouts;
 mod interactions;

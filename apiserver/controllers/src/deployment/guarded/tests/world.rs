@@ -1,4 +1,5 @@
-//! A cluster with one guarded Deployment, and nodes whose pods behave as the names of their images say.
+//! The test fixture for guarded rollouts: a cluster with one guarded Deployment, and simulated nodes on which a pod's
+//! image name determines its behaviour.
 
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
@@ -24,7 +25,7 @@ pub struct World {
     pub node: &'static str,
     /// While this is true, no new pod gets its image.
     pub is_registry_down: bool,
-    /// The pods that have had their image, with the second of their start.
+    /// The pods whose image was pulled, with their start time in seconds.
     started: Vec<(String, i64)>,
     /// The fewest pods with a good image that have been ready.
     pub fewest_good: usize,
@@ -48,7 +49,7 @@ impl World {
         World { cluster, node: "one", is_registry_down: false, started: Vec::new(), fewest_good: 0 }
     }
 
-    /// A Deployment whose first release, with the image `good`, is over.
+    /// A Deployment whose first rollout, with the image `good`, is over.
     pub fn released(spec: &str) -> World {
         let mut world = World::new(GUARD, spec, &format!("image: good, {READINESS}"));
         world.run_until(ReleasePhase::Released);
@@ -219,7 +220,7 @@ fn condition_of(deployment: &Json, kind: &str) -> Json {
 }
 
 /// The result of `kubectl rollout status`, and the health in Argo CD: `None` while they wait. helm 4 and Flux wait at
-/// least as long, and fail at the same reason.
+/// least as long, and fail on the same reason.
 pub fn kubectl_succeeds(cluster: &Cluster) -> Option<bool> {
     let deployment = &cluster.all("Deployment")[0];
     let number = |name: &str| deployment["status"][name].as_i64().unwrap_or(0);
@@ -234,7 +235,7 @@ pub fn kubectl_succeeds(cluster: &Cluster) -> Option<bool> {
     (is_updated && number("availableReplicas") >= updated).then_some(true)
 }
 
-/// Whether helm 3 ends its wait. It needs `expected` ready pods in the oldest ReplicaSet with the Deployment's pods.
+/// Whether helm 3 stops waiting. It needs `expected` ready pods in the oldest ReplicaSet with the Deployment's pods.
 pub fn helm_succeeds(cluster: &Cluster, expected: i64) -> bool {
     let template = cluster.all("Deployment")[0]["spec"]["template"]["spec"].clone();
     let sets = cluster.all("ReplicaSet").into_iter().filter(|set| set["spec"]["template"]["spec"] == template);
