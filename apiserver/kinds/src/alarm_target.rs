@@ -31,7 +31,7 @@ fn seconds(path: &str, value: Option<u32>, allowed: &RangeInclusive<u32>) -> Opt
 fn problems(spec: &AlarmTargetSpec) -> Vec<Problem> {
     let mut found = Vec::new();
     if spec.secret_name.contains("://") {
-        // The response must not repeat the URL, because the audit log keeps answers.
+        // The response must not repeat the URL, because the audit log records responses.
         found.push(Problem::new("spec.secretName", "want the name of a Secret of kube-system that has the URL"));
     } else {
         found.extend(name("spec.secretName", &spec.secret_name, dns_subdomain));

@@ -42,7 +42,7 @@ pub fn of_permissions(permissions: Vec<Permission>) -> Vec<Target> {
     permissions.into_iter().map(|permission| Target { permission: Some(permission), ..Target::default() }).collect()
 }
 
-/// Reads the targets from the message of a call of the service Objects. `right` is the first permission that the call
+/// Reads the targets from the message of a call of the service Objects. `permission` is the first one that the call
 /// needs. `None` if the message adds nothing to [`of_permissions`].
 pub fn of_message(call: &str, message: &[u8], permission: &Permission) -> Option<Vec<Target>> {
     let target_with_object = |object: Object, is_dry_run| {
