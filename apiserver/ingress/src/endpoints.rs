@@ -1,7 +1,7 @@
-//! Decides which addresses get the requests for a Service's port.
+//! Decides to which addresses the gateway forwards the requests for a Service port.
 //!
-//! A team can write any address into an EndpointSlice. So an endpoint counts only if a pod of the same namespace has
-//! its address.
+//! A tenant can write any address into an EndpointSlice, so an endpoint counts only if a pod in the same namespace has
+//! that address.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use crate::{
     text::{self, quoted},
 };
 
-/// The endpoints of one backend. Its row must fit into a message to an agent.
+/// The maximum number of endpoints per backend. Its routing table row must fit into one message to a node agent.
 const ENDPOINTS: usize = 10_000;
 /// The reason of the note on a backend without ready pods.
 pub const NO_ENDPOINTS: &str = "NoEndpoints";
@@ -66,7 +66,7 @@ impl BackendRef {
 /// The addresses of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Network {
-    /// The range of pods, and the range of Services.
+    /// The pod CIDR and the Service CIDR.
     pub ranges: Vec<Ipv4Net>,
     /// The addresses of the nodes, with those of their bridges.
     pub nodes: BTreeSet<Ipv4Addr>,
@@ -76,7 +76,7 @@ pub struct Network {
     pub host_network_namespaces: String,
 }
 
-/// The holder of an address, among the pods of a Service's namespace that have not ended.
+/// Which of the non-terminated pods in a Service's namespace has an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AddressOwner {
     /// A pod with a network of its own.
@@ -87,21 +87,21 @@ pub enum AddressOwner {
     Nobody,
 }
 
-/// Why the gateway does not call an address.
+/// Why the gateway does not connect to an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndpointAddressError {
-    /// It is no IPv4 address of a single other machine: loopback, link-local, multicast or reserved.
+    /// It is not the unicast IPv4 address of another machine: it is loopback, link-local, multicast or reserved.
     Special,
     /// A node has it.
     Node,
-    /// It lies in the range of pods or Services, and no pod of the namespace has it.
+    /// It is in the pod or Service CIDR, and no pod of the namespace has it.
     Foreign,
-    /// It lies outside of the cluster, and the administrator has not allowed that.
+    /// It is outside the cluster, and the administrator has not allowed that.
     Outside,
 }
 
 impl Network {
-    /// Decides whether the gateway may call an address.
+    /// Decides whether the gateway may connect to an address.
     ///
     /// # Errors
     /// When it must not.
@@ -152,7 +152,7 @@ pub struct ServiceEndpoints<'a> {
     pub network: &'a Network,
 }
 
-/// Finds the holder of an address. It also gets the name of the pod, if the endpoint states one.
+/// Finds the owner of an address. It also gets the name of the pod, if the endpoint states one.
 pub type FindAddressOwner<'a> = &'a mut dyn FnMut(Ipv4Addr, Option<&str>) -> AddressOwner;
 
 impl ServiceEndpoints<'_> {
@@ -175,13 +175,13 @@ impl ServiceEndpoints<'_> {
         (row, note.map(|note| note.at_backend(&backend.name)))
     }
 
-    /// `None` unless a connection to the Service wakes its workload.
+    /// `None` unless a connection to the Service wakes its sleeping workload.
     fn wake(&self, port: u16) -> Option<Wake> {
         let timeout_s = self.slices.iter().filter_map(|slice| slice.wake_timeout_s).max()?;
         Some(Wake { address: SocketAddr::new(self.service?.spec.cluster_ip.parse().ok()?, port), timeout_s })
     }
 
-    /// `None` if all requests to this port are use of the Service's workload.
+    /// The requests that do not keep the Service's workload awake; `None` if all requests to this port do.
     fn ignored(&self, port: u16) -> Option<IgnoredTraffic> {
         let sleep = self.slices.iter().find_map(|slice| slice.sleep.as_ref())?;
         let ignored = IgnoredTraffic {
@@ -213,12 +213,12 @@ impl ServiceEndpoints<'_> {
                     _ => continue,
                 };
 
-                // Kubernetes gives the further addresses no meaning.
+                // Kubernetes gives no meaning to addresses after the first.
                 let Some(text) = endpoint.addresses.first() else { continue };
                 let pod = endpoint.target_ref.as_ref().map(|target| target.name.as_str());
                 let address = text.parse().map_err(|_| EndpointAddressError::Special);
 
-                // At the gateway's own ports, a request would run in a circle.
+                // At the gateway's own ports, a request would loop.
                 let may_be_node = allows_host_network && ![HTTP_PORT, HTTPS_PORT].contains(&target_port);
                 let admit = |address| {
                     let holder = holder(address, pod);
@@ -232,7 +232,7 @@ impl ServiceEndpoints<'_> {
 
                 match address.and_then(admit) {
                     Ok(address) => drop(list.entry(address).or_insert(target_port)),
-                    // The slice names a pod for a moment after its end. That is no mistake of its owner.
+                    // A slice still lists a pod briefly after it terminates. That is not a configuration error.
                     Err(EndpointAddressError::Foreign) if pod.is_some() => {}
                     Err(refusal) => refused = refused.or(Some((text, refusal))),
                 }

@@ -1,11 +1,13 @@
-//! Decides which namespace has which host name. The ConfigMap [`minipod_routing::HOSTS`] has the records.
+//! Decides which namespace owns each hostname. The ownership records are stored in the ConfigMap
+//! [`minipod_routing::HOSTS`].
 //!
-//! - A record stays while its namespace uses the host, and for a day after that. No other namespace can end it.
-//! - The oldest Ingress gets a host without a record. The hosts of a shared Gateway belong to the Gateway's namespace.
+//! - A record stays while its namespace uses the host, and for a day after that. No other namespace can remove it.
+//! - A host without a record goes to the oldest Ingress. The hosts of a shared Gateway (one that serves on the nodes'
+//!   ports 80 and 443) belong to the Gateway's namespace.
 //! - A namespace gets a wildcard, or the rules without a host, only while no other namespace has routes.
-//! - A wildcard reserves the names that it covers. The rules without a host reserve no name: otherwise one default
-//!   backend would shut out all other teams.
-//! - An administrator's record is above these rules.
+//! - A wildcard reserves the names that it covers. Rules without a host reserve no name; otherwise one default backend
+//!   would shut out all other teams.
+//! - A record that an administrator wrote (a *grant*) overrides these rules.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -20,11 +22,11 @@ use crate::{
 
 /// A record stays for this long after its last use.
 pub const RETENTION_S: i64 = 24 * 3_600;
-/// The bytes of the records of one namespace. That is about 2,000 usual names.
+/// The size limit for one namespace's records: about 2,000 typical names.
 const NAMESPACE_BYTES: usize = 128 << 10;
-/// The bytes of all records. A ConfigMap has 1 MiB, and the administrator needs room for grants.
+/// The size limit for all records. A ConfigMap holds 1 MiB, and the administrator needs space for grants.
 const ALL_BYTES: usize = 896 << 10;
-/// The bytes of ` until 2026-01-01T00:00:00Z`, and those that the store adds to a key and its value.
+/// The bytes of ` until 2026-01-01T00:00:00Z`, and those that the datastore adds to a key and its value.
 const RECORD_BYTES: usize = 27 + 8;
 
 /// The records, by host.
@@ -44,7 +46,7 @@ enum RecordState {
     Used,
     /// Unused, and kept until this time in seconds since 1970.
     Until(i64),
-    /// An administrator has meant something by this value, so nobody gets the host.
+    /// The value cannot be parsed. An administrator meant something by it, so nobody gets the host.
     Unreadable(String),
 }
 
@@ -72,7 +74,7 @@ impl Record {
     }
 }
 
-/// The end of an unused record. It differs from the stored time if the clock has jumped.
+/// The expiry of an unused record. It differs from the stored time if the clock has jumped.
 fn end_ms(until_s: i64, timers: Timers) -> i64 {
     timers.end_ms((until_s - RETENTION_S) * 1_000, RETENTION_S)
 }
@@ -125,7 +127,7 @@ impl HostRecords {
         self.0.iter().filter_map(problem).collect()
     }
 
-    /// The time at which the next record ends, in seconds since 1970.
+    /// The time at which the next record expires, in seconds since 1970.
     #[must_use]
     pub fn next_end_s(&self, timers: Timers) -> Option<i64> {
         let ends =
@@ -133,7 +135,7 @@ impl HostRecords {
         ends.map(|end| end_ms(end, timers) / 1_000).min()
     }
 
-    /// The namespace that has a host.
+    /// The namespace that owns a host.
     #[must_use]
     pub fn owner(&self, host: &str) -> Option<&str> {
         self.0.get(host).map(|record| record.namespace.as_str())
@@ -212,7 +214,8 @@ impl HostPlan {
                 (RecordState::Until(end), false) if !timers.is_ahead((end - RETENTION_S) * 1_000) => {
                     return end_ms(*end, timers) > timers.now_ms;
                 }
-                // An end from a clock that was ahead is replaced, or each restart would begin the day again.
+                // Replace an expiry written while the clock was ahead. Otherwise every restart would start the
+                // retention day again.
                 (RecordState::Used | RecordState::Until(_), false) => {
                     record.tenure = RecordState::Until(timers.now_ms / 1_000 + RETENTION_S);
                 }
@@ -278,7 +281,7 @@ struct RecordUsage {
 struct NamespaceRecords {
     /// Without the administrator's grants.
     bytes: usize,
-    /// The ends and the hosts of the unused records. The last one ends first.
+    /// The expiry and host of each unused record. The last one expires first.
     unused: Vec<(i64, String)>,
 }
 

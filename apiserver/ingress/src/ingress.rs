@@ -1,4 +1,5 @@
-//! Checks one Ingress, without looking at other objects. The caller keeps the result until the Ingress changes.
+//! Parses and validates one Ingress, without reading other objects. The caller caches the result until the Ingress
+//! changes.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -21,7 +22,7 @@ use crate::{
     text::{self, quoted},
 };
 
-/// The notes of one Ingress.
+/// The maximum number of notes (diagnostics) per Ingress.
 const NOTES: usize = 100;
 
 /// An Ingress that the gateway serves.
@@ -36,7 +37,7 @@ pub struct Ingress {
     /// See [`Ingress::into_orphan`].
     pub(crate) is_orphan: bool,
     pub(crate) options: Options,
-    /// About the bytes of one route, without its path, its backend and the users' passwords.
+    /// The approximate size of one route, excluding its path, backend and basic auth passwords.
     pub(crate) route_bytes: usize,
     /// The rules by host. The host "" has the rules without a host, and the default backend.
     pub(crate) hosts: BTreeMap<String, HostRules>,
@@ -54,7 +55,7 @@ pub(crate) struct Alias {
     pub host: String,
     /// Whether it redirects to the host. Otherwise it has the host's routes.
     pub redirects: bool,
-    /// It has no rules.
+    /// The TLS settings of the alias, without rules.
     pub tls: HostRules,
 }
 
@@ -86,8 +87,8 @@ pub(crate) struct Rule {
 #[derive(Debug)]
 pub(crate) struct InvalidPath {
     pub note: Note,
-    /// The rule that refuses its requests. A guarded Ingress needs it, so that they do not fall to a shorter path
-    /// without the guard.
+    /// The rule that rejects its requests. An Ingress with access rules needs it, so that they do not fall through to a
+    /// shorter, unprotected path.
     pub refusal: Rule,
 }
 
@@ -165,15 +166,15 @@ pub fn class(ingress: &Object) -> Option<String> {
     api::Ingress::of(ingress).spec.class(ingress.meta()).map(str::to_owned)
 }
 
-/// Whether an Ingress may mean more to this release than to an earlier one.
+/// Whether an Ingress may use features that an earlier version ignored.
 fn needs_enforced_annotation(annotations: &BTreeMap<String, String>, spec: &IngressSpec) -> bool {
     annotations.keys().any(|name| is_for_routes(name))
         || spec.paths().any(|rule| rule.path.contains(REGEX_METACHARACTERS))
 }
 
-/// Gives an Ingress that a client writes its whole meaning.
+/// Marks an Ingress that a client writes, so that all its annotations take effect.
 pub fn enforce(meta: &mut ObjectMeta, spec: &IngressSpec) {
-    // Such a path closes while its class is missing.
+    // Such a path is blocked while its class is missing.
     let has_inner_path = spec.paths().any(|rule| rule.path.len() > 1);
     let may_lose_class = has_inner_path && spec.class(meta).is_some_and(|class| class != minipod_routing::CLASS);
     if may_lose_class || needs_enforced_annotation(&meta.annotations, spec) {
@@ -194,8 +195,8 @@ impl Ingress {
         Ingress::new(object.meta(), &ParsedContent::of(object), classes)
     }
 
-    /// Reads an Ingress. One with a wrong value in its spec has no rules, and one without a time of creation is the
-    /// youngest.
+    /// Reads an Ingress. One with an invalid value in its spec has no rules, and one without a creation timestamp
+    /// counts as the newest.
     #[must_use]
     pub fn new(meta: &ObjectMeta, content: &ParsedContent<api::Ingress>, classes: &Classes) -> Ingress {
         let mut ingress = Ingress::read(meta, content);
@@ -205,7 +206,7 @@ impl Ingress {
         ingress
     }
 
-    /// Makes it an *orphan*: an Ingress whose class does not exist. Its paths answer at no address.
+    /// Makes it an *orphan*: an Ingress whose class does not exist. Its paths are served at no address.
     #[must_use]
     pub fn into_orphan(mut self, class: &str) -> Ingress {
         self.make_internal(class, Vec::new());
@@ -321,7 +322,8 @@ impl Ingress {
         let text = if rule.path.is_empty() { "/" } else { &rule.path }.to_owned();
         let options = &self.options;
 
-        // An upgrade must not narrow a guard, and an earlier release has made a pattern for each rewrite.
+        // An upgrade must not narrow the paths that an access rule protects, and an earlier version used a regex for
+        // every rewrite.
         let stays_pattern = options.is_stored && options.is_guarded() && options.forward.rewrite.is_some();
         match Path::read(&text, &rule.path_type, options.makes_pattern(&text) || stays_pattern) {
             Ok(path) => {

@@ -1,4 +1,4 @@
-//! Checks a certificate and its private key, and makes their row.
+//! Validates a TLS certificate and its private key, and builds their row in the gateway's routing table.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::{
     text,
 };
 
-/// The size of a chain and its key together. A chain with a hundred names has about 10 KiB.
+/// The maximum size of a chain and its key together. A chain with a hundred names has about 10 KiB.
 const PAIR_BYTES: usize = 64 << 10;
 
 /// The key and the JSON of a row.
@@ -41,7 +41,7 @@ pub struct LeafCertificate {
     pub is_self_signed: bool,
     /// The start of the validity, in seconds since 1970.
     pub not_before_s: i64,
-    /// Its end.
+    /// The expiry, in seconds since 1970.
     pub not_after_s: i64,
 }
 
@@ -92,7 +92,7 @@ impl KeyPair {
     /// Reads the data `tls.crt` and `tls.key` of the Secret `name`.
     ///
     /// # Errors
-    /// When a gateway could not use the pair. The text says what would be right, and has no part of the key.
+    /// When a gateway could not use the pair. The message describes valid data, and has no part of the key.
     pub fn read(name: &str, chain: &[u8], key: &[u8]) -> Result<KeyPair, String> {
         if chain.len() + key.len() > PAIR_BYTES {
             return Err(format!("tls.crt and tls.key may have {} KiB together", PAIR_BYTES >> 10));
@@ -119,8 +119,8 @@ impl KeyPair {
         Ok(KeyPair { name: name.to_owned(), row, leaf, has_trusted_ca: false, unverified_chain: certificates })
     }
 
-    /// Notes whether the chain leads to one of these authorities. The result is kept as long as the Secret, so it is
-    /// that for the middle of the certificate's life, and not for the clock's time.
+    /// Records whether the chain leads to one of these CAs. The result is cached as long as the Secret, so it is
+    /// computed for the middle of the certificate's lifetime rather than for the current time.
     #[must_use]
     pub fn verified_against(mut self, authorities: &RootCertStore) -> KeyPair {
         let middle = Duration::from_secs(self.leaf.not_before_s.midpoint(self.leaf.not_after_s).unsigned_abs());
@@ -137,7 +137,7 @@ impl KeyPair {
 
     /// Returns a note if the certificate is not valid now.
     /// If its validity begins or ends before `changes_at_s`, sets `changes_at_s` to that time. An invalid certificate
-    /// is due again in a minute, because the clock may be wrong.
+    /// is rechecked in a minute, because the clock may be wrong.
     pub(crate) fn check_validity(&self, now_s: i64, changes_at_s: &mut Option<i64>) -> Option<Note> {
         let LeafCertificate { not_before_s, not_after_s, .. } = self.leaf;
         let next = [not_before_s, not_after_s.saturating_add(1)].into_iter().find(|time| *time > now_s);
@@ -166,7 +166,7 @@ impl KeyPair {
 pub struct ClusterCertificate {
     /// `None` until the cluster has made the certificate.
     pub pair: Option<KeyPair>,
-    /// The row that answers a certificate authority, during an order.
+    /// The row with the ACME challenge response, while an order is in progress.
     pub challenge: Option<EncodedRow>,
 }
 

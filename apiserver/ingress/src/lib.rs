@@ -1,25 +1,29 @@
-//! Decides what the gateway serves for the Ingresses and Gateways of a cluster. The crate does no I/O.
-//! The API server's task `gateway` gives it the objects, and writes the results.
+//! The control plane of the *gateway*, minipod's built-in reverse proxy on the nodes. This crate translates Ingresses
+//! and Gateway API objects into the gateway's routing table. It does no I/O: the API server's `gateway` task supplies
+//! the objects and writes the results.
 //!
-//! | module | what it does |
+//! The table consists of *rows*. A *site* is the row with the routes of one hostname (a virtual host). A route's access
+//! rules, such as authentication and source ranges, are its `guards`. A *note* is a diagnostic for an object's owner.
+//!
+//! | module | purpose |
 //! |---|---|
 //! | [`objects`] | reads the Services, EndpointSlices, Secrets and ConfigMaps that routes refer to |
 //! | [`settings`] | reads the administrator's settings |
-//! | [`annotations`] | reads the annotations of ingress-nginx |
-//! | [`paths`] | turns the path of a rule into a test, and ranks it |
-//! | [`ingress`] | checks one Ingress, without looking at other objects |
-//! | [`key_pair`], [`passwords`] | check the Secrets that Ingresses name |
-//! | [`hosts`] | decides which namespace has which host name |
-//! | [`sites`] | joins the Ingresses into the rows of the table |
-//! | [`table`] | keeps the table, and decides again only the hosts that a change concerns |
-//! | [`explain`] | follows a request from the nodes to the pods, for `minictl why` |
-//! | [`preview`] | says what the gateway would note about Ingresses, before they are stored |
-//! | [`endpoints`] | decides which addresses get the requests for a Service |
-//! | [`own_service`] | the Service that leads to the gateways |
+//! | [`annotations`] | parses ingress-nginx annotations |
+//! | [`paths`] | turns a rule's path into a matcher, and ranks it |
+//! | [`ingress`] | validates one Ingress, without reading other objects |
+//! | [`key_pair`], [`passwords`] | validate TLS and basic auth Secrets |
+//! | [`hosts`] | decides which namespace owns each hostname |
+//! | [`sites`] | merges the Ingresses into table rows |
+//! | [`table`] | maintains the table, recomputing only the hosts that a change affects |
+//! | [`explain`] | traces a request from the nodes to the pods, for `minictl why` |
+//! | [`preview`] | computes the notes for Ingresses before they are stored |
+//! | [`endpoints`] | decides which addresses receive a Service's requests |
+//! | [`own_service`] | the Service in front of the gateways |
 //! | [`ports`] | decides whether the gateway gets the nodes' ports, and what an Ingress's status lists |
-//! | [`gateway_api`] | decides about Gateways and their routes |
-//! | [`note`] | a finding about an Ingress, a Gateway or a route |
-//! | `text` | checks of the users' text that ends in headers and in the keys of rows |
+//! | [`gateway_api`] | translates Gateways and their routes |
+//! | [`note`] | a diagnostic about an Ingress, a Gateway or a route |
+//! | `text` | validates user input that ends up in headers and row keys |
 #![forbid(unsafe_code)]
 
 pub mod annotations;

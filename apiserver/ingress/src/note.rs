@@ -1,14 +1,15 @@
-//! A finding about an Ingress, a Gateway or a route, for events and for `minictl why`.
+//! A *note* is a diagnostic about an Ingress, a Gateway or a route, for events and for `minictl why`.
 
-/// The reason of the note on a part of a stored Ingress that gets its effect with the next write.
+/// The reason for a part of an Ingress that an earlier version stored without effect, and that takes effect with the
+/// next write.
 pub const AWAITS_WRITE: &str = "AwaitsWrite";
-/// The reason of the note on an ignored annotation without which requests and answers are the same.
+/// The reason for an ignored annotation that would affect neither requests nor responses.
 pub const NEEDLESS: &str = "NeedlessAnnotation";
 
 /// Something that the owner of an Ingress should know.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Note {
-    /// The part of a request's way that the note is about.
+    /// The stage of request handling that the note is about.
     pub stage: Stage,
     /// The host that it is about; `None`: all hosts of the Ingress.
     pub host: Option<String>,
@@ -16,13 +17,13 @@ pub struct Note {
     pub backend: Option<String>,
     /// The reason of its event, such as `HostTaken`.
     pub reason: &'static str,
-    /// The fault and its remedy. It names no object of another team.
+    /// What is wrong, and how to fix it. It names no object of another team.
     pub message: String,
     /// Whether requests fail because of it.
     pub is_fatal: bool,
 }
 
-/// The parts of a request's way, in their order.
+/// The stages of request handling, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// The ports of the nodes.
@@ -31,7 +32,7 @@ pub enum Stage {
     Certificate,
     /// The class, the host, the path and the annotations.
     Route,
-    /// Authentication and source ranges.
+    /// Access rules: authentication and source ranges.
     Guard,
     /// The Service and its port.
     Service,

@@ -1,4 +1,4 @@
-//! Reads the objects that the gateway decides by.
+//! Reads the Services, EndpointSlices, Secrets and ConfigMaps that the gateway's routes refer to.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -23,7 +23,7 @@ use crate::{
     sites::ReferencedObjects,
 };
 
-/// The annotation of a Service with the namespaces that may use it as their login server, or `*`.
+/// The annotation of a Service with the namespaces that may use it as their external auth server, or `*`.
 pub const LOGIN_SERVER_FOR: &str = "minipod.dev/login-server-for";
 
 /// The data of a ConfigMap.
@@ -39,11 +39,11 @@ pub fn cluster_secret(host: &str) -> String {
     format!("{NAMESPACE}/{}", secret_name(host))
 }
 
-/// Reads the objects that routes refer to, at each call.
+/// Reads the objects that routes refer to, without caching.
 pub struct ObjectReader<F> {
     /// Finds a Service, a Secret or a ConfigMap by its `NAMESPACE/NAME`.
     pub find: F,
-    /// Loads the authorities that browsers trust. Without this function, all certificates count as missing.
+    /// Loads the CAs that browsers trust. Without this function, all certificates count as missing.
     pub authorities: Option<fn() -> &'static RootCertStore>,
 }
 
@@ -136,9 +136,9 @@ impl BackendService {
 pub struct BackendSlice {
     /// The ports and the endpoints.
     pub content: EndpointSlice,
-    /// From the annotation that the slices of a workload with the sleep depth `Stop` have.
+    /// From the annotation on the slices of a workload that scales to zero (sleep depth `Stop`).
     pub wake_timeout_s: Option<u32>,
-    /// From the annotation that the slices have if their workload ignores some requests.
+    /// From the annotation that the slices have if some requests do not keep their workload awake.
     pub sleep: Option<ServiceSleep>,
 }
 

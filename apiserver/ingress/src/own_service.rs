@@ -1,4 +1,5 @@
-//! The Service that leads to the Ingresses' sites from within the cluster, as a tunnel needs it.
+//! The Service through which clients inside the cluster, such as a tunnel daemon, reach the gateway and the Ingresses
+//! it serves.
 
 use minipod_api_types::EndpointSlice;
 use minipod_proto::{Kind, v1::Document};
@@ -14,7 +15,7 @@ const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 const MANAGER_NAME: &str = "gateway.minipod.dev";
 const PORTS: [(u16, u16); 2] = [(HTTP_PORT, SERVICE_PORTS[0]), (HTTPS_PORT, SERVICE_PORTS[1])];
 
-/// The object to write next. The Service comes with the first gateway, and keeps an administrator's changes.
+/// The object to write next. The Service is created with the first gateway, and keeps an administrator's changes.
 #[must_use]
 pub fn next_write(
     service: Option<&Document>,

@@ -1,4 +1,4 @@
-//! Reads the users and the hashes of their passwords from a Secret.
+//! Reads basic auth users and their password hashes from a Secret.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,7 @@ impl Passwords {
         self.problem.get_or_insert(problem);
     }
 
-    /// About the bytes that the users take in a route.
+    /// The approximate size of the users in a route.
     pub(crate) fn bytes(&self) -> usize {
         self.users.iter().map(|(user, hash)| 2 * user.len() + hash.len() + 6).sum()
     }

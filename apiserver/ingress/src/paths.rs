@@ -1,4 +1,5 @@
-//! Turns the path of a rule into a test, and gives it its rank among the paths of a host.
+//! Turns the path of an Ingress rule into a matcher, and ranks it among the paths of its host. A *pattern* is a regular
+//! expression.
 
 use std::{cmp::Reverse, sync::OnceLock};
 
@@ -13,7 +14,7 @@ const PATH_BYTES: usize = 1_024;
 /// A path of the type `Prefix` is a pattern only with one of these characters. A dot alone is common in plain paths.
 pub(crate) const REGEX_METACHARACTERS: [char; 12] = ['(', ')', '[', ']', '{', '}', '|', '*', '+', '?', '$', '\\'];
 
-/// The place of a path among those of its host. The smaller rank comes first.
+/// The precedence of a path among those of its host. The smaller rank comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
     /// The locations and rewrites of a snippet.
@@ -28,16 +29,16 @@ pub enum Rank {
     DefaultBackend,
 }
 
-/// The path of a rule, in the form that the gateway tests.
+/// The path of a rule, in the form that the gateway matches.
 #[derive(Debug, Clone)]
 pub struct Path {
-    /// The test of a request's path.
+    /// The matcher for request paths.
     pub test: PathMatch,
-    /// The place among the paths of the host.
+    /// The precedence among the paths of the host.
     pub rank: Rank,
-    /// Each path that passes the test begins with this text. For a pattern, its case may differ.
+    /// Every matching path has this prefix. For a pattern, its case may differ.
     pub start: String,
-    /// Few decisions need the compiled pattern.
+    /// Compiled lazily, because it is rarely needed.
     compiled: OnceLock<Option<Regex>>,
 }
 
@@ -56,7 +57,7 @@ impl Path {
         Path::new(PathMatch::default(), Rank::DefaultBackend, "/")
     }
 
-    /// A path of [`Rank::Snippet`]. The error says what would be right.
+    /// A path of [`Rank::Snippet`]. The error describes a valid path.
     pub(crate) fn of_snippet(test: PathMatch) -> Result<Path, String> {
         let path = match test {
             PathMatch::Exact(text) => Path::read(&text, &PathType::Exact, false),
@@ -68,7 +69,7 @@ impl Path {
         path.map_err(|problem| format!("another path, because {problem}"))
     }
 
-    /// Reads the path of a rule, but does not [check a pattern](Path::check_pattern). The error has the remedy.
+    /// Reads the path of a rule, but does not [check a pattern](Path::check_pattern). The error suggests a fix.
     pub fn read(text: &str, path_type: &PathType, may_be_pattern: bool) -> Result<Path, String> {
         let text = if text.is_empty() { "/" } else { text };
         let is_pattern = match path_type {
@@ -102,25 +103,25 @@ impl Path {
         })
     }
 
-    /// Compiles the test if it is a pattern. That can take milliseconds. The error says what would be right.
+    /// Compiles the matcher if it is a pattern. That can take milliseconds. The error describes a valid pattern.
     pub fn check_pattern(&self) -> Result<(), String> {
         let PathMatch::Pattern(text) = &self.test else { return Ok(()) };
         matching::pattern(text).map(drop).map_err(|error| pattern_problem(&error))
     }
 
-    /// A test that passes all paths which an invalid one may have meant.
+    /// A matcher for all paths that an invalid one may have meant.
     pub fn around_invalid(text: &str) -> Path {
         let start: String = plain_start(text).chars().take(PATH_BYTES / 4).collect();
         let start = normalise(&percent_encoded(&start, b"")).map_or_else(|_| "/".to_owned(), |it| it.into_owned());
         Path::new(PathMatch::Pattern(regex::escape(&start)), Rank::Length(Reverse(text.len())), &start)
     }
 
-    /// Whether the test is a regular expression.
+    /// Whether the matcher is a regular expression.
     pub fn is_pattern(&self) -> bool {
         matches!(self.test, PathMatch::Pattern(_))
     }
 
-    /// Two paths with the same identity have the same test.
+    /// Two paths with the same identity have the same matcher.
     pub fn identity(&self) -> (u8, &str) {
         match &self.test {
             PathMatch::Exact(text) => (0, text),
@@ -129,7 +130,7 @@ impl Path {
         }
     }
 
-    /// Whether a normal path passes the test.
+    /// Whether a normalized path matches.
     pub fn fits(&self, path: &str) -> bool {
         match &self.test {
             PathMatch::Exact(exact) => path == exact,
@@ -155,7 +156,7 @@ impl Path {
     }
 }
 
-/// The text at the start of a pattern that each match begins with.
+/// The literal prefix that every match of a pattern begins with.
 fn plain_start(pattern: &str) -> &str {
     if has_outer_alternatives(pattern) {
         return "";
@@ -170,7 +171,7 @@ fn plain_start(pattern: &str) -> &str {
     start.as_str()
 }
 
-/// Whether a `|` may lie outside of all groups. In doubt the answer is yes.
+/// Whether a `|` may be outside all groups. When in doubt, returns true.
 fn has_outer_alternatives(pattern: &str) -> bool {
     let mut depth = 0_usize;
     let mut is_escaped = false;

@@ -11,7 +11,7 @@ pub const ANNOTATION: &str = "minipod.dev/gateway-ports";
 const PORTS: [u16; 2] = [HTTP_PORT, HTTPS_PORT];
 /// The `error` of a withheld port in the status of an Ingress.
 const PORT_ERROR: &str = "minipod.dev/PortTaken";
-/// The nodes in the status of an Ingress, as in that of a LoadBalancer.
+/// The maximum number of nodes in an Ingress's status, as for a LoadBalancer.
 const LISTED_NODES: usize = 100;
 
 /// Reads the value of [`ANNOTATION`].
@@ -37,7 +37,7 @@ pub struct GatewayPorts {
 
 impl GatewayPorts {
     /// The gateway keeps the `recorded` ports while it has routes. It gets another port only while no Service asks for
-    /// it. `rival` returns the key of such a Service.
+    /// it. `competitor` returns the key of such a Service.
     pub fn decide(
         recorded: &[u16],
         has_routes: bool,
@@ -79,7 +79,7 @@ impl GatewayPorts {
             |ip: &str| IngressLoadBalancerIngress { ip: ip.to_owned(), ports: ports.clone(), ..Default::default() };
         let mut list: Vec<_> = addresses.filter(|_| !self.held.is_empty()).take(LISTED_NODES).map(entry).collect();
 
-        // An entry without an address names the error, and sends no client to the other program.
+        // An entry without an address reports the error without sending clients to whatever holds the port.
         if list.is_empty() && !ports.is_empty() {
             list.push(entry(""));
         }

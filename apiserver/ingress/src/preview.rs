@@ -1,5 +1,5 @@
-//! Says what the gateway would note about some Ingresses, and stores nothing. The warnings of a write and
-//! `minictl gateway check` come from here, so they agree with the events.
+//! Computes the notes (diagnostics) that some Ingresses would get, without storing anything. API warnings and the
+//! output of `minictl gateway check` come from here, so they agree with the events.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -65,7 +65,8 @@ pub fn notes(
     notes
 }
 
-/// The records of other hosts matter only for a host without a record: they may cover it, or leave no room for it.
+/// The ownership records of other hosts matter only for a host without a record: they may cover it, or leave no space
+/// for it.
 fn needed_records(data: &BTreeMap<String, String>, ingresses: &[Ingress]) -> HostRecords {
     if ingresses.iter().flat_map(Ingress::claims).any(|host| !data.contains_key(&key_of(host))) {
         return HostRecords::read(data);

@@ -1,4 +1,4 @@
-//! Reads the administrator's settings from the ConfigMap [`minipod_routing::SETTINGS`].
+//! Reads the administrator's gateway settings from the ConfigMap [`minipod_routing::SETTINGS`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,21 +38,21 @@ const CERTIFICATE_KEYS: [&str; 12] = [
     "acme-dns-alias",
     "acme-dns-wait",
 ];
-/// The most items of `default-certificate`. Each host is compared with each of them.
+/// The maximum number of items in `default-certificate`. Each host is compared with each of them.
 const MAX_DEFAULT_CERTIFICATES: usize = 20;
 
 /// The settings for routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// The senders whose headers `X-Forwarded-*` the gateway believes.
+    /// The proxies whose `X-Forwarded-*` headers the gateway trusts.
     pub trusted_proxies: Vec<Range>,
     /// The senders whose connections begin with a header of the PROXY protocol.
     pub proxy_protocol: Vec<Range>,
-    /// The format of the file with all requests.
+    /// The format of the access log.
     pub access_log: Option<LogFormat>,
     /// The header `Strict-Transport-Security` of the hosts that ask for HTTPS.
     pub hsts: Hsts,
-    /// `NAMESPACE/NAME` of the Services that all namespaces may use as their login server.
+    /// `NAMESPACE/NAME` of the Services that all namespaces may use as their external auth server.
     pub login_servers: BTreeSet<String>,
     /// The list of the namespaces whose backends may have `hostNetwork`.
     pub host_network_namespaces: String,
@@ -62,11 +62,12 @@ pub struct Settings {
     pub allows_outside_backends: bool,
     /// `NAMESPACE/NAME` of the Gateways that share the nodes' ports 80 and 443 with the Ingresses.
     pub shared_gateways: BTreeSet<String>,
-    /// The certificates that all namespaces share: `NAMESPACE/NAME` of a Secret, or a wildcard that the cluster keeps.
+    /// The certificates that all namespaces share: `NAMESPACE/NAME` of a Secret, or a wildcard that the cluster
+    /// manages.
     pub default_certificates: Vec<String>,
     /// Whether the built-in IngressClass has [`HSTS_BY_DEFAULT`]. The ConfigMap does not have this setting.
     pub has_hsts_default: bool,
-    /// The addresses of the pool at which the gateway must not answer. The ConfigMap does not have this setting.
+    /// The virtual IPs on which the gateway must not serve. The ConfigMap does not have this setting.
     pub foreign_addresses: Vec<IpAddr>,
 }
 
@@ -118,7 +119,7 @@ pub enum NodeChoice {
         /// Its value; `None`: any.
         value: Option<String>,
     },
-    /// No node, because the setting is invalid. A slip must not send the keys to all nodes.
+    /// No node, because the setting is invalid. A typo must not send the keys to all nodes.
     Invalid,
 }
 

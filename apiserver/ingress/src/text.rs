@@ -1,10 +1,10 @@
-//! Checks of the users' text that ends in headers, in messages and in the keys of rows.
+//! Validates user input that ends up in headers, messages and routing table keys.
 
 use std::fmt::Write;
 
 use minipod_routing::{route::VARIABLES, table::Range};
 
-/// The characters of a value that a message shows.
+/// How many characters of a value a message shows.
 const SHOWN: usize = 100;
 /// The longest value of a header that an annotation may set.
 const HEADER_BYTES: usize = 4_096;
@@ -17,7 +17,7 @@ pub(crate) fn quoted(text: &str) -> String {
     }
 }
 
-/// The words for a host in a message.
+/// Describes a host for a message.
 pub(crate) fn describe_host(host: &str) -> String {
     if host.is_empty() { "the requests for all other hosts".to_owned() } else { format!("the host {host}") }
 }
@@ -34,7 +34,7 @@ pub(crate) fn is_host(text: &str) -> bool {
     text.is_empty() || (text.len() <= 253 && is_name(text.strip_prefix("*.").unwrap_or(text)))
 }
 
-/// Whether a host stands for many names.
+/// Whether a host matches many names.
 pub(crate) fn is_broad(host: &str) -> bool {
     host.is_empty() || host.starts_with('*')
 }
@@ -103,7 +103,7 @@ pub(crate) fn json_bytes(value: &impl serde::Serialize) -> usize {
     serde_json::to_vec(value).map_or(0, |json| json.len())
 }
 
-/// Percent-encodes the characters that are not visible ASCII, and those of `further`.
+/// Percent-encodes the characters that are not visible ASCII, and those of `additional`.
 pub(crate) fn percent_encoded(text: &str, additional: &[u8]) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -123,7 +123,7 @@ pub(crate) fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// Reads a list of address ranges. The error says what would be right.
+/// Reads a list of address ranges. The error describes a valid value.
 pub(crate) fn ranges(text: &str) -> Result<Vec<Range>, String> {
     let wanted = |item| format!("an address or a range such as 192.0.2.0/24 instead of {}", quoted(item));
     items(text).map(|item| Range::try_from(item.to_owned()).map_err(|_| wanted(item))).collect()

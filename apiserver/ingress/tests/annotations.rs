@@ -1,4 +1,4 @@
-//! The annotations of ingress-nginx, other than those for authentication.
+//! Tests the ingress-nginx annotations, except those for authentication.
 
 use minipod_routing::{
     route::{Canary, Forward, Protocol, RateLimit, RequestPart, StickyCookie},
@@ -84,7 +84,7 @@ fn the_hosts_of_spec_tls_redirect_to_https() {
 }
 
 #[test]
-fn source_ranges_and_rates_become_guards() {
+fn source_ranges_and_rates_become_access_rules() {
     let table = shop_with(&[
         ("whitelist-source-range", "192.0.2.0/24, 2001:db8::/32,\n198.51.100.7"),
         ("denylist-source-range", "192.0.2.9"),
@@ -121,7 +121,7 @@ fn cors_lets_in_only_the_origins_that_are_meant() {
 }
 
 #[test]
-fn a_guard_that_the_gateway_cannot_follow_stops_the_ingress() {
+fn an_access_rule_that_the_gateway_cannot_follow_stops_the_ingress() {
     for annotation in [
         ("configuration-snippet", "deny all;"),
         ("server-snippet", "x"),

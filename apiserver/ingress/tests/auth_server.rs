@@ -1,4 +1,4 @@
-//! One login server for several namespaces.
+//! Tests sharing one external auth server between namespaces.
 
 use minipod_routing::route::HeaderEdit;
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::world::{NO_NOTES, World, map, spec};
 const URL: (&str, &str) = ("auth-url", "http://door.login.svc.cluster.local/door/check");
 
 #[test]
-fn a_login_server_of_another_namespace_needs_a_grant() {
+fn an_auth_server_of_another_namespace_needs_a_grant() {
     let by_host = ("auth-url", "https://login.example/check");
     for (url, setting, annotation, is_before_upgrade, is_served) in [
         (URL, "", "", false, false),
@@ -33,7 +33,7 @@ fn a_login_server_of_another_namespace_needs_a_grant() {
 }
 
 #[test]
-fn the_options_of_a_login_reach_its_question() {
+fn the_options_of_external_auth_reach_its_subrequest() {
     let mut world = World::default();
     world.stored.config_maps.insert("login/more".into(), map(&[("X-Team", "a")]));
     let annotations = [
@@ -63,7 +63,7 @@ fn the_options_of_a_login_reach_its_question() {
 }
 
 #[test]
-fn a_login_server_gets_only_its_own_path_at_the_host_of_an_app() {
+fn an_auth_server_gets_only_its_own_path_at_the_host_of_an_app() {
     let mut world = World::default();
     let name = json!({"spec": {"type": "ExternalName", "externalName": "door.login.svc.cluster.local"}});
     world.stored.services.extend([("a/name".into(), name), ("b/door".into(), json!({"loginServerFor": "*"}))]);

@@ -1,4 +1,4 @@
-//! The certificate of a site.
+//! Tests which TLS certificate a host gets.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use crate::world::{NO_NOTES, NOW_S, Table, World, map, spec};
 
-/// A self-signed certificate that ends at the start of 2031.
+/// A self-signed certificate that expires at the start of 2031.
 fn secret(host: &str) -> BTreeMap<String, String> {
     let key = rcgen::KeyPair::generate().expect("a key");
     let mut params = rcgen::CertificateParams::new([host.to_owned()]).expect("a name");

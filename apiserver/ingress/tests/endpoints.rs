@@ -1,4 +1,4 @@
-//! The addresses that get requests. These tests only ask the function, and send nothing.
+//! Tests which endpoint addresses receive requests. These tests send no traffic.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! Breaks one part of a healthy cluster at a time, and checks the first wrong step.
+//! Tests `minictl why`: breaks one part of a healthy cluster at a time, and checks the first failing step.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -44,7 +44,7 @@ impl World {
         world
     }
 
-    /// Adds the youngest object.
+    /// Adds the newest object.
     fn put(&mut self, text: &str, spec: &str) -> &mut World {
         let Source { kind, namespace, name } = source(text);
         let creation_timestamp = Some(Time::from_unix(self.api_objects.len() as i64, 0));

@@ -1,4 +1,4 @@
-//! The records that say which namespace has which host.
+//! Tests the records of which namespace owns each hostname.
 
 use minipod_apiserver_ingress::hosts::{HostPlan, HostRecords, RETENTION_S};
 use minipod_clock::Timers;
@@ -44,7 +44,7 @@ fn a_record_stays_for_a_day_after_its_last_use() {
 }
 
 #[test]
-fn an_administrator_gives_a_host_and_a_slip_gives_it_to_nobody() {
+fn an_administrator_gives_a_host_and_a_typo_gives_it_to_nobody() {
     let mut world = World::default();
     world.records = map(&[("h", " b\n"), ("slip", "b forever"), ("Upper", "b"), ("_.x", "b"), ("unused", "b")]);
     let given = HostRecords::read(&world.records).to_data();

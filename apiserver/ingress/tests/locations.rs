@@ -1,4 +1,5 @@
-//! Compares the gateway with the way in which ingress-nginx chooses a rule.
+//! Compares the gateway's choice of a rule with that of ingress-nginx. A `guard` is an access rule, such as a source
+//! range.
 
 use std::{cmp::Reverse, collections::HashMap};
 
@@ -37,7 +38,7 @@ impl Rule {
     }
 }
 
-/// The `location` blocks of one host: the path, whether it is exact, and the guard.
+/// The `location` blocks of one host: the path, whether it is exact, and the access rule.
 struct Nginx {
     locations: Vec<(String, bool, Option<&'static str>)>,
     has_patterns: bool,
@@ -82,7 +83,7 @@ impl Nginx {
             return exact.2;
         }
 
-        // nginx redirects `/a` to `/a/`, before any guard.
+        // nginx redirects `/a` to `/a/`, before any access rule.
         if all.clone().any(|it| it.0 == format!("{request}/")) {
             return None;
         }
@@ -177,7 +178,7 @@ fn one_rewrite_makes_patterns_of_the_other_paths_of_its_host() {
 }
 
 #[test]
-fn an_upgrade_replaces_no_guard_by_another_one() {
+fn an_upgrade_replaces_no_access_rule_by_another_one() {
     let mut world = World::default();
     world.is_before_upgrade = true;
     world.add("a/all", &[OFFICE, ("use-regex", "true")], &spec(&["h/ Prefix web"]));
@@ -187,7 +188,7 @@ fn an_upgrade_replaces_no_guard_by_another_one() {
 }
 
 #[test]
-fn an_unknown_guard_of_a_host_closes_its_other_ingresses() {
+fn an_unknown_access_rule_of_a_host_closes_its_other_ingresses() {
     for is_before_upgrade in [false, true] {
         for (annotation, want) in [
             (("auth-tls-secret", "a/ca"), "503"),

@@ -1,4 +1,5 @@
-//! The tests of the decisions. They read the rows as a gateway does, and choose routes with the gateway's own code.
+//! Tests of the computed routing table. They read the rows as a gateway does, and choose routes with the gateway's own
+//! code.
 
 // Helpers.
 mod world;

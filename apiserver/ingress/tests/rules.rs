@@ -115,7 +115,7 @@ fn the_path_of_a_rule_gets_the_form_of_a_request() {
 }
 
 #[test]
-fn an_invalid_rule_of_a_guarded_ingress_does_not_fall_to_an_open_one() {
+fn an_invalid_rule_of_a_protected_ingress_does_not_fall_to_an_open_one() {
     let rules = spec(&["h/admin/(?!public).* ImplementationSpecific web"]);
     let mut world = World::default();
     world.add("a/open", &[], &spec(&["h/ Prefix web"]));
@@ -158,7 +158,7 @@ fn a_namespace_above_a_limit_harms_only_itself() {
     assert!(table.messages("a/second").contains("2 MiB") && table.messages("b/patterns").contains("1000 patterns"));
     assert!(table.decision.rows["site/h"].len() < 2 << 20);
 
-    // Each route repeats the ranges. The paths of this Ingress must not fall to the open one.
+    // Each route repeats the ranges. The paths of this Ingress must not fall through to the open one.
     let ranges = "192.0.2.0/24,".repeat(10_000);
     world.add("b/guarded", &[("whitelist-source-range", &ranges)], &many(&|n| format!("p/in/{n} Prefix web"), 100));
     let table = world

@@ -40,7 +40,7 @@ fn an_alias_has_all_routes_of_its_host_and_needs_its_own_record() {
 }
 
 #[test]
-fn tls_passes_through_only_if_that_drops_no_guard() {
+fn tls_passes_through_only_if_that_drops_no_access_rule() {
     let mut world = World::default();
     let table = world.add("a/i", &[("ssl-passthrough", "true")], &spec(&["h/ Prefix web"])).table();
     assert_eq!(table.site("h").expect("a site").passthrough.as_deref(), Some(table.route("h/")));
@@ -123,7 +123,7 @@ fn a_stored_ingress_gets_new_annotations_with_its_next_write() {
 }
 
 #[test]
-fn the_requests_for_an_alias_never_fall_to_a_site_without_its_guard() {
+fn the_requests_for_an_alias_never_fall_to_a_site_without_its_access_rule() {
     let mut world = World::default();
     let names: Vec<String> = (10..99).map(|number| format!("n{number}")).collect();
     let ranges = ["192.0.2.1"; 8_000].join(",");

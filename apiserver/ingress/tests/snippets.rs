@@ -1,4 +1,4 @@
-//! Headers, and the snippets that the gateway can follow.
+//! Headers, and the snippets that the gateway supports.
 
 use minipod_routing::route::HeaderEdit::{Add, Remove, Set};
 
@@ -73,7 +73,7 @@ fn each_other_directive_stops_the_ingress_and_is_named() {
 }
 
 #[test]
-fn no_text_around_a_guard_hides_it() {
+fn no_text_around_an_access_rule_hides_it() {
     let pieces =
         ["add_header A b;", "gzip on;", "add_header A '#;';", "# '\n", " ", "\r\n", ";", "{", "}", "\\", "ä", "\0"];
     let mut random = fastrand::Rng::with_seed(1);

@@ -1,4 +1,5 @@
-//! The table that follows changes: it equals one decision for all objects, and a change costs only its own groups.
+//! Tests the incrementally updated routing table: it equals a full recomputation, and a change recomputes only the
+//! affected Ingresses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -67,7 +68,7 @@ impl Follower {
         GatewayPorts::decide(&[443], true, |_| self.is_port_taken.then(|| "a/rival".to_owned()))
     }
 
-    /// Returns the objects whose results the builder has made again.
+    /// Returns the objects whose results the builder has recomputed.
     fn round(&mut self) -> Vec<String> {
         let now_s = NOW_S + self.world.elapsed_s;
         self.builder.set_settings(self.world.settings());
@@ -106,7 +107,7 @@ impl Follower {
         keys.into_iter().map(str::to_owned).collect()
     }
 
-    /// Follows the last change, and compares the result with one decision for all objects.
+    /// Applies the last change, and compares the result with a full recomputation.
     fn check(&mut self, context: &str) {
         // The first decision stores the records, and the second one plans with them.
         self.world.table();
@@ -297,7 +298,8 @@ fn put<T>(rng: &mut Rng, map: &mut BTreeMap<String, T>, key: &str, value: T) {
     map.extend((rng.u8(0..4) > 0).then(|| (key.to_owned(), value)));
 }
 
-/// Two of these fill a namespace. It has three hosts of its own, and an unknown guard that keeps their rows small.
+/// Two of these fill a namespace. It has three hosts of its own, and an unknown access rule that keeps their rows
+/// small.
 fn large_ingress(key: &str, shared_host: &str, created_s: i64) -> Ingress {
     let ranges = ["192.0.2.1"; 4_000].join(",");
     let annotations = [(ENFORCED, "true"), ("allowlist-source-range", &*ranges), ("enable-modsecurity", "true")];

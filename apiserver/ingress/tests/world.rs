@@ -1,4 +1,4 @@
-//! A cluster in memory, and the table that it leads to.
+//! The test fixture: an in-memory cluster, and the routing table computed from it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -118,7 +118,7 @@ pub fn read_ingress(key: &str, annotations: Pairs<'_>, spec: &Json, created_s: i
 }
 
 impl World {
-    /// Adds the youngest Ingress.
+    /// Adds the newest Ingress.
     pub fn add(&mut self, key: &str, annotations: Pairs<'_>, spec: &Json) -> &mut World {
         let mut annotations = annotations.to_vec();
         annotations.extend((!self.is_before_upgrade).then_some((ENFORCED, "true")));
@@ -245,7 +245,7 @@ impl Table {
         }
     }
 
-    /// The key of the Service that gets a request, or the gateway's own answer.
+    /// The key of the Service that gets a request, or the gateway's own response.
     pub fn answer(&self, url: &str) -> String {
         match self.follow(url).map(|(route, _)| &route.action) {
             Some(Action::Forward(forward)) => self.decision.backends[&forward.backend].backend.service.clone(),

@@ -1,4 +1,5 @@
-//! The annotations that keep clients out: source ranges, rate limits and authentication.
+//! Parses the annotations for *access rules*, which keep clients out: source ranges, rate limits and authentication.
+//! The routing table calls them `guards`.
 
 use minipod_api_types::ServiceBackendPort;
 use minipod_routing::{
@@ -18,10 +19,10 @@ use crate::{endpoints::BackendRef, passwords::SecretType, text};
 const BURST_MULTIPLIER: u32 = 5;
 const REALM: &str = "Authentication required";
 
-/// The guards as the annotations state them.
+/// The access rules as the annotations specify them.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct AccessRuleOptions {
-    /// The guards that need no other object.
+    /// The access rules that need no other object.
     pub plain: AccessRules,
     pub basic: Option<BasicOptions>,
     pub external: Option<ExternalOptions>,
@@ -38,9 +39,9 @@ pub(crate) struct BasicOptions {
 #[derive(Debug, PartialEq)]
 pub(crate) struct ExternalOptions {
     pub server: AuthServer,
-    /// It lacks the backend. Its protocol is that of the URL.
+    /// The auth subrequest, without its backend. Its protocol is that of the URL.
     pub auth_request: ExternalAuth,
-    /// `NAMESPACE/NAME` of a ConfigMap with more headers for the question.
+    /// `NAMESPACE/NAME` of a ConfigMap with more headers for the auth subrequest.
     pub header_map: Option<String>,
 }
 
@@ -147,7 +148,7 @@ fn external(reader: &mut Reader, namespace: &str) -> Option<ExternalOptions> {
     let header_map = reader.essential("auth-proxy-set-headers", |name| headers::config_map(name, namespace));
     let (server, auth_request) = reader.guard("auth-url", auth_url)?;
 
-    // A gateway that lacks a variable also lacks this field, so it refuses the route.
+    // An older gateway that does not know a variable does not know this field either, so it rejects the route.
     let method = method.or_else(|| legacy::has_variable(&auth_request.path).then(|| "GET".to_owned()));
     let auth_request =
         ExternalAuth { sign_in, response_headers, sign_in_parameter, method, request_headers, ..auth_request };

@@ -1,4 +1,4 @@
-//! The annotations for redirects, and for the way to a backend.
+//! Parses the ingress-nginx annotations for redirects, and for how requests are forwarded to a backend.
 
 use minipod_routing::{
     path::normalise,
@@ -8,9 +8,9 @@ use minipod_routing::{
 use super::reader::{Parsed, Reader, boolean, checked, number};
 use crate::text;
 
-/// The name of the cookie in ingress-nginx. With the same name, a move needs no change of the clients.
+/// ingress-nginx's default session cookie name. Using the same name lets clients keep their cookies after a migration.
 const COOKIE: &str = "INGRESSCOOKIE";
-/// The most variables in `upstream-hash-by`.
+/// The maximum number of variables in `upstream-hash-by`.
 const HASHED_PARTS: usize = 8;
 const LONGEST_TIMEOUT_S: u64 = 365 * 24 * 3_600;
 

@@ -1,4 +1,4 @@
-//! The annotations for requests from the pages of other sites. The defaults are those of ingress-nginx.
+//! Parses the CORS annotations. The defaults are those of ingress-nginx.
 
 use minipod_routing::route::Cors;
 

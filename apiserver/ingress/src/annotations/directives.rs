@@ -1,4 +1,4 @@
-//! Splits a snippet into the directives of nginx's configuration.
+//! Parses an ingress-nginx snippet annotation into nginx configuration directives.
 
 use std::{iter::Peekable, str::Chars};
 
@@ -24,7 +24,7 @@ impl Directive {
     }
 }
 
-/// The error has the place and the remedy.
+/// The error gives the position and a suggested fix.
 pub(super) fn parse(text: &str) -> Parsed<Vec<Directive>> {
     if text.len() > SNIPPET_BYTES {
         return Err(format!("its end: write at most {SNIPPET_BYTES} bytes"));

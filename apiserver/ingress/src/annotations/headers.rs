@@ -1,4 +1,4 @@
-//! Checks the headers that an annotation or a ConfigMap sets.
+//! Validates the HTTP headers that an Ingress sets through an annotation or a ConfigMap.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,11 @@ use crate::text::{self, quoted};
 const FRAMING: [&str; 8] =
     ["connection", "content-length", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
-/// The most headers of one annotation or ConfigMap. For each request, a gateway compares each with all others.
+/// The maximum number of headers in one annotation or ConfigMap. For each request, a gateway compares each with all
+/// others.
 const HEADERS: usize = 100;
-/// The names and values of one ConfigMap. Each decision reads them for each Ingress that names it.
+/// The size limit for the names and values in one ConfigMap. They are read for every Ingress that references it, in
+/// each computation.
 const MAP_BYTES: usize = 16 << 10;
 
 pub(super) fn check_count(count: usize) -> Parsed<()> {

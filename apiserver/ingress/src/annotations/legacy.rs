@@ -1,12 +1,13 @@
-//! The annotations that an earlier release has stored without effect. An upgrade must not open or close a site. So they
-//! count only when a client has written the Ingress again, which adds the annotation `minipod.dev/enforced`.
+//! Handles annotations that an earlier minipod version stored without effect. An upgrade must not expose or block a
+//! site, so they take effect only after a client writes the Ingress again, which adds the `minipod.dev/enforced`
+//! annotation.
 
 use super::unknown::{self, Effect, PREFIX};
 use crate::note::{AWAITS_WRITE, Note, Stage};
 
-/// The annotation with headers for the answers of an Ingress, one on each line.
+/// The annotation with an Ingress's response headers, one per line.
 pub(super) const RESPONSE_HEADERS: &str = "minipod.dev/response-headers";
-/// The starts of the names that an earlier release did not know.
+/// The prefixes of the annotation names that an earlier version did not know.
 const NAMES: [&str; 17] = [
     "auth-always-set-cookie",
     "auth-cache-",
@@ -28,7 +29,7 @@ const NAMES: [&str; 17] = [
 ];
 const EARLIER_VARIABLES: [&str; 5] = ["escaped_request_uri", "request_uri", "http_host", "scheme", "host"];
 
-/// Whether a gateway of an earlier release would take one of the text's variables for plain text.
+/// Whether an older gateway would treat one of the string's variables as literal text.
 pub(super) fn has_variable(text: &str) -> bool {
     text.split('$').skip(1).any(|rest| !EARLIER_VARIABLES.iter().any(|name| rest.starts_with(name)))
 }
@@ -53,7 +54,7 @@ pub(super) fn note(annotation: &str, value: &str) -> Option<Note> {
     Some(awaits_write(&format!("the annotation {}", crate::text::quoted(annotation)), is_fatal))
 }
 
-/// The note for a part of a stored Ingress that has no effect yet.
+/// The note for a part of a legacy Ingress that has no effect until the next write.
 pub(crate) fn awaits_write(part: &str, is_fatal: bool) -> Note {
     let effect = if is_fatal { "answers 503" } else { "ignores it" };
     let message = format!(

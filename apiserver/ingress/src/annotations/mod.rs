@@ -1,15 +1,16 @@
-//! Reads the annotations of ingress-nginx. docs/reference/ingress-annotations.md lists them.
+//! Parses ingress-nginx annotations, which the built-in gateway supports. `docs/reference/ingress-annotations.md` lists
+//! them.
 //!
-//! | file | what it reads |
+//! | file | what it handles |
 //! |---|---|
-//! | `reader.rs` | hands out the annotations, and notes the invalid and the unknown ones |
-//! | `guards.rs` | source ranges, rate limits and authentication |
-//! | `actions.rs` | redirects, and the way to a backend |
-//! | `cors.rs` | the headers for the pages of other sites |
+//! | `reader.rs` | hands out the annotations, and reports invalid and unknown ones |
+//! | `access_rules.rs` | access rules (`guards`): source ranges, rate limits and authentication |
+//! | `actions.rs` | redirects, and forwarding to a backend |
+//! | `cors.rs` | CORS headers |
 //! | `headers.rs` | the names and values of other headers |
-//! | `directives.rs`, `snippets.rs` | the syntax and the meaning of snippets |
-//! | `unknown.rs` | the annotations that the gateway does not follow, also those of other controllers |
-//! | `later.rs` | the annotations that an earlier release has stored without effect |
+//! | `directives.rs`, `snippets.rs` | the syntax and semantics of snippets |
+//! | `unknown.rs` | unsupported annotations, including those of other controllers |
+//! | `legacy.rs` | annotations that an earlier version stored without effect |
 
 mod access_rules;
 mod actions;
@@ -34,29 +35,29 @@ use snippets::SnippetContext;
 
 use crate::{note::Note, paths::Path, text};
 
-/// The most names in `server-alias`.
+/// The maximum number of names in `server-alias`.
 const ALIASES: usize = 100;
 
-/// The meaning of an Ingress's annotations.
+/// The parsed annotations of an Ingress.
 #[derive(Debug)]
 pub(crate) struct Options {
     /// Whether the Ingress is not safe to serve.
     pub is_refused: bool,
     /// Whether the other Ingresses of its hosts are not safe either.
     pub closes_hosts: bool,
-    /// Whether an earlier release has stored the Ingress, and no client has written it since.
+    /// Whether this is a legacy Ingress: an earlier version stored it, and no client has written it since.
     pub is_stored: bool,
     uses_regex: bool,
-    /// Whether the backend of the path `/` ends TLS.
+    /// Whether the backend of the path `/` terminates TLS (passthrough).
     pub passes_tls: bool,
     /// More names of its first host.
     pub aliases: Vec<String>,
     /// Whether each host also has the name with or without `www.`, which redirects to it.
     pub redirects_www: bool,
     pub headers: Headers,
-    /// `NAMESPACE/NAME` of a ConfigMap with more headers for the answers.
+    /// `NAMESPACE/NAME` of a ConfigMap with more response headers.
     pub header_map: Option<String>,
-    /// The changes for all routes of its hosts.
+    /// The header changes for all routes of its hosts.
     pub host_headers: Headers,
     /// The locations and rewrites of its snippets.
     pub snippet_rules: Vec<(Path, SnippetAction)>,
@@ -71,7 +72,7 @@ pub(crate) struct Options {
     pub app_root: Option<String>,
     /// `None`: the Service's port decides.
     pub protocol: Option<Protocol>,
-    /// It lacks the backend, the protocol and the canary. The path of its cookie may be empty.
+    /// The forwarding options, without the backend, protocol and canary. The cookie path may be empty.
     pub forward: Forward,
     /// Set if the Ingress is a canary. It lacks the source and the backend.
     pub canary: Option<Canary>,
@@ -105,7 +106,7 @@ impl Options {
                 // A gateway of an earlier release refuses a name with `=`.
                 names.extend(own.auth_headers.iter().map(|(name, source)| format!("{name}={source}")));
             }
-            // The app believes these headers, so no client may send them.
+            // The app trusts these headers, so no client may send them.
             None => own.headers.request.extend(own.auth_headers.into_iter().map(|it| HeaderEdit::Remove(it.0))),
         }
 
@@ -150,8 +151,8 @@ impl Options {
         self.forward.rewrite.as_ref().filter(|target| **target != text::percent_encoded(path, b"\"<>`"))
     }
 
-    /// The rewrite of a stored Ingress. An earlier release has applied it to each rule, which may hide other paths of
-    /// the backend. The target `/` is no such rewrite: many manifests have it without a purpose.
+    /// The rewrite of a legacy Ingress. An earlier version applied it to every rule, which may hide other paths of the
+    /// backend. The target `/` does not count, because many manifests set it for no reason.
     pub(crate) fn stored_rewrite(&self) -> Option<&String> {
         self.forward.rewrite.as_ref().filter(|target| self.is_stored && *target != "/")
     }
@@ -161,7 +162,7 @@ impl Options {
         self.uses_regex || self.rewrite_of(path).is_some()
     }
 
-    /// Whether this Ingress has a guard, and `other` may let more clients in.
+    /// Whether this Ingress has an access rule, and `other` may let more clients in.
     pub(crate) fn is_stricter_than(&self, other: &Options) -> bool {
         self.is_guarded() && !other.is_refused && (self.is_refused || self.guards != other.guards)
     }
@@ -171,7 +172,7 @@ impl Options {
         self.is_refused || self.guards != AccessRuleOptions::default()
     }
 
-    /// Whether any stranger passes the guards, if there are some.
+    /// Whether an anonymous client from any address passes the access rules, if there are any.
     pub(crate) fn admits_anonymous(&self) -> bool {
         let AccessRuleOptions { plain, basic, external } = &self.guards;
         !self.is_refused
@@ -181,7 +182,7 @@ impl Options {
             && external.is_none()
     }
 
-    /// About the bytes that the options take in each route, without the users' passwords.
+    /// The approximate size of the options in each route, excluding basic auth passwords.
     pub(crate) fn route_bytes(&self) -> usize {
         let external = self.guards.external.as_ref().map(|external| &external.auth_request);
         let realm = self.guards.basic.as_ref().map(|basic| &basic.realm);
@@ -192,7 +193,7 @@ impl Options {
     }
 }
 
-/// About the bytes that changes of headers take in a route.
+/// The approximate size of header changes in a route.
 pub(crate) fn header_bytes(headers: &Headers) -> usize {
     let longest = "a".repeat(63);
     let json = headers.request.iter().chain(&headers.answer).filter_map(|edit| serde_json::to_string(edit).ok());

@@ -1,4 +1,5 @@
-//! Hands out each annotation once, and collects the notes on those that are invalid or that nobody has asked for.
+//! Hands each annotation of an Ingress to a parser once, and collects notes (diagnostics) about those that are invalid
+//! or that no parser consumed.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +12,15 @@ use crate::{
     text::quoted,
 };
 
-/// The end of a note on an annotation that stops the Ingress.
+/// The last sentence of a note about an annotation that disables the Ingress.
 pub(crate) const REFUSED: &str = "Until then the gateway answers 503 for this Ingress";
 
-/// A value, or the words for a value that would be right.
+/// A value, or a description of what was expected.
 pub(super) type Parsed<T> = Result<T, String>;
 
 pub(super) struct Reader<'a> {
     all: &'a BTreeMap<String, String>,
-    /// The annotations that nobody has taken yet. Those of ingress-nginx lack their prefix.
+    /// The annotations that are not consumed yet. The ingress-nginx prefix is stripped.
     rest: BTreeMap<&'a str, &'a str>,
     is_stored: bool,
     found: AnnotationFindings,
@@ -43,7 +44,7 @@ impl<'a> Reader<'a> {
         let mut reader = Reader { all, rest: BTreeMap::new(), is_stored, found: AnnotationFindings::default() };
         for (name, value) in all.iter().filter(|(name, _)| is_for_routes(name)) {
             let note = if is_stored { legacy::note(name, value.trim()) } else { None };
-            // A refused Ingress keeps the annotation, which may guard the paths of other Ingresses.
+            // A refused Ingress keeps the annotation, which may protect the paths of other Ingresses.
             if note.as_ref().is_none_or(|note| note.is_fatal) {
                 reader.rest.insert(name.strip_prefix(PREFIX).unwrap_or(name), value.trim());
             }
@@ -77,13 +78,14 @@ impl<'a> Reader<'a> {
         parse(value).map_err(|wanted| self.refuse(Stage::Route, &problem(name, value, wanted))).ok()
     }
 
-    /// Takes an annotation that keeps clients out. An empty value may be a slip in a template, so `parse` gets it too.
+    /// Takes an annotation that keeps clients out. An empty value may be a mistake in a template, so `parse` gets it
+    /// too.
     pub fn guard<T>(&mut self, name: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> Option<T> {
         let value = self.rest.remove(name)?;
         parse(value).map_err(|wanted| self.refuse(Stage::Guard, &problem(name, value, wanted))).ok()
     }
 
-    /// Stops the Ingress, because the guard `name` does not work without the annotation `missing`.
+    /// Disables the Ingress, because the access rule `name` does not work without the annotation `missing`.
     pub fn refuse_incomplete(&mut self, name: &str, missing: &str) {
         self.refuse(Stage::Guard, &format!("the annotation {PREFIX}{name} needs {PREFIX}{missing}: add it"));
     }
@@ -93,7 +95,7 @@ impl<'a> Reader<'a> {
         self.found.notes.push(Note::fatal(stage, reason, format!("{problem}. {REFUSED}")));
     }
 
-    /// Takes a snippet. The error of `parse` names a directive that the gateway cannot follow.
+    /// Takes a snippet. The error of `parse` names a directive that the gateway does not support.
     pub fn snippet<T: Default>(&mut self, name: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> T {
         self.rest.remove(name).map_or_else(|| Ok(T::default()), parse).unwrap_or_else(|cause| {
             let problem = format!("the gateway cannot follow the annotation {PREFIX}{name} at {cause}");
@@ -108,7 +110,7 @@ impl<'a> Reader<'a> {
         self.found.closes_hosts |= closes_hosts;
     }
 
-    /// Judges the annotations that nobody has taken.
+    /// Classifies the annotations that no parser consumed.
     pub fn finish(mut self) -> AnnotationFindings {
         let rest = std::mem::take(&mut self.rest);
         let asks_no_certificate = rest.get("auth-tls-verify-client") == Some(&"off");

@@ -1,4 +1,5 @@
-//! Turns the directives of a snippet into headers and rules. Any other directive may be a guard, and is an error.
+//! Translates the directives of an ingress-nginx snippet into headers and rules. Any unsupported directive is an error,
+//! because it may restrict access.
 
 use std::{collections::HashMap, sync::LazyLock};
 
@@ -13,9 +14,9 @@ use super::{
 };
 use crate::paths::{Path, REGEX_METACHARACTERS};
 
-/// The most locations and rewrites of a snippet.
+/// The maximum number of locations and rewrites in a snippet.
 const RULES: usize = 32;
-/// The starts of the directives that tune nginx itself.
+/// The prefixes of the directives that tune nginx itself.
 const NEEDLESS: [&str; 24] = [
     "access_log",
     "chunked_transfer_encoding",
@@ -43,18 +44,18 @@ const NEEDLESS: [&str; 24] = [
     "underscores_in_headers",
 ];
 
-/// The place of a snippet in nginx's configuration.
+/// Where a snippet would go in nginx's configuration.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SnippetContext {
     /// `server-snippet`: the whole host.
     Server,
     /// `configuration-snippet`: each path of the Ingress.
     Location,
-    /// `auth-snippet`: the question to the login server.
+    /// `auth-snippet`: the subrequest to the external auth server.
     AuthRequest,
 }
 
-/// The answer to the requests for a path of a snippet.
+/// What a snippet does with the requests for one of its paths.
 #[derive(Debug, Clone)]
 pub(crate) enum SnippetAction {
     Deny(u16),
@@ -66,13 +67,13 @@ pub(crate) enum SnippetAction {
 #[derive(Default)]
 pub(super) struct Snippet {
     pub headers: Headers,
-    /// Headers for the backend, each with its name in the login server's answer.
+    /// Headers for the backend, each with its name in the auth server's response.
     pub auth_headers: Vec<(String, String)>,
     /// In the order in which nginx tries them.
     pub rules: Vec<(Path, SnippetAction)>,
     /// Only its limits are set.
     pub limits: Forward,
-    /// The header of the login server's answer in each variable.
+    /// Maps each variable to the auth response header that it holds.
     variables: HashMap<String, String>,
 }
 
@@ -126,7 +127,7 @@ impl Snippet {
             ["proxy_set_header" | "grpc_set_header", name, value] => self.set_request_header(name, value, context)?,
             _ if context == SnippetContext::AuthRequest => return Err("only proxy_set_header".to_owned()),
             ["add_header", _, ""] => {}
-            // The gateway hands all cookies of the login server to the client.
+            // The gateway forwards all of the auth server's cookies to the client.
             ["add_header", _, value, ..] if self.variables.get(value).is_some_and(|it| it == "set-cookie") => {}
             ["auth_request_set", _, source] if source.starts_with("$upstream_cookie_") => {}
             ["access_by_lua_block", lua] if only_copies_cookies(lua) => {}
@@ -186,7 +187,7 @@ fn set_all(edits: &mut Vec<HeaderEdit>, lines: &[&str]) -> Parsed<()> {
     Ok(())
 }
 
-/// A pattern of nginx may fit anywhere in the path.
+/// An nginx regex may match anywhere in the path.
 fn anywhere(pattern: &str, flags: &str) -> Parsed<Path> {
     Path::of_snippet(PathMatch::Pattern(format!(".*?(?{flags}:{pattern})")))
 }
@@ -230,7 +231,7 @@ fn rewrite(pattern: &str, target: &str, flag: &[&str], context: SnippetContext) 
     let group = whole.and_then(|it| it.strip_prefix('(')?.strip_suffix(')'));
     let single_path = group.or(whole).filter(|path| !path.contains(REGEX_METACHARACTERS));
     let reply = match *flag {
-        // The rule holds for the whole host. So a snippet for some paths may redirect only a single path.
+        // The rule applies to the whole host. So a snippet for some paths may redirect only a single path.
         [flag @ ("permanent" | "redirect")] if context == SnippetContext::Server || single_path.is_some() => {
             let target = group.and(single_path).map_or_else(|| target.to_owned(), |path| target.replace("$1", path));
             SnippetAction::Redirect(actions::rewrite_to_url(&target, if flag == "permanent" { 301 } else { 302 })?)

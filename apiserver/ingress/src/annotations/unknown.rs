@@ -1,12 +1,13 @@
-//! Judges the annotations that the gateway does not follow: those of ingress-nginx, and those of other controllers.
+//! Classifies the Ingress annotations that the gateway does not support, from ingress-nginx and from other controllers.
+//! Ignoring one that restricts access would be unsafe.
 
 use crate::text;
 
-/// The start of the annotations of ingress-nginx.
+/// The prefix of the annotations of ingress-nginx.
 pub(super) const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 const TRAEFIK: &str = "traefik.ingress.kubernetes.io/";
 const ALLOW_HTTP: &str = "kubernetes.io/ingress.allow-http";
-/// The domains of the annotations of ingress controllers. Each stands also for the domains below it.
+/// The domains of the annotations of ingress controllers. Each includes its subdomains.
 const CONTROLLER_DOMAINS: [&str; 12] = [
     "ingress.kubernetes.io",
     "nginx.org",
@@ -22,7 +23,7 @@ const CONTROLLER_DOMAINS: [&str; 12] = [
     "higress.io",
 ];
 /// A controller's annotation with one of these words in its name may keep clients out. The names are compared without
-/// their separators, so that a misspelled guard counts too.
+/// their separators, so that a misspelled access rule counts too.
 const ACCESS_RULE_WORDS: [&str; 22] = [
     "auth",
     "snippet",
@@ -47,7 +48,7 @@ const ACCESS_RULE_WORDS: [&str; 22] = [
     "tlsoptions",
     "verify",
 ];
-/// These values turn a guard off.
+/// These values turn an access rule off.
 const OFF: [&str; 3] = ["", "false", "off"];
 /// As [`CONTROLLER_DOMAINS`], but an earlier release has served their Ingresses.
 const LATER_DOMAINS: [&str; 8] = [
@@ -63,7 +64,7 @@ const LATER_DOMAINS: [&str; 8] = [
 /// As [`ACCESS_RULE_WORDS`], for other controllers than ingress-nginx. An earlier release has served their Ingresses.
 const LATER_WORDS: [&str; 10] =
     ["internal", "private", "limit", "deny", "block", "clientca", "entrypoints", "matcher", "httpallow", "listenports"];
-/// The starts of the annotations that tune nginx itself. Requests and answers are the same without them.
+/// The prefixes of the annotations that tune nginx itself. Requests and responses are the same without them.
 const NEEDLESS: [&str; 20] = [
     "auth-always-set-cookie",
     "auth-cache-",
@@ -86,7 +87,7 @@ const NEEDLESS: [&str; 20] = [
     "ssl-prefer-server-ciphers",
     "websocket-services",
 ];
-/// A word in the name of an annotation, and what to write instead. The first row that fits counts.
+/// A word in the name of an annotation, and what to write instead. The first row that matches wins.
 const ADVICE: [(&str, &str); 18] = [
     ("authtls", "let the pod check client certificates, with ssl-passthrough, or use auth-url"),
     ("globalauth", "give this Ingress the annotation auth-url"),
@@ -139,7 +140,7 @@ pub(super) fn is_of_controller(annotation: &str) -> bool {
     is_in(annotation, &CONTROLLER_DOMAINS) || is_in(annotation, &LATER_DOMAINS) || annotation == ALLOW_HTTP
 }
 
-/// Whether an earlier release, which did not know this annotation, has refused its Ingress.
+/// Whether an earlier version, which did not know this annotation, refused to serve its Ingress.
 pub(super) fn was_refused(annotation: &str, value: &str) -> bool {
     is_in(annotation, &CONTROLLER_DOMAINS) && has_word(annotation, &ACCESS_RULE_WORDS) && !OFF.contains(&value)
 }

@@ -1,4 +1,5 @@
-//! The steps `service`, `endpoints` and `policy`: whether a gateway finds pods for a route, and may call them.
+//! The `service`, `endpoints` and `policy` steps of `minictl why`: whether the gateway finds pods for a route, and
+//! whether NetworkPolicies let it connect to them.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -26,7 +27,7 @@ const MAX_GATEWAYS: usize = 10;
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// Adds the steps for each backend of a route that is not in `checked` yet. `gateways` has the addresses from which the
-/// gateways call pods.
+/// gateways connect to pods.
 pub(super) fn check_all(
     facts: &ExplanationInputs,
     route: &Route,
@@ -183,7 +184,7 @@ fn policy(
     kept_out.tell(facts, "keeps the gateway from", "spec.ingress", &from_gateway(), steps);
 }
 
-/// A stopped workload has no endpoints, so this makes the decision that a request would meet.
+/// A workload that is scaled to zero has no endpoints, so this evaluates the policies as a waking request would.
 fn policy_of_wake(facts: &ExplanationInputs, service: &str, port: u16, gateways: &[Ipv4Addr], steps: &mut Steps) {
     let is_denied = |gateway: &Ipv4Addr| {
         matches!(decide_for_gateway(*gateway, service, port, facts.view), WakeDecision::Denied { .. })

@@ -1,4 +1,4 @@
-//! The step `certificate`: which certificate a client gets, and whether the client can accept it.
+//! The `certificate` step of `minictl why`: which certificate a client gets, and whether the client can accept it.
 
 use minipod_proto::{Kind, v1::Time};
 use minipod_routing::{
@@ -14,10 +14,10 @@ use crate::{
     objects::cluster_secret,
 };
 
-/// A user gets a warning when their own certificate ends within this time, in seconds.
+/// A user gets a warning when their own certificate expires within this time, in seconds.
 const SOON_S: i64 = 7 * 24 * 3_600;
 
-/// Adds the step for a client that asks `site` for `host`. A certificate that clients refuse gets the verdict `worst`.
+/// Adds the step for a client that asks `site` for `host`. A certificate that clients refuse gets the result `worst`.
 pub(super) fn check(
     facts: &ExplanationInputs,
     site: &Site,
@@ -104,7 +104,7 @@ pub(super) fn check_listener(
     }
 }
 
-/// The verdict, and the rest of a sentence whose subject is the certificate.
+/// The result, and the rest of a sentence whose subject is the certificate.
 fn evaluate(leaf: &LeafCertificate, host: &str, now: Time, is_renewed: bool) -> (StepResult, String) {
     let [not_before, not_after] = [leaf.not_before_s, leaf.not_after_s].map(|seconds| Time::from_unix(seconds, 0));
     if leaf.hosts.is_empty() {

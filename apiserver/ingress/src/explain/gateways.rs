@@ -1,4 +1,4 @@
-//! The steps for the objects of the Gateway API, and for a request that a Gateway serves.
+//! The `minictl why` steps for the objects of the Gateway API, and for a request that a Gateway serves.
 
 use std::{collections::BTreeSet, net::Ipv4Addr, ops::Bound};
 
@@ -78,7 +78,7 @@ pub(super) fn object(facts: &ExplanationInputs, source: &Source, steps: &mut Ste
         let start = format!("{SITE_PREFIX}{}/", gateway.key());
         let has_route = |site: Site| site.routes.iter().any(|route| route.source == key);
 
-        // A route learns nothing about another team's Gateway that does not take it. Its own notes say why.
+        // A route learns nothing about another team's Gateway that does not accept it. Its own notes say why.
         let text = gateway.to_string();
         let is_closed = facts.table.notes.contains_key(&text)
             && !(facts.may_read)(Kind::Custom, &text)
@@ -189,7 +189,7 @@ fn listener_text(port: &Port, listener: &Listener) -> String {
     format!("the listener {name} has {protocol} for {host} at port {}", port.number)
 }
 
-/// Follows a request that the nodes' ports lead to a Gateway.
+/// Traces a request that arrives at the nodes' ports 80 and 443 and is routed to a Gateway.
 pub(super) fn shared_url(facts: &ExplanationInputs, url: &RequestUrl, site: &Site, gateway: &str, steps: &mut Steps) {
     let number = if url.is_https { HTTPS_PORT } else { HTTP_PORT };
     nodes::check(facts, &[number], &[], steps);
@@ -216,9 +216,9 @@ fn is_visible(facts: &ExplanationInputs, port: &Port, url: &RequestUrl) -> bool 
     sources.iter().chain([&gateway_of(port).to_string()]).any(|source| (facts.may_read)(Kind::Custom, source))
 }
 
-/// Follows a request through the Gateways that name its host, or that have it as their address. Without any such
+/// Traces a request through the Gateways that name its host, or that have it as their address. Without any such
 /// Gateway, it adds no step and returns `None`. Otherwise it returns their addresses. `has_default` says whether an
-/// Ingress has the requests for all other hosts.
+/// Ingress receives the requests for all other hosts.
 pub(super) fn own_url(
     facts: &ExplanationInputs,
     url: &RequestUrl,
@@ -232,7 +232,7 @@ pub(super) fn own_url(
         gateway.is_some_and(|gateway| gateway.status.addresses().any(|address| address == url.host))
     };
 
-    // The longest host of a listener or of a route that stands for the URL's.
+    // The longest listener or route hostname that matches the URL's host.
     let fit = |port: &Port| {
         let listener = port.listener(&url.host).filter(|_| !is_address)?;
         let of_site = sites_for(facts, listener, url).next().map(|site| site.host.len());
@@ -242,7 +242,7 @@ pub(super) fn own_url(
     let mut found: Vec<(usize, &Port)> = rated.filter(|(_, port)| is_visible(facts, port, url)).collect();
     let best = found.iter().map(|(fit, _)| *fit).max();
 
-    // A route for all hosts says less about a URL than a route that wants its host in vain.
+    // A catch-all route explains less about a URL than a route that requested its host but did not get it.
     match best {
         None | Some(0) if has_default => return None,
         None | Some(0) if unserved_routes(facts, url, steps) => return Some(Vec::new()),

@@ -1,4 +1,4 @@
-//! The inputs of an explanation, and its list of steps.
+//! The inputs of a `minictl why` explanation, and its list of steps.
 
 use std::collections::HashSet;
 
@@ -14,7 +14,7 @@ use crate::{
     table::GatewayTable,
 };
 
-/// Maximum number of steps. With it, an answer fits into one message of gRPC.
+/// The maximum number of steps, so that the response fits into one gRPC message.
 const MAX_STEPS: usize = 1_000;
 /// Maximum length of a step's text, in characters.
 const TEXT_CHARS: usize = 800;
@@ -25,11 +25,11 @@ const MAX_NAMES: usize = 5;
 pub struct ExplanationInputs<'a> {
     /// The objects of the cluster.
     pub view: &'a dyn ClusterView,
-    /// The table that the gateways have.
+    /// The gateways' routing table.
     pub table: &'a GatewayTable,
-    /// The time.
+    /// The current time.
     pub now: Time,
-    /// Whether the caller may read the object with this key. For [`Kind::Custom`] the key is the text of a source. No
+    /// Whether the caller may read the object with this key. For [`Kind::Custom`] the key is a formatted `Source`. No
     /// step names an object of another team.
     pub may_read: &'a dyn Fn(Kind, &str) -> bool,
 }
@@ -94,7 +94,7 @@ impl Steps {
         self.add(name, StepResult::Fails, text);
     }
 
-    /// Adds the notes of one stage. A fatal note gets the verdict `worst`, and any other is a warning.
+    /// Adds the notes of one stage. A fatal note gets the result `worst`, and any other is a warning.
     pub fn notes(&mut self, notes: &[&Note], stage: Stage, worst: StepResult) {
         let name = match stage {
             Stage::Listener => "listener",

@@ -1,13 +1,13 @@
-//! Follows a request from the nodes to the pods, and says for each step whether the request passes. All functions are
-//! pure. The route comes from the same code as in a gateway.
+//! Implements `minictl why` for URLs, Ingresses and Gateways: traces a request from the nodes to the pods, and says for
+//! each step whether the request passes. All functions are pure. The route comes from the same code as in a gateway.
 //!
 //! | module | its steps |
 //! |---|---|
-//! | `facts` | none: it has the inputs, and the list of steps |
+//! | `inputs` | none: it has the inputs, and the list of steps |
 //! | `summary` | none: it reads the class and the hosts of an Ingress |
 //! | `nodes` | address, listener |
 //! | `certificate` | certificate |
-//! | `route` | route, guard |
+//! | `route` | route, guard (access rules) |
 //! | `backend` | service, endpoints, policy |
 //! | `gateways` | all steps for Gateways and their routes |
 
@@ -52,12 +52,12 @@ const URL_BYTES: usize = 8_192;
 pub struct RequestUrl {
     is_https: bool,
     host: String,
-    /// Counts only for the own address of a Gateway. A port of another machine may lead to those of the nodes.
+    /// Matters only for a Gateway's own address. Otherwise any port on another machine may forward to the nodes' ports.
     port: u16,
     path: String,
 }
 
-/// A text that is no URL of a request.
+/// Why a string is not a valid request URL.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidUrlError {
     /// It has this number of bytes.
@@ -72,7 +72,7 @@ impl RequestUrl {
     /// Reads a URL.
     ///
     /// # Errors
-    /// When the text is too long, or no URL of HTTP or HTTPS.
+    /// When the text is too long, or not an HTTP or HTTPS URL.
     pub fn parse(text: &str) -> Result<RequestUrl, InvalidUrlError> {
         if text.len() > URL_BYTES {
             return Err(InvalidUrlError::TooLong(text.len()));
@@ -89,7 +89,7 @@ impl RequestUrl {
     }
 }
 
-/// Follows one request.
+/// Traces one request.
 pub fn url(facts: &ExplanationInputs, url: &RequestUrl) -> RouteExplanation {
     let mut steps = Steps::default();
     let site = matching::site_for(&url.host, |host| facts.site(host));
@@ -177,7 +177,7 @@ fn check_tls(
     }
 }
 
-/// The route that a gateway chooses, or else the gateway's own answer with its reason.
+/// The route that a gateway chooses, or else the gateway's own response with its reason.
 fn choose<'a>(site: &'a Site, url: &RequestUrl) -> Result<&'a Route, String> {
     if let Some(route) = site.passthrough.as_deref().filter(|_| url.is_https) {
         return Ok(route);

@@ -1,4 +1,4 @@
-//! The steps `address` and `listener`: which nodes run a gateway, and at which ports.
+//! The `address` and `listener` steps of `minictl why`: which nodes run a gateway, and at which ports.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
@@ -16,7 +16,7 @@ use crate::note::{Note, Stage};
 /// Maximum number of different problems of nodes that a step lists.
 const MAX_PROBLEMS: usize = 5;
 
-/// Adds both steps. Returns the addresses from which the running gateways call pods.
+/// Adds both steps. Returns the addresses from which the running gateways connect to pods.
 pub(super) fn check(facts: &ExplanationInputs, ports: &[u16], notes: &[&Note], steps: &mut Steps) -> Vec<Ipv4Addr> {
     if facts.table.rows.is_empty() {
         steps.warning("address", "no node runs a gateway, because the cluster has no route");
@@ -68,7 +68,7 @@ pub(super) fn check(facts: &ExplanationInputs, ports: &[u16], notes: &[&Note], s
     callers(facts)
 }
 
-/// Adds a step if the gateway has an address that moves between the nodes.
+/// Adds a step if the gateway has a virtual IP.
 fn check_virtual_ip(facts: &ExplanationInputs, nodes: &[SharedObject], steps: &mut Steps) {
     let Some(address) = exposure::pool(facts.view).gateway.map(|address| address.to_string()) else { return };
     let holds_it =
@@ -113,7 +113,7 @@ pub(super) fn check_port(facts: &ExplanationInputs, port: u16, notes: &[&Note], 
     }
 }
 
-/// The addresses from which the running gateways call pods.
+/// The addresses from which the running gateways connect to pods.
 pub(super) fn callers(facts: &ExplanationInputs) -> Vec<Ipv4Addr> {
     chosen(facts).iter().filter_map(|node| gateway_of(node.as_node()?).ok()?.address.parse().ok()).collect()
 }

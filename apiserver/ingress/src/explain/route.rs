@@ -1,4 +1,5 @@
-//! The steps `route` and `guard`: which rule of which Ingress or route gets a request, and which clients it lets pass.
+//! The `route` and `guard` steps of `minictl why`: which rule of which Ingress or route receives a request, and which
+//! clients its access rules admit.
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
@@ -16,7 +17,7 @@ use super::{
 };
 use crate::note::{Note, Stage};
 
-/// Maximum number of Ingresses that an explanation names because they want a host in vain.
+/// The maximum number of Ingresses that an explanation lists for requesting a host without getting it.
 const MAX_CLAIMS: usize = 5;
 
 pub(super) fn host_text(host: &str) -> &str {
@@ -31,7 +32,7 @@ fn path_text(path: &PathMatch) -> String {
     }
 }
 
-/// All that a route tests, beside the host.
+/// Describes everything that a route matches on, besides the host.
 pub(super) fn match_text(route: &Route) -> String {
     let mut parts = vec![path_text(&route.path)];
     if let Some(conditions) = &route.conditions {
@@ -112,7 +113,7 @@ pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Ste
         None => format!("Ingress {}", route.source),
     };
 
-    // The note with the reason comes later, and must be the first wrong step.
+    // The note with the reason comes later, and must be the first failing step.
     let has_reason =
         route.action == Action::Refuse && notes.iter().any(|note| note.is_fatal && note.stage >= Stage::Route);
     let verdict = match has_failure(&route.action) {
@@ -126,7 +127,7 @@ pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Ste
     steps.add("route", verdict, format!("{}{tests} ({owner}) {}", host_text(&site.host), action_text(&route.action)));
 }
 
-/// Names the routes of shared Gateways that want a host in vain.
+/// Lists the routes of shared Gateways that requested a host but did not get it.
 pub(super) fn refused_routes(facts: &ExplanationInputs, host: &str, steps: &mut Steps) {
     let refusals = facts.table.notes.iter().filter_map(|(key, notes)| {
         let note = notes.iter().find(|note| note.host.as_deref() == Some(host))?;
@@ -137,7 +138,7 @@ pub(super) fn refused_routes(facts: &ExplanationInputs, host: &str, steps: &mut 
     }
 }
 
-/// Adds a step for each guard of a route.
+/// Adds a step for each access rule of a route.
 pub(super) fn guards(route: &Route, notes: &[&Note], worst: StepResult, steps: &mut Steps) {
     let AccessRules { addresses, allowed, denied, rate, connections, basic, external, is_any_enough } = &route.guards;
     let ranges = |ranges: &[Range]| listed(ranges.iter().map(|range| range.0));
@@ -197,7 +198,7 @@ pub(super) fn list_paths(site: &Site, sources: &[&str], steps: &mut Steps) {
     steps.warning("route", format!("{} has {paths}", host_text(&site.host)));
 }
 
-/// Why the table has nothing of an Ingress.
+/// Why an Ingress is missing from the routing table.
 pub(super) fn unknown_ingress(facts: &ExplanationInputs, ingress: &IngressSummary) -> String {
     let too_new = || format!("the API server has not read Ingress {} yet. Ask again in a moment", ingress.key);
     ingress.class_problem(facts.view).unwrap_or_else(too_new)

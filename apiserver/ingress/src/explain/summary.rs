@@ -1,4 +1,5 @@
-//! Reads the class and the hosts of an Ingress. The gateway's table knows nothing of an Ingress that it does not serve.
+//! Reads the class and hosts of an Ingress for `minictl why`. The routing table has no information about Ingresses that
+//! the gateway does not serve.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,7 @@ impl IngressSummary {
         IngressSummary { key: object.key(), class, hosts }
     }
 
-    /// Why the Ingress is not one for the gateway.
+    /// Why the built-in gateway is not responsible for the Ingress.
     pub fn class_problem(&self, view: &dyn ClusterView) -> Option<String> {
         if classes_in(view).serves(self.class.as_deref()) {
             return None;

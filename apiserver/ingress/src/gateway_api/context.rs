@@ -1,4 +1,5 @@
-//! The state of one decision, and the references to Services and Secrets.
+//! The working state while the Gateway API objects are translated into the routing table. It also resolves their
+//! references to Services and Secrets.
 
 use std::collections::{BTreeMap, HashMap};
 

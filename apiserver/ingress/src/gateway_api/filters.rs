@@ -1,4 +1,4 @@
-//! Turns the filters and the timeouts of a rule into the parts of an action.
+//! Translates the filters and timeouts of a Gateway API rule into parts of a routing table action.
 
 use jiff::SignedDuration;
 use minipod_routing::route::{Action, ActionWithHeaderEdits, Cors, Forward, HeaderEdit, NewPath, Relocation};
@@ -6,14 +6,14 @@ use minipod_routing::route::{Action, ActionWithHeaderEdits, Cors, Forward, Heade
 use super::objects::{CorsSpec, Filter, HeaderModifier, RuleSpec, UrlChange, ValueSpec};
 use crate::text::{self, quoted};
 
-/// The headers that say where a message ends, or that belong to one connection.
+/// The message framing and hop-by-hop headers.
 const FRAMING: [&str; 6] = ["connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade"];
 /// The default of the Gateway API.
 const CORS_MAX_AGE_S: u64 = 5;
 
-/// Why the gateway cannot follow a filter.
+/// Why the gateway cannot apply a filter.
 pub(super) enum FilterError {
-    /// The text says what would be right.
+    /// The string describes a valid value.
     Value(String),
     /// The filter refers to an object of another controller.
     Extension,
@@ -25,7 +25,7 @@ impl From<String> for FilterError {
     }
 }
 
-/// The sum of some filters.
+/// The combined effect of several filters.
 #[derive(Clone, Default)]
 pub(super) struct Filters {
     /// The number of segments of the rule's prefix, if that is its only match.
@@ -161,7 +161,7 @@ fn edits(modifier: &HeaderModifier) -> Result<Vec<HeaderEdit>, String> {
 }
 
 fn cors(spec: &CorsSpec) -> Cors {
-    // A browser leaves the usual port out of its origin.
+    // A browser leaves the default port out of its origin.
     let origin = |written: &String| {
         let usual_port = if written.starts_with("https:") { ":443" } else { ":80" };
         written.strip_suffix(usual_port).unwrap_or(written).to_ascii_lowercase()

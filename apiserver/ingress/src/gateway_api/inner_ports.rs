@@ -1,5 +1,6 @@
-//! Gives each port of a Gateway an *inner port*: a port of the gateways' own addresses, to which the Gateway's Service
-//! leads. The ConfigMap [`minipod_routing::PORTS`] has the records, because a team can change its own Service.
+//! Allocates an *inner port* for each port of a Gateway: the target port on the per-node gateway proxies to which the
+//! Gateway's Service forwards. The allocations are recorded in the ConfigMap [`minipod_routing::PORTS`], because a
+//! tenant can edit its own Service.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -7,14 +8,14 @@ use minipod_routing::gateway_api::INNER_PORTS;
 
 use super::GatewayApiOutcome;
 
-/// The ports of all Gateways of a cluster. Their records take half of a ConfigMap.
+/// The maximum number of Gateway ports in a cluster. Their records fill half of a ConfigMap.
 pub(super) const MAX_PORTS: usize = 10_000;
 /// Has a line `UID PORT INNER` for each port.
 const RECORDS_KEY: &str = "ports";
-/// Has the inner port that was given last.
+/// Holds the most recently allocated inner port.
 const LAST_KEY: &str = "last";
 
-/// The records.
+/// The inner port allocations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InnerPorts {
     /// By the Gateway's uid and its port.
@@ -65,8 +66,8 @@ impl InnerPorts {
         self.given.len() >= MAX_PORTS
     }
 
-    /// The records that these Gateways need. The inner ports are given in a circle. So a node with old packet rules
-    /// does not send the clients of a deleted Gateway to a new one.
+    /// The allocations that these Gateways need. Inner ports are allocated round-robin, so that a node with stale
+    /// firewall rules does not send a deleted Gateway's clients to a new one.
     #[must_use]
     pub fn next(&self, outcome: &GatewayApiOutcome) -> InnerPorts {
         let wanted =

@@ -1,4 +1,4 @@
-//! Checks a Gateway and its listeners.
+//! Validates a Gateway and its listeners.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,7 @@ use crate::{
     text::{self, quoted},
 };
 
-/// The ports of all Gateways of one namespace. Each is a socket in every gateway.
+/// The maximum number of Gateway ports per namespace. Each is a socket in every node's gateway.
 const NAMESPACE_PORTS: usize = 256;
 
 /// A Gateway of one of minipod's classes.
@@ -53,7 +53,7 @@ pub(super) struct Listener {
     pub conflict: Option<ConditionFailure>,
     /// The first reference that is not resolved.
     pub unresolved: Option<ConditionFailure>,
-    /// Whether it ends TLS without a usable certificate. It still keeps its hosts from other listeners.
+    /// Whether it terminates TLS without a usable certificate. It still keeps its hosts from other listeners.
     pub lacks_certificate: bool,
     pub attached_routes: usize,
 }
@@ -146,7 +146,7 @@ impl Gateway {
     }
 }
 
-/// The clients of a shared Gateway come by the nodes' ports, and do not pass its Service.
+/// The clients of a shared Gateway arrive through the nodes' ports, and bypass its Service.
 fn ignored_ranges(context: &mut GatewayApiContext<'_>, gateway: &Source) -> Option<ConditionFailure> {
     let key = key_for(gateway);
     context.objects.service(&key).filter(|service| service.has_source_ranges)?;

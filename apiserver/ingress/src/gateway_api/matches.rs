@@ -1,4 +1,5 @@
-//! Turns a match of a rule into the tests of a route, and ranks it.
+//! Translates a match in a Gateway API rule into the match conditions of a routing table route, and ranks it by
+//! precedence.
 
 use std::cmp::Reverse;
 
@@ -27,7 +28,8 @@ pub(super) struct Rank {
     counts: Reverse<(usize, usize)>,
 }
 
-/// The Gateway API leaves the place of patterns open. After the prefixes, the prefix `/` would hide them all.
+/// The Gateway API leaves the precedence of regexes open. If they came after prefixes, the prefix `/` would shadow them
+/// all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MatchKind {
     Grpc,
@@ -43,7 +45,7 @@ pub(super) struct Match {
 }
 
 impl Match {
-    /// The error says what would be right.
+    /// The error describes a valid value.
     pub fn read(kind: ApiKind, spec: &MatchSpec) -> Result<Match, String> {
         let mut conditions = Conditions {
             method: None,
@@ -105,7 +107,7 @@ fn unknown_type(found: &str) -> String {
     format!("the gateway does not know the type {}", quoted(found))
 }
 
-/// Of several tests with one name, only the first counts.
+/// Of several matches with the same name, only the first counts.
 fn values(specs: &[ValueSpec], spelling: fn(&str) -> String) -> Result<Vec<(String, ValueMatch)>, String> {
     let mut tests: Vec<(String, ValueMatch)> = Vec::new();
     for spec in specs {
@@ -144,7 +146,7 @@ fn grpc_path(call: &GrpcMethod) -> Result<PathMatch, String> {
     let GrpcMethod { service, method, .. } = call;
     let part = |pattern: &str| if pattern.is_empty() { "[^/]+".to_owned() } else { format!("(?:{pattern})") };
     Ok(match call.r#type.as_str() {
-        // The service and the method are whole texts for the user, and parts of the path for the gateway.
+        // Users match the service and method as whole strings, but the gateway matches them as parts of the path.
         PATTERN => {
             let [service, method] = [service, method].map(|it| part(it.trim_start_matches('^').trim_end_matches('$')));
             PathMatch::Pattern(whole(&format!("/{service}/{method}")))

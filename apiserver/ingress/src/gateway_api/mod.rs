@@ -1,17 +1,18 @@
-//! Decides what the gateway serves for the objects of the Gateway API, and which conditions they get.
+//! Computes the routing table rows and status conditions for Gateway API objects. A *site* is the row with the routes
+//! of one hostname. A *shared* Gateway also receives requests from ports 80 and 443 of the nodes.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
 //! | `objects.rs` | the fields of the objects |
-//! | `work.rs` | the state of one decision, and the references to Services and Secrets |
-//! | `listeners.rs` | checks a Gateway and its listeners |
-//! | `parents.rs` | attaches a route to listeners, and makes their sites |
-//! | `rules.rs` | turns the rules of a route into routes of the table |
-//! | `size.rs` | the most bytes that a route can take in the table |
-//! | `matches.rs` | turns a match into tests, and ranks it |
-//! | `filters.rs` | turns filters and timeouts into an action |
-//! | [`inner_ports`] | gives each port of a Gateway an inner port |
-//! | [`service`] | the Service and the EndpointSlice that give a Gateway its address |
+//! | `context.rs` | the state of one computation; resolves references to Services and Secrets |
+//! | `listeners.rs` | validates a Gateway and its listeners |
+//! | `parents.rs` | attaches a route to listeners, and builds their sites |
+//! | `rules.rs` | translates a route's rules into routing table routes |
+//! | `size.rs` | an upper bound on a route's size in the table |
+//! | `matches.rs` | translates and ranks matches |
+//! | `filters.rs` | translates filters and timeouts into an action |
+//! | [`inner_ports`] | allocates a target port on the gateway proxies for each Gateway port |
+//! | [`service`] | the Service and EndpointSlice that give a Gateway its address |
 //! | [`status`] | the stored form of conditions |
 
 mod context;

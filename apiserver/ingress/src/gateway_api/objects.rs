@@ -1,4 +1,4 @@
-//! The fields of the Gateway API's objects. The user's definitions have checked them, and have added the defaults.
+//! The fields of Gateway API objects. The CRDs that the user installed have already validated and defaulted them.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 
 use super::status::GatewayApiStatus;
 
-/// An object of the Gateway API. The caller keeps its spec until its generation changes.
+/// An object of the Gateway API. The caller caches its spec until its generation changes.
 #[derive(Debug)]
 pub struct ApiObject {
     /// Its kind and its name.
@@ -178,7 +178,7 @@ pub(super) struct ListenerTls {
     pub mode: String,
     pub certificate_refs: Vec<Reference>,
     pub options: BTreeMap<String, String>,
-    /// The place of `spec.tls.frontend` in the experimental channel before version 1.4.
+    /// The location of `spec.tls.frontend` in the experimental channel before version 1.4.
     pub frontend_validation: Option<IgnoredAny>,
 }
 
@@ -307,7 +307,7 @@ pub(super) struct MatchSpec {
     pub query_params: Vec<ValueSpec>,
 }
 
-/// A test of a path, a header or a parameter, or a header that a filter sets.
+/// A match on a path, a header or a parameter, or a header that a filter sets.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ValueSpec {

@@ -1,4 +1,5 @@
-//! Attaches a route to the listeners that it names, and makes their sites.
+//! Attaches a Gateway API route to the listeners in its `parentRefs`, and builds their *sites*: the routing table rows
+//! with the routes of one hostname.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ use crate::{
     text,
 };
 
-/// The routes by the name of their listener and by their host, in the order in which they have come.
+/// The routes by listener name and host, in insertion order.
 #[derive(Default)]
 pub(super) struct Sites(BTreeMap<(String, String), Vec<(Rank, Route)>>);
 
@@ -122,7 +123,7 @@ pub(super) fn attach<'a>(
         let accepted = Condition::of(ACCEPTED, problem.or(refusal.clone()));
         let partly = unsupported.clone().filter(|_| accepted.is_true).map(|problem| Condition {
             is_true: true,
-            // The Gateway API asks for these first words.
+            // The Gateway API requires this prefix.
             message: format!("Dropped Rule: {}", problem.message),
             ..Condition::of(PARTIALLY_INVALID, Some(problem))
         });
@@ -132,7 +133,7 @@ pub(super) fn attach<'a>(
     parents.into_iter().map(with_conditions).collect()
 }
 
-/// The positions of the listeners that take the route.
+/// The positions of the listeners that accept the route.
 fn listeners_for<'a>(
     context: &mut GatewayApiContext<'a>,
     route: &'a Source,

@@ -1,7 +1,7 @@
-//! Turns the rules of a route into routes of the table.
+//! Translates the rules of a Gateway API route into routes of the gateway's routing table.
 //!
 //! A rule with a filter or a backend that the gateway cannot use keeps its requests, and answers them with an error.
-//! Otherwise they would fall to another rule, which may lack a guard.
+//! Otherwise they would fall through to another rule, which may lack access restrictions.
 
 use minipod_routing::{
     gateway_api::{ApiKind, Source},
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{endpoints::BackendRef, sites::ReachedLimit, text::quoted};
 
-/// The key and the names of a site.
+/// The size allowed for the key and names of a site (the table row of one hostname).
 const SITE_NAME_BYTES: usize = 300;
 
 /// The routes for one object, before they get their sites.
@@ -26,9 +26,9 @@ const SITE_NAME_BYTES: usize = 300;
 pub(super) struct Rules {
     routes: Vec<Ranked>,
     pub backends: Vec<BackendRef>,
-    /// The references that lead nowhere.
+    /// The references that cannot be resolved.
     pub unresolved: Vec<ConditionFailure>,
-    /// The things that the gateway cannot do.
+    /// The features that the gateway does not support.
     pub unsupported: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ struct Ranked {
     is_valid: bool,
 }
 
-/// The answer for a rule or a backend that does not work.
+/// The response for a rule or a backend that does not work.
 fn failure(source: &Source, cause: &str) -> Action {
     // Clients of gRPC read 503 as UNAVAILABLE, which the Gateway API asks for.
     Action::Fail { status: if source.kind == ApiKind::GrpcRoute { 503 } else { 500 }, cause: cause.to_owned() }

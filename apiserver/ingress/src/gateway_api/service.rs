@@ -1,5 +1,6 @@
 //! The Service and the EndpointSlice that give a Gateway its address. The endpoints are the nodes' gateways. So the
-//! address gets all that a Service has: a name in DNS, the pool, NetworkPolicies, quotas and other balancers.
+//! address gets all that a Service has: a name in DNS, a virtual IP from the address pool, NetworkPolicies, quotas and
+//! third-party load balancers.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
@@ -22,14 +23,14 @@ use super::{
 
 /// The label of both objects. Its value is the Gateway's name, if that fits into a label.
 const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
-/// These annotations list the keys that have come from `spec.infrastructure`, so that they can go again.
+/// These annotations list the keys that have come from `spec.infrastructure`, so that they can be removed again.
 const COPIED_LABELS: &str = "minipod.dev/copied-labels";
 const COPIED_ANNOTATIONS: &str = "minipod.dev/copied-annotations";
-/// The end of the names of both objects.
+/// The name suffix of both objects.
 pub const SUFFIX: &str = "-minipod";
-/// The length of a Service's name, and of a label's value.
+/// The maximum length of a Service's name, and of a label's value.
 const NAME_BYTES: usize = 63;
-/// The endpoints of an EndpointSlice.
+/// The maximum number of endpoints in an EndpointSlice.
 const ENDPOINTS: usize = 1_000;
 const NOT_ASSIGNED: &str = "AddressNotAssigned";
 
@@ -38,7 +39,7 @@ const NOT_ASSIGNED: &str = "AddressNotAssigned";
 pub enum LoadBalancerProvider {
     /// None: a LoadBalancer would take the nodes' ports, so a Gateway gets a cluster IP.
     Absent,
-    /// The cluster's pool.
+    /// The cluster's pool of virtual IPs.
     Pool,
     /// Another controller, such as MetalLB or that of a cloud.
     ThirdParty,
@@ -54,9 +55,9 @@ pub struct NodeGateway<'a> {
     pub is_ready: bool,
 }
 
-/// The facts of the cluster that the address of a Gateway depends on.
+/// The cluster state that a Gateway's address depends on.
 pub struct Cluster<'a> {
-    /// The stored records.
+    /// The stored target port allocations.
     pub inner_ports: &'a InnerPorts,
     /// The source of addresses.
     pub balancer: LoadBalancerProvider,
@@ -294,7 +295,7 @@ pub(crate) fn is_same_slice(stored: &EndpointSlice, wanted: &EndpointSlice) -> b
 }
 
 pub(crate) fn wanted_slice(ports: &[(u16, u16)], gateways: &[NodeGateway<'_>]) -> EndpointSlice {
-    // If no node is heard, the fault may lie with the API servers. An empty list would end all requests for certain.
+    // If no node is ready, the API servers may be at fault. An empty list would certainly fail all requests.
     let has_ready = gateways.iter().any(|gateway| gateway.is_ready);
     let port = |&(number, inner): &(u16, u16)| EndpointPort {
         name: port_name(number),

@@ -1,13 +1,13 @@
-//! Estimates from above how many bytes a route takes in one site.
+//! Computes an upper bound on the size of a Gateway API route in the routing table row of one hostname.
 //!
-//! The table repeats a rule's filters for each backend and each match. So a small route can become large.
-//! The API server checks this estimate before it makes the copies.
+//! The table repeats a rule's filters for each backend and each match. So a small route can become large. The API
+//! server checks this estimate before it makes the copies.
 
 use serde_json::Value as Json;
 
-/// The names of the fields of a route, or of its way to one backend.
+/// The size of the field names of a route, or of its forwarding to one backend.
 const FIELD_BYTES: usize = 300;
-/// A byte of a path may become an escape.
+/// A path byte may be percent-encoded.
 const GROWTH: usize = 3;
 
 /// `content` is the JSON of a route, because the estimate counts the bytes of its text.

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::note::{Note, Stage};
 
-/// The types of conditions. Each is also the reason of a condition that holds.
+/// The types of conditions. Each is also the reason of a condition that is true.
 pub const ACCEPTED: &str = "Accepted";
 /// See [`ACCEPTED`].
 pub const PROGRAMMED: &str = "Programmed";
@@ -30,12 +30,12 @@ const LIMITS_CLIENTS: &str = "minipod.dev/LimitsClients";
 const OWN_TYPES: [&str; 7] =
     [ACCEPTED, PROGRAMMED, RESOLVED_REFS, PARTIALLY_INVALID, CONFLICTED, HAS_HOSTS, LIMITS_CLIENTS];
 pub(super) const UNSUPPORTED_VALUE: &str = "UnsupportedValue";
-/// The addresses in the status of a Gateway.
+/// The maximum number of addresses in the status of a Gateway.
 const ADDRESSES: usize = 16;
-/// The messages in one condition.
+/// The maximum number of messages in one condition.
 const MESSAGES: usize = 10;
 
-/// The features of the Gateway API that the gateway has, in the order that it asks for.
+/// The supported Gateway API features, in the order that the specification requires.
 const FEATURES: &[&str] = &[
     "GRPCRoute",
     "GRPCRouteNamedRouteRule",
@@ -72,12 +72,12 @@ const FEATURES: &[&str] = &[
     "TLSRouteModeTerminate",
 ];
 
-/// Why a condition does not hold.
+/// Why a condition is false.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConditionFailure {
     /// One of the Gateway API's reasons.
     pub reason: &'static str,
-    /// The fault and its remedy.
+    /// What is wrong, and how to fix it.
     pub message: String,
 }
 
@@ -115,7 +115,7 @@ pub(super) struct Condition {
 }
 
 impl Condition {
-    /// A condition that holds unless it has a problem.
+    /// A condition that is true unless it has a problem.
     pub fn of(r#type: &'static str, problem: Option<ConditionFailure>) -> Condition {
         let is_true = problem.is_none();
         let ConditionFailure { reason, message } = problem.unwrap_or(ConditionFailure::new(r#type, String::new()));
@@ -127,7 +127,7 @@ impl Condition {
     }
 }
 
-/// A condition as the store has it.
+/// A condition in its stored form.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Kubernetes")]
@@ -182,7 +182,7 @@ struct ParentStatus {
     conditions: Vec<StoredCondition>,
 }
 
-/// The facts that each written condition gets.
+/// The fields that each written condition gets.
 #[derive(Clone, Copy)]
 struct Stamp<'a> {
     generation: i64,
@@ -209,7 +209,7 @@ impl Stamp<'_> {
 }
 
 impl GatewayApiStatus {
-    /// Whether another controller than minipod has taken a route.
+    /// Whether a third-party controller has accepted a route.
     #[must_use]
     pub fn has_foreign_parent(&self) -> bool {
         self.parents.iter().flatten().any(|parent| parent.controller_name != CONTROLLER)
@@ -232,7 +232,7 @@ impl GatewayApiStatus {
 
         let new = outcome.routes.get(&object.source).map_or(&[][..], Vec::as_slice);
         if ApiKind::ROUTES.contains(&object.source.kind) && (self.parents.is_some() || !new.is_empty()) {
-            // The entries keep their places, because another controller would take a new order for a change.
+            // The entries keep their positions, because another controller would see reordering as a change.
             let parents = next.parents.get_or_insert_default();
             parents.retain(|old| old.controller_name != CONTROLLER || new.iter().any(|(it, _)| *it == old.parent_ref));
             for (parent, conditions) in new {
@@ -283,7 +283,7 @@ impl GatewayApiStatus {
             Address { r#type: kind.to_owned(), value }
         };
 
-        // A DNS record must not go away while a change of the Service is on its way, or because of a slip in the spec.
+        // A DNS record must not disappear while a Service update is in flight, or because of a mistake in the spec.
         let addresses = match addresses {
             _ if !gateway.accepted.is_true => self.addresses.clone(),
             Err(problem) if problem.reason == "Pending" => self.addresses.clone(),

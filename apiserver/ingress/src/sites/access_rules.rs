@@ -1,4 +1,4 @@
-//! Finds the passwords and the server of an authentication.
+//! Resolves an Ingress's access rules (`guards`): looks up basic auth passwords and the external auth server.
 
 use minipod_routing::{
     path::normalise,
@@ -18,7 +18,7 @@ use crate::{
     text::{self, quoted},
 };
 
-/// The guards of an Ingress at a host; `None` if its routes are not safe to serve.
+/// The access rules of an Ingress at a host; `None` if its routes are not safe to serve.
 pub(super) fn resolve(
     context: &mut SiteContext<'_>,
     ingress: &Ingress,
@@ -128,7 +128,7 @@ fn server_behind<'a>(
     let found = site.and_then(|site| site.placed.iter().find(|it| it.path.fits(&path))).map(|it| it.candidate);
     let found = found.filter(|it| match &it.rule.target {
         _ if it.rule.path.rank == Rank::DefaultBackend => false,
-        // Any namespace can take a free host name, and must not become the login server by that alone.
+        // Any namespace can take a free host name, and must not become the auth server by that alone.
         Target::Service(server) if context.inputs.settings.login_servers.contains(&server.service) => true,
         _ => it.ingress.namespace == asker.namespace,
     });
@@ -143,7 +143,7 @@ fn server_behind<'a>(
     };
 
     let options = &ingress.options;
-    // A guarded application must not answer the question itself: its 200 would let every client in.
+    // A protected application must not answer the auth subrequest itself: its 200 would let every client in.
     if options.is_refused || options.guards.basic.is_some() || options.guards.external.is_some() {
         return Err(format!("the rule for {place} needs an authentication itself: add an Ingress without one"));
     }
@@ -165,7 +165,7 @@ pub(super) fn protocol(context: &mut SiteContext<'_>, stated: Option<Protocol>, 
     })
 }
 
-/// About the bytes that the users' passwords and the headers of ConfigMaps take in each route of an Ingress.
+/// The approximate size of basic auth passwords and ConfigMap headers in each route of an Ingress.
 pub(super) fn object_bytes(context: &mut SiteContext<'_>, ingress: &Ingress) -> usize {
     let options = &ingress.options;
     let maps = options.header_map.iter().chain(options.guards.external.iter().flat_map(|it| &it.header_map));

@@ -1,4 +1,4 @@
-//! Makes the sites for the names of `server-alias` and `from-to-www-redirect`.
+//! Builds the sites (virtual hosts in the routing table) for the names from `server-alias` and `from-to-www-redirect`.
 
 use minipod_routing::{
     route::{AccessRules, Action, PathMatch, Route},
@@ -55,7 +55,8 @@ pub(super) fn site<'a>(
     empty
 }
 
-/// The draft that chooses the certificate of an alias. Without a Secret of its own, it takes its host's if that fits.
+/// The draft that chooses the certificate of an alias. Without a Secret of its own, it takes its host's if that covers
+/// the alias.
 pub(super) fn draft<'a>(
     context: &mut SiteContext<'a>,
     ingress: &'a Ingress,

@@ -1,5 +1,5 @@
-//! Decides where a route may lead to the login server of another namespace. Each way needs a grant: the setting
-//! `login-servers`, or the annotation [`LOGIN_SERVER_FOR`] of that Service.
+//! Decides when a route may use an external auth server (the target of `auth-url`) in another namespace. That always
+//! needs a grant: the setting `login-servers`, or the annotation [`LOGIN_SERVER_FOR`] of that Service.
 
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ pub(super) fn is_granted(context: &mut SiteContext<'_>, server: &BackendRef, nam
             .is_some_and(|it| text::lists_namespace(&it.login_server_for, namespace))
 }
 
-/// The two ways to a grant, for a message.
+/// Describes the two ways to grant access, for a message.
 pub(super) fn how_to_grant(service: &str, namespace: &str) -> String {
     format!(
         "that Service needs the annotation {LOGIN_SERVER_FOR}: {namespace}, or an administrator can run: minictl \
@@ -29,7 +29,7 @@ pub(super) fn how_to_grant(service: &str, namespace: &str) -> String {
     )
 }
 
-/// The login server for which a Service of the type `ExternalName` stands. Any other backend stays.
+/// Resolves an `ExternalName` Service to the auth server that it points to. Any other backend is returned unchanged.
 pub(super) fn behind_name<'a>(context: &mut SiteContext<'_>, backend: &'a BackendRef) -> Cow<'a, BackendRef> {
     let service = context.objects.service(&backend.service).filter(|service| service.is_external_name());
     let server = service.and_then(|service| {
@@ -42,7 +42,7 @@ pub(super) fn behind_name<'a>(context: &mut SiteContext<'_>, backend: &'a Backen
     server.filter(|it| is_granted(context, it, backend.names()[0])).map_or(Cow::Borrowed(backend), Cow::Owned)
 }
 
-/// Whether the Ingress of a login server gets its path at the host of another namespace, such as `/oauth2`. The host's
+/// Whether the Ingress of an auth server gets its path at the host of another namespace, such as `/oauth2`. The host's
 /// owner agrees by an `auth-url` below that path.
 pub(super) fn is_guest(
     context: &mut SiteContext<'_>,

@@ -1,4 +1,5 @@
-//! Limits the part of the table that one namespace can take. Every gateway has the whole table in its memory.
+//! Limits the share of the routing table that one namespace can use, because every node's gateway keeps the whole table
+//! in memory.
 
 use std::collections::HashMap;
 
@@ -7,16 +8,17 @@ use crate::{
     ingress::{Ingress, Rule, Target},
 };
 
-/// The routes and certificates of one namespace. A plain route has about 600 bytes.
+/// The size limit for one namespace's routes and certificates. A simple route takes about 600 bytes.
 const NAMESPACE_BYTES: usize = 8 << 20;
-/// The routes of one host. Their row must fit into a message to an agent.
+/// The size limit for one host's routes. Their row must fit into one message to a node agent.
 const SITE_BYTES: usize = 2 << 20;
-/// The patterns of one namespace. Each takes memory in every gateway, and time for each request to its host.
+/// The maximum number of regexes per namespace. Each takes memory in every gateway, and time for each request to its
+/// host.
 const PATTERNS: usize = 1_000;
-/// The names of a route's fields, beyond those of its options.
+/// The size of a route's field names, beyond those of its options.
 const FIELD_BYTES: usize = 200;
 
-/// A limit that a route or a certificate would pass.
+/// A limit that a route or a certificate would exceed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReachedLimit {
     #[error("the routes of one host may take {} MiB", SITE_BYTES >> 20)]
@@ -27,7 +29,7 @@ pub(crate) enum ReachedLimit {
     NamespaceBytes,
 }
 
-/// The part of its limits that a namespace has taken.
+/// How much of its limits a namespace has used.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NamespaceUsage {
     pub(crate) bytes: usize,
@@ -38,13 +40,13 @@ pub struct NamespaceUsage {
 
 #[derive(Default)]
 pub(crate) struct Budget<'a> {
-    /// The spending of the other decisions for the same table.
+    /// The usage of the Ingresses that are not part of this computation.
     pub elsewhere: Option<&'a HashMap<String, NamespaceUsage>>,
     pub spent: HashMap<String, NamespaceUsage>,
     pub sites: HashMap<String, usize>,
 }
 
-/// About the bytes of a rule's route, without the users' passwords.
+/// The approximate size of a rule's route, excluding basic auth passwords.
 pub(super) fn route_bytes(ingress: &Ingress, rule: &Rule) -> usize {
     let backend = match &rule.target {
         Target::Service(backend) => backend.name.len(),
@@ -56,7 +58,7 @@ pub(super) fn route_bytes(ingress: &Ingress, rule: &Rule) -> usize {
 }
 
 impl Budget<'_> {
-    /// Takes all of these bytes for each host and these patterns, or nothing.
+    /// Reserves all of these per-host bytes and regexes, or nothing.
     pub fn take(&mut self, namespace: &str, sites: &[(&str, usize)], patterns: usize) -> Result<(), ReachedLimit> {
         if sites.iter().any(|(host, bytes)| self.sites.get(*host).unwrap_or(&0) + bytes > SITE_BYTES) {
             return Err(ReachedLimit::SiteBytes);
@@ -68,7 +70,7 @@ impl Budget<'_> {
         Ok(())
     }
 
-    /// Takes bytes of a site that its namespace has taken already.
+    /// Charges a site for bytes that are already charged to its namespace.
     pub fn take_of_site(&mut self, site: &str, bytes: usize) -> Result<(), ReachedLimit> {
         let spent = self.sites.entry(site.to_owned()).or_default();
         if *spent + bytes > SITE_BYTES {
@@ -78,7 +80,7 @@ impl Budget<'_> {
         Ok(())
     }
 
-    /// Takes bytes and patterns outside of the sites.
+    /// Charges a namespace for bytes and regexes that belong to no site.
     pub fn take_of_namespace(&mut self, namespace: &str, bytes: usize, patterns: usize) -> Result<(), ReachedLimit> {
         let elsewhere = self.elsewhere.and_then(|all| all.get(namespace)).copied().unwrap_or_default();
         let spent = self.spent.entry(namespace.to_owned()).or_default();

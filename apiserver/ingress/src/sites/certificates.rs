@@ -1,5 +1,5 @@
-//! Chooses the certificate of a site: that of a Secret which an Ingress names, else a default certificate that
-//! covers the host, else the cluster's own for that host.
+//! Chooses the TLS certificate for a site (a virtual host): the one in a Secret that an Ingress references, else a
+//! default certificate that covers the host, else one that the cluster manages for that host.
 
 use super::context::{SiteContext, SiteDraft};
 use crate::{
@@ -54,8 +54,8 @@ pub(super) fn of_cluster(
                 return Some(name);
             }
         } else if default == host || Some(default) == wildcard_of(host).as_ref() {
-            // A host keeps a signed certificate until a CA has signed the wildcard. A host without one gets no order,
-            // because a CA would publish its name.
+            // A host keeps a signed certificate until a CA has signed the wildcard. A host without one gets no ACME
+            // order, because a CA would publish its name.
             if is_signed(context, default) || !is_signed(context, host) {
                 return kept_for(context, default, host, &owners);
             }

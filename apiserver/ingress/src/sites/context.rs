@@ -1,4 +1,5 @@
-//! The inputs, the result and the state of one decision.
+//! The inputs, result and working state of one computation of *sites*, the virtual hosts in the gateway's routing
+//! table.
 
 use std::{
     borrow::Cow,
@@ -23,8 +24,8 @@ use crate::{
     paths::Path,
 };
 
-/// The objects that Ingresses refer to. A key is `NAMESPACE/NAME`. Each method returns `None` for a missing object.
-/// The caller can keep each answer until its object changes.
+/// The objects that Ingresses refer to. A key is `NAMESPACE/NAME`. Each method returns `None` for a missing object. The
+/// caller can cache each result until its object changes.
 pub trait ReferencedObjects {
     /// A Service.
     fn service(&mut self, key: &str) -> Option<Arc<BackendService>>;
@@ -38,7 +39,7 @@ pub trait ReferencedObjects {
     fn cluster_certificate(&mut self, host: &str) -> Option<Arc<ClusterCertificate>>;
 }
 
-/// All that the Ingresses and Gateways lead to, without the endpoints.
+/// Everything computed from the Ingresses and Gateways, except endpoints.
 #[derive(Default)]
 pub struct SiteDecision {
     /// The JSON of each row by its key, without the rows of backends. Empty without routes.
@@ -47,13 +48,13 @@ pub struct SiteDecision {
     pub backends: BTreeMap<String, UsedBackend>,
     /// The notes of each Ingress by its key, and of each Gateway and route by its source.
     pub notes: BTreeMap<String, Vec<Note>>,
-    /// The Ingresses and routes that have a part in a site at the nodes' ports.
+    /// The Ingresses and routes that contribute to a site at the nodes' ports.
     pub served: BTreeSet<String>,
     /// The hosts that need a certificate from the cluster, with the keys of their Ingresses.
     pub uncertified_hosts: BTreeMap<String, BTreeSet<String>>,
-    /// The time at which a certificate begins or ends next, in seconds since 1970.
+    /// The time at which a certificate next becomes valid or expires, in seconds since 1970.
     pub changes_at_s: Option<i64>,
-    /// The part of its limits that each namespace has taken for these Ingresses.
+    /// How much of its limits each namespace has used for these Ingresses.
     pub spent: HashMap<String, NamespaceUsage>,
 }
 
@@ -87,9 +88,9 @@ pub(super) struct Candidate<'a> {
 pub(super) struct PlannedRoute<'a> {
     pub candidate: Candidate<'a>,
     pub path: Cow<'a, Path>,
-    /// The Ingress whose guards the route has. `None`: it refuses all requests.
+    /// The Ingress whose access rules the route has. `None`: it refuses all requests.
     pub guarded_by: Option<&'a Ingress>,
-    /// Whether the route exists only to hold a guard.
+    /// Whether the route exists only to enforce an access rule.
     pub is_added: bool,
 }
 
@@ -104,7 +105,7 @@ impl<'a> PlannedRoute<'a> {
     }
 }
 
-/// The rules of one host. All are of one namespace, or of its login server.
+/// The rules of one host. All are of one namespace, or of its auth server.
 #[derive(Default)]
 pub(super) struct SiteDraft<'a> {
     /// The Ingresses other than canaries, the oldest first.
@@ -115,9 +116,9 @@ pub(super) struct SiteDraft<'a> {
     pub placed: Vec<PlannedRoute<'a>>,
     /// The rules of canaries.
     pub canaries: Vec<Candidate<'a>>,
-    /// An Ingress above a limit, or with an unknown guard for the whole host. The site then serves nothing.
+    /// An Ingress above a limit, or with an unknown access rule for the whole host. The site then serves nothing.
     pub closed_by: Option<&'a Ingress>,
-    /// The wishes of the one Gateway that gets the host, if no Ingress has it.
+    /// The host requests of the one Gateway that gets the host, if no Ingress has it.
     pub shared: Vec<&'a SharedHost>,
 }
 

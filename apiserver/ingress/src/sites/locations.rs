@@ -1,13 +1,14 @@
-//! Orders the rules of a host, so that each request that ingress-nginx would guard meets that guard or is refused.
+//! Orders the rules of a host, so that every request that ingress-nginx would protect with an access rule (a `guard`)
+//! meets that rule or is rejected.
 //!
-//! The gateway gives paths their meaning of Kubernetes. ingress-nginx differs in two ways:
+//! The gateway follows Kubernetes' path semantics. ingress-nginx differs in two ways:
 //!
-//! - It reads `ImplementationSpecific` as `Prefix`, so `/a` does not get `/ab`.
-//! - After one rewrite or `use-regex`, each path of the host is a pattern for the start of a request's path, in upper
-//!   or lower case. The longest text comes first, even before `Exact` paths.
+//! - It treats `ImplementationSpecific` as `Prefix`, so `/a` does not match `/ab`.
+//! - After one rewrite or `use-regex`, every path of the host is a case-insensitive regex (a *pattern*) for the start
+//!   of the request path. The longest one comes first, even before `Exact` paths.
 //!
-//! A host whose rules have different guards gets more routes for these requests. All are of kinds that the gateway of
-//! an earlier release knows too.
+//! A host whose rules have different access rules gets extra routes for these requests. They use only route kinds that
+//! older gateways know too.
 
 use std::{
     borrow::Cow,
@@ -31,7 +32,7 @@ use crate::{
     text::{describe_host, quoted},
 };
 
-/// The place of a rule among the patterns of ingress-nginx. The number orders the rules with the same text.
+/// The position of a rule among the patterns of ingress-nginx. The number orders the rules with the same text.
 type Position<'a> = (Reverse<(usize, &'a str)>, u8);
 /// That number for a rule which ingress-nginx drops, because an older one has its text and its type.
 const REPEATED: u8 = 2;
@@ -55,14 +56,14 @@ impl<'a> Location<'a> {
         }
     }
 
-    /// Whether the text has the signs of a pattern, and the gateway takes them literally.
+    /// Whether the path contains regex metacharacters that the gateway takes literally.
     fn is_literal(&self) -> bool {
         let rule = self.candidate.rule;
         rule.text.contains(REGEX_METACHARACTERS) && (!rule.path.is_pattern() || is_text_prefix(&rule.path))
     }
 }
 
-/// Whether a path such as `/a` also gets `/ab`, though its owner has written no pattern.
+/// Whether a path such as `/a` also matches `/ab`, though its owner has written no pattern.
 fn is_text_prefix(path: &Path) -> bool {
     matches!(&path.test, PathMatch::Pattern(text) if text.starts_with("(?-i)"))
 }
@@ -197,7 +198,7 @@ fn drop_repeated(context: &mut SiteContext<'_>, host: &str, own: &mut Vec<Locati
     });
 }
 
-/// At a public address, the gateway passes an internal route only for one with the same test.
+/// On a public address, the gateway skips an internal route only in favour of one with the same matcher.
 fn note_hidden(context: &mut SiteContext<'_>, host: &str, own: &[Location<'_>]) {
     let mut internal = HashMap::new();
     for Candidate { ingress, rule } in own.iter().map(|it| it.candidate).filter(|it| !it.rule.text.is_empty()) {
@@ -212,7 +213,7 @@ fn note_hidden(context: &mut SiteContext<'_>, host: &str, own: &[Location<'_>]) 
     }
 }
 
-/// `/ab` keeps the backend of `/a`, and gets the guard of the rule above `/a`.
+/// `/ab` keeps the backend of `/a`, and gets the access rules of the rule above `/a`.
 fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
     let mut prefixes = HashMap::new();
     for it in own.iter().filter(|it| it.candidate.rule.path.rank > Rank::Exact && it.position.1 != REPEATED) {
@@ -226,7 +227,7 @@ fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
         let stricter = if is_text_prefix(path) {
             text.rmatch_indices('/').find_map(|(end, _)| prefixes.get(&text[..end]).copied()).filter(is_stricter)
         } else if path.is_pattern() && !text.is_empty() {
-            // A stored Ingress with a guard keeps the patterns that an earlier release has made.
+            // A legacy Ingress with access rules keeps the patterns that an earlier version generated.
             own.iter().map(|it| it.candidate.ingress).find(is_stricter)
         } else {
             None
@@ -242,7 +243,7 @@ fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
     placed
 }
 
-/// Puts the pattern of each guarded rule before the first route that ingress-nginx tries later.
+/// Puts the pattern of each protected rule before the first route that ingress-nginx tries later.
 fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_stored: bool) -> Vec<PlannedRoute<'a>> {
     let mut guarded = all.iter().filter(|it| it.candidate.ingress.options.is_guarded()).peekable();
     let mut placed = Vec::new();
@@ -254,14 +255,14 @@ fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_st
             let (Some(rule), ingress) = (location.pattern(), location.candidate.ingress) else { continue };
             let mut wide = PlannedRoute { is_added: true, ..PlannedRoute::of(Candidate { ingress, rule }) };
 
-            // An upgrade must not replace one guard by another.
+            // An upgrade must not replace one access rule with another.
             let had_requests = |it: &Location| {
                 it.position > location.position
                     && it.candidate.ingress.options.is_stricter_than(&ingress.options)
                     && it.candidate.rule.path.fits(&rule.path.start)
             };
 
-            // Nor must it show more of a backend, such as `/a-private` for `/a`, behind a mere limit.
+            // Nor must it expose more of a backend, such as `/a-private` for `/a`, behind a mere rate limit.
             let would_open = ingress.options.is_stored && ingress.options.admits_anonymous() && !location.is_literal();
             if would_open || (is_stored && own.iter().any(had_requests)) {
                 placed.extend(routes_of(location, all));
@@ -301,7 +302,7 @@ fn routes_of<'a>(location: &Location<'a>, all: &[Location<'a>]) -> Vec<PlannedRo
     }
 }
 
-/// The route of a rule with another `pathType`, and without a last slash.
+/// The route of a rule with another `pathType`, and without a trailing slash.
 fn narrowed<'a>(candidate: Candidate<'a>, path_type: &PathType) -> PlannedRoute<'a> {
     let Rule { text, is_exact, .. } = candidate.rule;
     match Path::read(if *is_exact { text } else { text.trim_end_matches('/') }, path_type, false) {
@@ -310,7 +311,8 @@ fn narrowed<'a>(candidate: Candidate<'a>, path_type: &PathType) -> PlannedRoute<
     }
 }
 
-/// Gives a route the guards of another Ingress. A route with guards of its own cannot have both, and refuses.
+/// Gives a route the access rules of another Ingress. A route with its own access rules cannot have both, and rejects
+/// all requests.
 fn behind<'a>(other: &'a Ingress, placed: PlannedRoute<'a>) -> PlannedRoute<'a> {
     PlannedRoute {
         guarded_by: Some(other).filter(|_| !placed.candidate.ingress.options.is_guarded()),

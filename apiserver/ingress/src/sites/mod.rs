@@ -1,18 +1,19 @@
-//! Joins the Ingresses into the rows of the table. All Ingresses of a site are of one namespace, and a site refers only
-//! to objects of that namespace, to a login server with a grant, or to the cluster's certificate for its host.
+//! Merges Ingresses into the rows of the gateway's routing table. A *site* is the row for one hostname (a virtual
+//! host). All Ingresses of a site are in one namespace, and a site refers only to objects in that namespace, to an
+//! external auth server that it was granted, or to the cluster-managed certificate for its host.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `work.rs` | the inputs, the result and the state of one decision |
-//! | `budget.rs` | the limits of a namespace |
-//! | `locations.rs` | orders the rules of a host, and holds the guards that ingress-nginx would apply |
-//! | `login.rs` | the ways to the login server of another namespace |
-//! | `orphans.rs` | closes the paths of Ingresses whose class is missing |
-//! | `aliases.rs` | the other names of a host |
-//! | `routes.rs` | makes the routes of a site |
-//! | `guards.rs` | finds the passwords and the server of an authentication |
-//! | `certificates.rs` | chooses the certificate of a site |
-//! | `shared.rs` | leads hosts at the nodes' ports to Gateways |
+//! | `context.rs` | the inputs, result and state of one computation |
+//! | `budget.rs` | per-namespace limits |
+//! | `locations.rs` | orders a host's rules, preserving the access rules that ingress-nginx would apply |
+//! | `auth_server.rs` | access to an auth server in another namespace |
+//! | `orphans.rs` | blocks the paths of Ingresses whose class is missing |
+//! | `aliases.rs` | a host's other names |
+//! | `routes.rs` | builds a site's routes |
+//! | `access_rules.rs` | looks up basic auth passwords and the auth server |
+//! | `certificates.rs` | chooses a site's certificate |
+//! | `shared.rs` | routes hosts on the nodes' ports to Gateways |
 
 mod access_rules;
 mod aliases;
@@ -47,7 +48,7 @@ use crate::{
     text::{describe_host, is_host},
 };
 
-/// The reason of the note on a host whose record is not in the store yet.
+/// The reason of the note on a host whose ownership record is not stored yet.
 pub const HOST_PENDING: &str = "HostPending";
 /// One year. It lacks `includeSubDomains`, because other machines may serve the names below a host.
 const HSTS: &str = "max-age=31536000";
@@ -61,13 +62,13 @@ pub struct SiteInputs<'a> {
     pub orphans: &'a [&'a Ingress],
     /// The hosts that Gateways want.
     pub shared_hosts: &'a [SharedHost],
-    /// The records in the store. The gateway serves no host without one.
+    /// The stored host ownership records. The gateway serves no host without one.
     pub records: &'a HostRecords,
     /// The plan for these Ingresses. It has the reasons why they lack records.
     pub plan: &'a HostPlan,
     /// The administrator's settings.
     pub settings: &'a Settings,
-    /// The part of its limits that each namespace has taken for other Ingresses than these.
+    /// How much of its limits each namespace has used for other Ingresses.
     pub spent_elsewhere: &'a HashMap<String, NamespaceUsage>,
     /// The time, in seconds since 1970.
     pub now_s: i64,
@@ -76,7 +77,7 @@ pub struct SiteInputs<'a> {
 /// Adds the sites and the notes of the Ingresses and of the shared hosts to `decision`.
 ///
 /// The [table](crate::table) calls this for a few Ingresses at a time. So a rule by which one Ingress affects another
-/// needs a `Tie` in `table/groups.rs`.
+/// needs a `MemberLink` in `table/groups.rs`.
 pub fn decide<'a>(
     inputs: &SiteInputs<'a>,
     objects: &'a mut dyn ReferencedObjects,
@@ -197,7 +198,7 @@ fn lacking_host(plan: &HostPlan, ingress: &Ingress, host: &str, rules: &HostRule
     Note { is_fatal, ..Note::warning(Stage::Route, reason, message).at_host(host) }
 }
 
-/// An Ingress with only a default backend also gets the requests that fit no path of its namespace's other hosts.
+/// An Ingress with only a default backend also gets the requests that match no path of its namespace's other hosts.
 fn share_default_backend<'a>(context: &mut SiteContext<'a>, drafts: &mut SiteDrafts<'a>) {
     let mut hostless = drafts.get("").into_iter().flat_map(|draft| draft.candidates.iter().copied());
     let Some(default) = hostless.find(|it| it.rule.path.rank == Rank::DefaultBackend && !it.ingress.has_rules) else {
@@ -215,7 +216,7 @@ fn share_default_backend<'a>(context: &mut SiteContext<'a>, drafts: &mut SiteDra
     }
 }
 
-/// Orders the rules of a host, or closes it if its routes would be above a limit.
+/// Orders the rules of a host, or blocks it if its routes would exceed a limit.
 fn order_or_close<'a>(context: &mut SiteContext<'a>, host: &str, draft: &mut SiteDraft<'a>) {
     let Some(&(ingress, _)) = draft.members.last() else { return };
     let placed = locations::order_routes(context, host, draft).and_then(|()| {
@@ -282,7 +283,7 @@ fn rows_of<'a>(
     rows
 }
 
-/// Notes the hosts that an Ingress does not get, unless it is their login server.
+/// Notes the hosts that an Ingress does not get, unless it is their auth server.
 fn add_to_foreign_hosts<'a>(context: &mut SiteContext<'a>, ingress: &'a Ingress, drafts: &mut SiteDrafts<'a>) {
     let records = context.inputs.records;
     for (host, rules) in ingress.hosts.iter().filter(|(host, _)| records.owner(host) != Some(&ingress.namespace)) {

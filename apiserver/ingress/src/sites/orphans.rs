@@ -1,5 +1,5 @@
-//! Closes the paths of the Ingresses whose class does not exist. That class may have been internal, or the Ingress may
-//! have a guard. So its requests must not fall to a shorter path of another Ingress.
+//! Blocks the paths of *orphans*: Ingresses whose IngressClass does not exist. That class may have been internal, or
+//! the Ingress may have access rules, so its requests must not fall through to a shorter path of another Ingress.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! Makes the routes of a site from its rules.
+//! Builds the routes of a site (a virtual host in the gateway's routing table) from its Ingress rules.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -22,7 +22,7 @@ use crate::{
 
 /// The reason of the note on a canary that gets no requests.
 pub(super) const CANARY_UNUSED: &str = "CanaryUnused";
-/// cert-manager answers a certificate authority below this path, before the host has a valid certificate.
+/// cert-manager answers ACME challenges below this path, before the host has a valid certificate.
 const ACME_PATH: &str = "/.well-known/acme-challenge/";
 
 /// The rules of the canaries that no route has taken yet, by the identity of their path.
@@ -40,7 +40,7 @@ fn host_headers<'a>(draft: &SiteDraft<'a>) -> Option<&'a Headers> {
     options.map(|options| &options.host_headers).find(|headers| **headers != Headers::default())
 }
 
-/// About the bytes that the snippets of a host add to its routes.
+/// The approximate size that the snippets of a host add to its routes.
 pub(super) fn snippet_bytes(context: &mut SiteContext<'_>, draft: &SiteDraft<'_>) -> usize {
     let mut bytes = host_headers(draft).map_or(0, header_bytes) * draft.placed.len();
     for (target, placed) in draft.placed.iter().filter_map(|placed| after_rewrite(draft, placed)) {
@@ -213,7 +213,7 @@ fn forward(context: &mut SiteContext<'_>, candidate: Candidate<'_>, backend: &Ba
     forward
 }
 
-/// A canary's requests pass the guards of the main route. So a canary with other guards gets no requests.
+/// A canary's requests pass the access rules of the main route. So a canary with other access rules gets no requests.
 fn join_canary(
     context: &mut SiteContext<'_>,
     host: &str,

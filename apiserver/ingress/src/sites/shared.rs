@@ -1,5 +1,5 @@
-//! Leads hosts at the nodes' ports to the Gateways that the administrator has named. The namespace of such a Gateway
-//! needs the record of each host, as that of an Ingress does.
+//! Routes hosts on the nodes' ports 80 and 443 to *shared* Gateways, which the administrator lists in the settings.
+//! Such a Gateway's namespace must own each host, as an Ingress's namespace must.
 
 use std::collections::HashSet;
 
@@ -21,7 +21,7 @@ pub struct SharedHost {
     /// The source of the route.
     pub(crate) route: String,
     pub(crate) host: String,
-    /// Whether its listener ends TLS, and has no certificate of its own.
+    /// Whether its listener terminates TLS, and has no certificate of its own.
     pub(crate) needs_certificate: bool,
 }
 

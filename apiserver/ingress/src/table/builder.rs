@@ -1,4 +1,5 @@
-//! Takes the changes of a cluster, and marks the results that they make stale.
+//! The routing table builder: receives cluster changes, and marks the results that they make stale. Ingresses that can
+//! affect each other form a *group*, which is recomputed as a whole. A *source* is an Ingress or a Gateway API object.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -24,7 +25,7 @@ use crate::{
     sites::{NamespaceUsage, SharedHost},
 };
 
-/// Something that several groups can have a part in.
+/// Something that several groups can contribute to or depend on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
     /// A member of the group, or an object for which it has notes.
@@ -47,7 +48,7 @@ pub(super) enum Topic {
 pub struct GatewayPlacement {
     /// The ports that the gateway should have.
     pub ports: GatewayPorts,
-    /// The ports that the store records as the gateway's. A gateway takes no other port.
+    /// The ports that the datastore records as the gateway's. A gateway takes no other port.
     pub recorded_ports: Vec<u16>,
     /// The nodes that run a gateway; `None`: all.
     pub nodes: Option<BTreeSet<String>>,
@@ -73,7 +74,7 @@ pub struct ResolvedBackend {
 /// 5. [`publish`](Self::publish).
 #[derive(Default)]
 pub struct TableBuilder {
-    /// The Ingresses of the gateway's classes, and the orphans.
+    /// The Ingresses of the gateway's classes, and those whose class is missing (orphans).
     pub(super) ingresses: BTreeMap<String, Ingress>,
     pub(super) shared_hosts: Vec<SharedHost>,
     pub(super) records: HostRecords,
@@ -81,7 +82,7 @@ pub struct TableBuilder {
     pub(super) settings: Settings,
     pub(super) placement: GatewayPlacement,
     pub(super) object_cache: HashMap<ObjectKey, CachedObject>,
-    /// The keys of the members that have each tie.
+    /// The keys of the members that have each link.
     pub(super) links: Index<MemberLink, String>,
 
     pub(super) groups: BTreeMap<GroupId, Group>,
@@ -106,7 +107,7 @@ pub struct TableBuilder {
 }
 
 impl TableBuilder {
-    /// Follows an Ingress or an orphan. `None`: the Ingress is gone, or belongs to another controller.
+    /// Updates an Ingress or an orphan. `None`: the Ingress is gone, or belongs to another controller.
     pub fn set_ingress(&mut self, key: &str, new: Option<Ingress>) {
         if new.is_none() && !self.ingresses.contains_key(key) {
             return;
@@ -118,14 +119,14 @@ impl TableBuilder {
         });
     }
 
-    /// Follows the settings.
+    /// Updates the settings.
     pub fn set_settings(&mut self, settings: Settings) {
         if std::mem::replace(&mut self.settings, settings) != self.settings {
             self.mark_all_stale();
         }
     }
 
-    /// The records that the Ingresses and the shared Gateways need.
+    /// The host ownership records that the Ingresses and the shared Gateways need.
     #[must_use]
     pub fn plan_hosts(&self, stored: &HostRecords, timers: Timers) -> HostPlan {
         let mut ingresses: Vec<&Ingress> = self.ingresses.values().collect();
@@ -133,7 +134,7 @@ impl TableBuilder {
         HostPlan::new(stored, &ingresses, &self.shared_hosts, timers)
     }
 
-    /// Follows the records in the store, and the plan with the reasons why some hosts lack a record.
+    /// Updates the stored host records, and the plan with the reasons why some hosts lack a record.
     pub fn set_hosts(&mut self, stored: HostRecords, plan: HostPlan) {
         let old = self.plan.verdicts(&self.records);
         let new = plan.verdicts(&stored);
@@ -144,7 +145,7 @@ impl TableBuilder {
         (self.records, self.plan, self.has_new_host_claims) = (stored, plan, false);
     }
 
-    /// Follows the nodes and the ports. Each Ingress has notes about them.
+    /// Updates the nodes and the ports. Each Ingress has notes about them.
     pub fn set_placement(&mut self, placement: GatewayPlacement) {
         if std::mem::replace(&mut self.placement, placement) != self.placement {
             let all = self.topics.keys_from(Topic::Source(String::new()));
@@ -152,7 +153,7 @@ impl TableBuilder {
         }
     }
 
-    /// Notes that a Service, a Secret or a ConfigMap has changed, come or gone.
+    /// Records that a Service, Secret or ConfigMap was created, changed or deleted.
     pub fn note_object(&mut self, kind: Kind, key: &str) {
         if kind == Kind::Service {
             self.note_endpoints(key);

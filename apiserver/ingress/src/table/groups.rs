@@ -1,4 +1,5 @@
-//! Forms the groups of Ingresses, and decides them. Together, the groups give the same result as one decision for all.
+//! Partitions Ingresses into *groups* whose members can affect each other, and computes each group's routing table
+//! rows. Together, the groups give the same result as one computation over all Ingresses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,13 +27,13 @@ pub(super) const COMMON: GroupId = 1;
 /// The key of the member that stands for the hosts of all shared Gateways. All other members are Ingresses.
 pub(super) const SHARED_HOSTS: &str = "";
 
-/// A reason for which two members can affect each other. Members with the same tie are in one group.
+/// A reason for which two members can affect each other. Members with the same link are in one group.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MemberLink {
     /// Both name this host.
     Host(String),
-    /// Both are in this namespace. This tie counts only while the namespace has the next tie, or has reached a limit:
-    /// the ages of all its Ingresses then decide which of them get the room.
+    /// Both are in this namespace. This link counts only while the namespace has a `DefaultBackend` link or has reached
+    /// a limit, in which case the ages of all its Ingresses decide which of them are served.
     Namespace(String),
     /// An Ingress of this namespace has only a default backend, which all hosts of the namespace get.
     DefaultBackend(String),
@@ -70,7 +71,7 @@ impl Group {
 }
 
 impl TableBuilder {
-    /// Decides about all objects of the Gateway API, which have the [oldest first](ApiObject::sort).
+    /// Translates all objects of the Gateway API, which have the [oldest first](ApiObject::sort).
     pub fn decide_gateways(
         &mut self,
         objects: &[&ApiObject],
@@ -96,8 +97,8 @@ impl TableBuilder {
         outcome
     }
 
-    /// Decides the stale groups again. Returns the next time at which a certificate of these groups or of a Gateway
-    /// begins or ends, in seconds since 1970.
+    /// Recomputes the stale groups. Returns the next time at which a certificate of these groups or of a Gateway
+    /// becomes valid or expires, in seconds since 1970.
     pub fn decide(&mut self, source: &mut dyn ReferencedObjects, now_s: i64) -> Option<i64> {
         let mut old_sites = BTreeSet::new();
         let first_new = COMMON + self.formed_groups + 1;
@@ -132,7 +133,7 @@ impl TableBuilder {
         decided.filter_map(|(_, group)| group.decision.changes_at_s).min()
     }
 
-    /// Performs a change of one member, and keeps its ties in the index.
+    /// Performs a change of one member, and keeps its links in the index.
     pub(super) fn change_member(&mut self, key: &str, change: impl FnOnce(&mut TableBuilder)) {
         self.links_of(key).into_iter().for_each(|link| self.links.set(link, key.to_owned(), false));
         change(self);
@@ -164,7 +165,7 @@ impl TableBuilder {
         self.full_namespaces.contains(namespace) || self.links.has(MemberLink::DefaultBackend(namespace.clone()))
     }
 
-    /// Removes the groups of the stale members, and of all members that are tied to them now. Returns the members of
+    /// Removes the groups of the stale members, and of all members that are linked to them now. Returns the members of
     /// each new group. `old_sites` gets the sites of the removed groups.
     fn regroup(&mut self, old_sites: &mut BTreeSet<Arc<str>>) -> Vec<Vec<String>> {
         let mut seen_members = BTreeSet::new();

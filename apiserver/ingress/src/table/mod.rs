@@ -1,16 +1,17 @@
-//! Keeps the table of the gateway. The work for a change follows the change, and not the size of the cluster.
+//! Maintains the gateway's routing table incrementally: the work for a change is proportional to the change, not to the
+//! size of the cluster.
 //!
-//! Ingresses that can affect each other form a *group*, and [`crate::sites`] decides each group by itself. An index
-//! says which groups have a part in each *topic*, such as a row, or a Secret that they have read. So a change finds its
-//! groups, and a new group finds the entries of the table that may change.
+//! Ingresses that can affect each other form a *group*, and [`crate::sites`] computes each group separately. An index
+//! records which groups are involved in each *topic*, such as a table row or a Secret that they read. It maps a change
+//! to its groups, and a new group to the table entries that may change.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `builder.rs` | takes the changes, and marks the results that they make stale |
-//! | `groups.rs` | forms the groups, and decides them |
-//! | `answers.rs` | keeps each Service, Secret and ConfigMap that a group has read |
-//! | `publish.rs` | brings the changed topics into the table |
-//! | `index.rs` | a map with several values for a key |
+//! | `builder.rs` | receives changes, and marks the results that they make stale |
+//! | `groups.rs` | forms the groups, and computes their rows |
+//! | `object_cache.rs` | caches each Service, Secret and ConfigMap that a group has read |
+//! | `publish.rs` | writes the changed topics to the table |
+//! | `index.rs` | a multimap |
 
 mod builder;
 mod groups;
@@ -29,7 +30,7 @@ pub use publish::TableUpdate;
 
 use crate::note::Note;
 
-/// The changes of rows that a table remembers. A session that is further behind sends the whole table.
+/// How many row changes a table remembers. A node's session that is further behind sends the whole table.
 const KEPT_CHANGES: usize = 10_000;
 
 /// All that this API server has decided about the Ingresses and Gateways.

@@ -1,5 +1,5 @@
-//! Keeps each Service, Secret and ConfigMap that a group has read, until the object changes. Reading a certificate is
-//! too slow to repeat it for each decision.
+//! Caches each parsed Service, Secret and ConfigMap that the routing table depends on, until the object changes.
+//! Parsing a certificate is too slow to repeat in every computation.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -20,7 +20,7 @@ pub(super) type ObjectKey = (Kind, String);
 /// It holds `None` for a missing object.
 type Cached<T> = OnceLock<Option<Arc<T>>>;
 
-/// The forms in which decisions have read one object.
+/// The parsed forms of one object.
 #[derive(Default)]
 pub(super) struct CachedObject {
     service: Cached<BackendService>,
@@ -31,7 +31,7 @@ pub(super) struct CachedObject {
     cluster_certificate: Cached<ClusterCertificate>,
 }
 
-/// Answers the questions of one decision, and notes the objects that the decision depends on.
+/// Serves the lookups of one computation from the cache, and records which objects it depends on.
 pub(super) struct CachingReader<'a> {
     pub source: &'a mut dyn ReferencedObjects,
     pub kept: &'a mut HashMap<ObjectKey, CachedObject>,

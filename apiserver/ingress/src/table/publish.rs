@@ -1,4 +1,5 @@
-//! Brings the changed topics into the table. Each entry is made anew from the groups that have a part in it.
+//! Writes pending changes to the gateway's routing table. Each affected entry is rebuilt from the groups of Ingresses
+//! that contribute to it.
 
 use std::sync::Arc;
 
@@ -29,13 +30,13 @@ impl TableBuilder {
         self.topics.get(topic).map(|id| &self.groups[id].decision)
     }
 
-    /// Whether an Ingress or a route has a part in a site at the nodes' ports.
+    /// Whether an Ingress or a route contributes to a site at the nodes' ports.
     #[must_use]
     pub fn serves(&self, source: &str) -> bool {
         self.decisions(Topic::Source(source.to_owned())).any(|decision| decision.served.contains(source))
     }
 
-    /// The backends that are new, or whose endpoints may have changed. Those of one Service follow each other.
+    /// The backends that are new, or whose endpoints may have changed. Those of one Service are adjacent.
     pub fn take_stale_backends(&mut self) -> Vec<BackendRef> {
         let names = std::mem::take(&mut self.stale_backends);
         let used =
@@ -43,7 +44,7 @@ impl TableBuilder {
         used.map(|used| used.backend.clone()).collect()
     }
 
-    /// Follows the endpoints of a backend.
+    /// Updates the endpoints of a backend.
     pub fn set_backend(&mut self, name: &str, new: ResolvedBackend) {
         if self.remove_backend(name).and_then(|old| old.note) != new.note {
             let used =
