@@ -1,4 +1,5 @@
-//! One look at the cluster: the input of the rules, and the decision which of their findings are problems.
+//! One evaluation of the problem rules. It provides their input, and decides which of the bad states that they report
+//! have lasted long enough to be *problems*. A problem has *begun* once it has been listed.
 
 use std::collections::BTreeMap;
 
@@ -8,24 +9,24 @@ use minipod_proto::v1::Time;
 
 use crate::{Problem, ProblemId, ProblemKind, TimeScale, data::DataFacts};
 
-/// After the start of the API server or a jump of its clock, stored states may be old. Nodes and controllers get at
+/// After the start of the API server or a jump of its clock, stored states may be stale. Nodes and controllers get at
 /// most this time to correct them.
 pub(crate) const SETTLE_S: i64 = 180;
 
-/// The facts about a cluster that no object has.
+/// Cluster state that is not in any API object.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ClusterFacts {
     /// Whether a default scheduler is connected to any API server. `None` if this server cannot tell.
     pub has_scheduler: Option<bool>,
-    /// The time at which the last scheduler has left, if this server knows it.
+    /// The time at which the last scheduler disconnected, if this server knows it.
     pub scheduler_left_at: Option<Time>,
-    /// Whether only the API server has started anew: its machine was up before, and its clock has not jumped since.
+    /// Whether only the API server restarted: its machine was up before, and its clock has not jumped since.
     pub is_mere_restart: bool,
-    /// The store, the API servers, certificates, clocks and the use of claims.
+    /// The datastore, API servers, certificates, clocks and volume usage.
     pub data: DataFacts,
 }
 
-/// A state that a look has found, or could not judge.
+/// A bad state that an evaluation found, or could not rule out.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Observation {
     pub since_ms: i64,
@@ -33,15 +34,15 @@ pub(crate) struct Observation {
     pub listed: Option<Problem>,
     /// Whether the state has been a problem. It is then listed again without a wait.
     pub has_begun: bool,
-    /// The first look that has not listed the problem any more.
+    /// When an evaluation first stopped listing the problem.
     unlisted_ms: Option<i64>,
-    /// The first look whose rules have not mentioned the problem any more.
+    /// When the rules first stopped reporting the problem.
     missed_ms: Option<i64>,
     /// Why a state that has not begun is not listed.
     pub delay: Delay,
 }
 
-/// The reason for which a state is no problem yet.
+/// Why a state is not a problem yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Delay {
     /// The state has not lasted long enough.
@@ -51,7 +52,7 @@ pub(crate) enum Delay {
     Undated,
     /// Another problem explains the state.
     Hidden,
-    /// That problem has ended, and the state has until this time to end too.
+    /// That problem is resolved, and the state has until this time to clear too.
     RecoversUntil(i64),
 }
 
@@ -64,25 +65,25 @@ pub(crate) struct Evaluation<'a> {
     pub time_scale: TimeScale,
     /// Whether the tracker is so new that it may not have seen enough of a problem that another server has listed.
     pub is_warming_up: bool,
-    /// Whether this is the tracker's first look. It cannot know since when the states are there.
+    /// Whether this is the tracker's first evaluation, which cannot know how long the states have existed.
     pub is_first: bool,
     /// Whether a state is no problem only because the API server has just started, or its clock has jumped.
     pub holds_back: bool,
-    /// The sightings of the previous look.
+    /// The observations from the previous evaluation.
     pub before: &'a BTreeMap<ProblemId, Observation>,
     pub found: BTreeMap<ProblemId, Observation>,
-    /// The faults from [`Evaluation::report_early`].
+    /// The failures that are too recent to be problems, from [`Evaluation::report_early`].
     pub young: BTreeMap<ProblemId, Problem>,
     /// The earliest time at which a rule would decide otherwise.
     pub next_ms: Option<i64>,
 }
 
 impl Evaluation<'_> {
-    /// Reports a bad state. It becomes a problem when it has lasted for the time of its kind. `since` is its start
-    /// according to the objects. Without that time, or with one in the future, the state counts from the first look
-    /// that has found it.
+    /// Reports a bad state. It becomes a problem once it has lasted for its kind's threshold. `since` is its start
+    /// according to the objects. If that is missing or in the future, the state counts from the first evaluation that
+    /// found it.
     ///
-    /// A state that follows one of the twin kind takes over its start, and keeps its problem from ending.
+    /// A state that follows one of its counterpart kind inherits that one's start, and keeps its problem open.
     pub fn report(&mut self, mut since: Option<Time>, problem: Problem) {
         let mut has_begun = self.has_begun(&problem.id);
         if let Some(kind) = problem.id.kind.counterpart() {
@@ -105,7 +106,8 @@ impl Evaluation<'_> {
         }
     }
 
-    /// Notes a fault that may be no problem yet, if its kind has the mark `early`. This does not change the list.
+    /// Records a failure that may not be a problem yet, if its kind has the `early` flag. This does not change the
+    /// problem list.
     pub fn report_early(&mut self, problem: &Problem) {
         if problem.id.kind.is_reported_early() {
             self.young.insert(problem.id.clone(), problem.clone());
@@ -132,17 +134,17 @@ impl Evaluation<'_> {
         }
     }
 
-    /// Says that another problem hides this one, so that nobody can tell whether it has ended.
+    /// Records that another problem masks this one, so that it is unknown whether it is resolved.
     pub fn hide(&mut self, id: ProblemId) {
         self.set_aside(id, Delay::Hidden);
     }
 
-    /// Says that a state has not had its time yet since the API server has started.
+    /// Records that a state has not reached its threshold since the API server started.
     pub fn postpone(&mut self, id: ProblemId) {
         self.set_aside(id, Delay::TooRecent);
     }
 
-    /// Whether a state that another problem has hidden still has time to end. If so, this notes the state.
+    /// Whether a state that another problem has hidden still has time to clear. If so, this notes the state.
     pub fn may_recover(&mut self, id: &ProblemId) -> bool {
         let latest_ms = self.timers.now_ms + self.time_scale.ms(SETTLE_S);
         let until_ms = match self.before.get(id).filter(|earlier| !earlier.has_begun).map(|earlier| earlier.delay) {
@@ -164,7 +166,7 @@ impl Evaluation<'_> {
         self.found.entry(id).or_insert(Observation { delay, ..observation });
     }
 
-    /// Says that healthy clusters have this state too, but that it may be a problem that another server has listed.
+    /// Records a state that healthy clusters have too, but that may be a problem which another API server has listed.
     pub fn mark_uncertain(&mut self, id: ProblemId) {
         if self.is_warming_up && !self.has_begun(&id) {
             self.set_aside(id, Delay::TooRecent);
@@ -178,7 +180,7 @@ impl Evaluation<'_> {
         Observation { since_ms, has_begun, unlisted_ms: Some(unlisted_ms), ..Observation::default() }
     }
 
-    /// Keeps the problems that no rule has mentioned for a while, so that a state that comes and goes is one problem.
+    /// Keeps problems open for a while after the rules stop reporting them, so that a flapping state is one problem.
     pub fn linger(&mut self) {
         for (id, earlier) in self.before.iter().filter(|(_, earlier)| earlier.has_begun) {
             let missed_ms = earlier.missed_ms.unwrap_or(i64::MAX).min(self.timers.now_ms);
@@ -189,14 +191,13 @@ impl Evaluation<'_> {
         }
     }
 
-    /// The time at which a problem ends unless its state comes back. `None` if it has not begun.
+    /// The time at which a problem is resolved unless its state comes back. `None` if it has not begun.
     pub fn lingers_until_ms(&self, id: &ProblemId) -> Option<i64> {
         let earlier = self.before.get(id).filter(|earlier| earlier.has_begun)?;
         Some(earlier.unlisted_ms.unwrap_or(self.timers.now_ms) + self.time_scale.ms(id.kind.lingers_s()))
     }
 
-    /// Whether this problem was listed, and has not ended. A rule with a threshold can so end its problem at a lower
-    /// value than it begins.
+    /// Whether this problem was listed and is not resolved. A rule can use this for hysteresis.
     pub fn has_begun(&self, id: &ProblemId) -> bool {
         self.before.get(id).is_some_and(|earlier| earlier.has_begun)
     }
@@ -209,7 +210,8 @@ impl Evaluation<'_> {
         if self.has_begun(id) { earlier_ms.or(stored_ms) } else { stored_ms.or(earlier_ms) }.unwrap_or(now_ms)
     }
 
-    /// Whether a state that began at `since_ms` has lasted for the time of its kind. If not, this asks for a new look.
+    /// Whether a state that began at `since_ms` has lasted for its kind's threshold. If not, schedules another
+    /// evaluation.
     pub fn is_due(&mut self, kind: ProblemKind, since_ms: i64) -> bool {
         let settled_ms = self.timers.steady_since_ms + self.time_scale.ms(kind.lasts_s().min(SETTLE_S));
         if kind.lasts_s() == 0 {
@@ -222,12 +224,12 @@ impl Evaluation<'_> {
         is_due
     }
 
-    /// Whether a state had lasted for the time of its kind when the API server started.
+    /// Whether a state had lasted for its kind's threshold when the API server started.
     pub fn was_due(&self, kind: ProblemKind, since_ms: i64) -> bool {
         since_ms.saturating_add(self.time_scale.ms(kind.lasts_s())) <= self.timers.steady_since_ms
     }
 
-    /// Whether this time has come. If not, this asks for a new look at that time.
+    /// Whether this time has come. If not, this schedules another evaluation at that time.
     pub fn has_come(&mut self, time: Time) -> bool {
         self.has_come_ms(time.unix_ms())
     }

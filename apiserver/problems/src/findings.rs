@@ -1,5 +1,5 @@
-//! Finds the bad states that the status of one object shows. These rules read no other object and no clock, so the
-//! tracker keeps their results until the object changes.
+//! Extracts *findings*, bad states that may become problems, from the status of a single object. These rules read no
+//! other object and no clock, so the tracker caches their results until the object changes.
 
 use minipod_api_types::{
     CronJob, DaemonSet, Deployment, Job, ReplicaSet, ReplicationController, SharedObject, StatefulSet,
@@ -50,9 +50,9 @@ pub(crate) enum Relation {
     Refusal,
     /// They explain the finding, and so does a lost node.
     Effect,
-    /// The finding is a problem beside theirs.
+    /// The finding is a separate problem.
     Independent,
-    /// The finding never becomes a problem, because a node has that problem. It is only named early.
+    /// The finding never becomes a problem, because a node has that problem. It is only reported early.
     OfNode,
 }
 
@@ -61,7 +61,7 @@ pub(crate) enum Relation {
 pub(crate) struct Finding {
     pub problem: Problem,
     pub since: Option<Time>,
-    /// The start of a wider state, which stands in for a missing `since` at a tracker's first look.
+    /// The start of a broader state, used in place of a missing `since` in a tracker's first evaluation.
     pub likely_since: Option<Time>,
     /// The start of an earlier state that belongs to the same problem, such as the first failed run of a CronJob.
     pub first_since: Option<Time>,
@@ -92,7 +92,7 @@ impl Finding {
     }
 }
 
-/// The pods of a workload that serves, according to its status.
+/// The pod counts of a long-running workload, according to its status.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PodCounts {
     pub wanted: i64,
@@ -180,7 +180,7 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
         (finding.problem.pod, finding.problem.container) = (pod.name, pod.container);
     }
 
-    // This phase can last for weeks, and the pods are no longer those of the failed release.
+    // This phase can last for weeks, and the pods are no longer those of the failed rollout.
     if verdict.phase == ReleasePhase::RolledBack {
         finding.relation = Relation::Independent;
     }
@@ -194,7 +194,7 @@ fn condition(stored: &StoredDocument, name: &str, status: &str) -> Option<(Strin
     (found["status"] == status).then(|| (conditions.message(name).to_owned(), time(&found["lastTransitionTime"])))
 }
 
-/// Only ReplicaSets and their kin have this condition. The other workloads have only events.
+/// Only ReplicaSets and related kinds have this condition. The other workloads have only events.
 fn of_creations(stored: &StoredDocument, subject: &ProblemObject) -> Option<Finding> {
     PodCounts::of(&stored.object).filter(|counts| counts.ready < counts.wanted)?;
     let (why, since) = condition(stored, "ReplicaFailure", "True")?;

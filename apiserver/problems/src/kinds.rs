@@ -1,16 +1,16 @@
-//! The fixed kinds of problems. Receivers of alarms match their names, so a name never changes.
+//! The kinds of problems. Alert receivers match on their names, so a name never changes.
 
 /// How soon somebody should act. The more urgent severity sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
     /// Something does not serve, or data is lost.
     Critical,
-    /// The cluster works, but with less to spare.
+    /// The cluster works, but with less redundancy or headroom.
     Warning,
 }
 
 impl Severity {
-    /// The word in the API, in metrics and in alarms.
+    /// The name in the API, in metrics and in alerts.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -32,7 +32,7 @@ macro_rules! kinds {
             /// All kinds.
             pub const ALL: &[ProblemKind] = &[$(ProblemKind::$kind,)*];
 
-            /// The name in the API, in metrics and in alarms.
+            /// The name in the API, in metrics and in alerts.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self {
@@ -40,7 +40,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// The usual severity. A rule may give a problem the other one.
+            /// The default severity. A rule may override it.
             #[must_use]
             pub fn severity(self) -> Severity {
                 match self {
@@ -56,7 +56,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// Whether a report names a fault of this kind before it is a problem.
+            /// Whether a failure of this kind is reported before it has lasted long enough to be a problem.
             pub(crate) fn is_reported_early(self) -> bool {
                 match self {
                     $(ProblemKind::$kind => stringify!($($early)?) == "early",)*
@@ -66,10 +66,11 @@ macro_rules! kinds {
     };
 }
 
-// Each row has the name, the usual severity, and the seconds for which the state must last. The mark `early`
-// is for `minictl check`. The kinds of pods and rollouts lack it, because healthy ones pass through their states.
+// Each row has the name, the default severity, and the seconds for which the state must last. With the `early` flag,
+// `minictl check` reports the state before that. The kinds of pods and rollouts lack it, because healthy ones pass
+// through their states.
 kinds! {
-    /// A node is silent, or its machine is off.
+    /// A node is unreachable, or its machine is off.
     NodeLost Critical 180;
     /// A node's agent reports that the node cannot run pods.
     NodeNotReady Critical 180;
@@ -81,18 +82,18 @@ kinds! {
     NodeMemoryLow Warning 120;
     /// A node is short of process ids.
     NodeProcessesLow Warning 120;
-    /// No scheduler gives nodes to new pods.
+    /// No scheduler assigns nodes to new pods.
     NoScheduler Critical 180;
-    /// An APIService does not answer.
+    /// An APIService does not respond.
     APIServiceDown Warning 300;
-    /// The deletion of a namespace does not end.
+    /// The deletion of a namespace does not finish.
     NamespaceStuck Warning 3600;
-    /// A target of alarms takes no messages.
+    /// An alert target (`AlarmTarget`) does not accept messages.
     AlarmTargetFailing Warning 300;
 
     /// A container fails again and again.
     PodCrashing Warning 120;
-    /// The kernel has killed a container for its memory.
+    /// A container was OOM-killed.
     PodOutOfMemory Warning 0;
     /// A node cannot get the image of a container.
     PodImageMissing Warning 180;
@@ -102,7 +103,7 @@ kinds! {
     PodNotStarting Warning 600;
     /// A pod runs, and is not ready.
     PodNotReady Warning 600;
-    /// A deleted pod does not end.
+    /// A deleted pod does not terminate.
     PodNotEnding Warning 600;
     /// A pod without a controller has failed.
     PodFailed Warning 60;
@@ -110,28 +111,28 @@ kinds! {
     CannotCreatePods Warning 180;
     /// A workload has no ready pod, and no other kind says why.
     NoReadyPod Critical 600;
-    /// A sleeping workload would get no ready pod.
+    /// A workload that is scaled to zero would get no ready pod on waking.
     CannotWake Critical 120 early;
-    /// The release of a Deployment or of a Sidecar has failed.
+    /// The rollout of a Deployment or of a Sidecar has failed.
     ReleaseFailed Warning 0;
-    /// The release of a Sidecar waits for pods that it may not change.
+    /// The rollout of a Sidecar waits for pods that it may not change.
     ReleaseStuck Warning 1800 early;
     /// A Job, or the last run of a CronJob, has failed.
     JobFailed Warning 0;
 
-    /// The store has no majority, or an API server cannot reach it.
+    /// The datastore has no quorum, or an API server cannot reach it.
     StoreDown Critical 60;
-    /// A member of the store is away, and the others still have a majority.
+    /// A datastore member is unavailable, but the others still have quorum.
     StoreMemberDown Warning 180;
-    /// The store is near its quota, or full.
+    /// The datastore is near its quota, or full.
     StoreNearlyFull Warning 60;
-    /// The scheduled snapshots of the store fail.
+    /// The scheduled snapshots of the datastore fail.
     SnapshotFailed Warning 300;
     /// The clocks of two machines differ.
     ClockOff Warning 300;
-    /// A certificate is near its end, or has ended.
+    /// A certificate is about to expire, or has expired.
     CertificateExpiring Warning 120;
-    /// A site or an API server gets no certificate.
+    /// A gateway host or an API server cannot get a certificate.
     CertificateNotIssued Warning 900;
     /// The last backup of a plan has failed.
     BackupFailed Warning 0 early;
@@ -139,21 +140,21 @@ kinds! {
     BackupOverdue Warning 0 early;
     /// The next backup of a plan cannot work.
     BackupBlocked Warning 300 early;
-    /// A suspended plan has left out backups.
+    /// A suspended plan has skipped backups.
     BackupSuspended Warning 0;
     /// The check of stored backups has found damage.
     BackupDamaged Critical 0;
-    /// The daily care of a destination has failed, or does not run.
+    /// The daily maintenance of a backup destination has failed, or does not run.
     BackupCareFailed Warning 0;
-    /// The data of a claim is gone.
+    /// The data of a PersistentVolumeClaim (PVC) is gone.
     ClaimLost Critical 0;
-    /// A claim has little free space.
+    /// A PVC has little free space.
     ClaimNearlyFull Warning 300;
-    /// The standby copy of a claim is old, or missing.
+    /// A PVC's standby copy (its replica on a second node) is stale or missing.
     ClaimCopyOld Warning 300 early;
-    /// A plan works, and a claim that it covers has no good backup.
+    /// A plan works, and a PVC that it covers has no good backup.
     ClaimNotBackedUp Warning 0;
-    /// A move or a promotion has failed.
+    /// A volume move, or the promotion of a standby copy, has failed.
     MoveFailed Warning 0;
     /// A move waits, and copies nothing.
     MoveStuck Warning 600 early;
@@ -163,7 +164,7 @@ kinds! {
     RestoreFailed Warning 0;
     /// A restore waits, and copies nothing.
     RestoreStuck Warning 600 early;
-    /// After a restore, a claim lacks its data or its newest data.
+    /// After a restore, a PVC lacks its data or its newest data.
     RestoreIncomplete Warning 0 early;
     /// No node has a loaded image any more.
     ImageLost Critical 120 early;
@@ -178,21 +179,21 @@ impl ProblemKind {
         ProblemKind::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 
-    /// The kind into which a state of this kind can turn while its object stays out of order.
+    /// The kind into which a state of this kind can turn while its object stays broken.
     pub(crate) fn counterpart(self) -> Option<ProblemKind> {
         use ProblemKind::{BackupFailed, BackupOverdue, NodeLost, NodeNotReady};
         let pairs = [(NodeLost, NodeNotReady), (BackupOverdue, BackupFailed)];
         pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).find_map(|(a, b)| (a == self).then_some(b))
     }
 
-    /// Whether a pause of the API server can make a state of this kind seem old, or begins its facts anew.
+    /// Whether API server downtime can make a state of this kind seem old, or resets its inputs.
     pub(crate) fn may_come_from_restart(self) -> bool {
         use ProblemKind::{BackupBlocked, CertificateExpiring, ClaimNearlyFull, JobFailed, NoScheduler};
         self == NoScheduler
             || (self > JobFailed && !matches!(self, BackupBlocked | CertificateExpiring | ClaimNearlyFull))
     }
 
-    /// The seconds for which a state must be gone before its problem has ended.
+    /// The seconds for which a state must be gone before its problem is resolved.
     #[must_use]
     pub fn lingers_s(self) -> i64 {
         match self {
@@ -203,7 +204,7 @@ impl ProblemKind {
     }
 }
 
-/// Scales all times for which the rules wait. Tests of whole clusters shorten them.
+/// Scales all of the rules' time thresholds. End-to-end tests shorten them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeScale {
     divisor: u32,
@@ -219,7 +220,7 @@ impl TimeScale {
         TimeScale { divisor: divisor.max(1) }
     }
 
-    /// The milliseconds that stand for a usual time of `seconds`.
+    /// Scales a default threshold of `seconds`, and returns it in milliseconds.
     pub(crate) fn ms(self, seconds: i64) -> i64 {
         seconds.saturating_mul(1_000) / i64::from(self.divisor)
     }

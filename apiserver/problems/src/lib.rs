@@ -1,20 +1,22 @@
-//! Decides which problems a cluster has. A *problem* is a bad state that has lasted for some time, with its cause and
-//! the command that helps. `docs/reference/problems.md` lists the kinds, and `docs/design/problems.md` has the reasons.
+//! Detects a cluster's problems, for `minictl problems` and alerts. A *problem* is a bad state that has lasted for some
+//! time, with its cause and a suggested command. `docs/reference/problems.md` lists the kinds, and
+//! `docs/design/problems.md` has the rationale.
 //!
-//! The crate performs no I/O. The API server tells a [`ProblemTracker`] about changed objects, and asks for the list.
+//! The crate does no I/O. The API server notifies a [`ProblemTracker`] of changed objects, and has it evaluate the
+//! rules.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `kinds.rs` | lists the kinds, with their severities and times |
-//! | `problem.rs` | has a problem and its identity |
-//! | `look.rs` | gives the rules their input, and decides which findings have lasted long enough |
-//! | `tracker.rs` | remembers the suspect objects and the listed problems between two looks |
-//! | `pods` | reduces a pod to its symptoms, and puts them into words |
-//! | `findings.rs` | reads the status of a workload, a Sidecar or another object |
+//! | `kinds.rs` | the problem kinds, with their severities and time thresholds |
+//! | `problem.rs` | a problem and its identity |
+//! | `evaluation.rs` | gives the rules their input, and decides which bad states have lasted long enough |
+//! | `tracker.rs` | remembers suspect objects and listed problems between evaluations |
+//! | `pods` | reduces a pod to its symptoms, and describes them |
+//! | `findings.rs` | extracts bad states from the status of a workload, a Sidecar or another object |
 //! | `warnings.rs` | remembers the events that explain a state |
-//! | `cases` | makes problems of the symptoms and findings of a workload |
-//! | `nodes.rs` | has the rules for nodes, their network and the scheduler |
-//! | `data` | has the rules for claims, backups, certificates, images, clocks and the store |
+//! | `cases` | turns a workload's symptoms and findings into problems |
+//! | `nodes.rs` | the rules for nodes, the pod network and the scheduler |
+//! | `data` | the rules for volumes, backups, certificates, images, clocks and the datastore |
 #![forbid(unsafe_code)]
 
 mod cases;

@@ -1,5 +1,4 @@
-//! The problems of nodes, of the network between them, and of the scheduler. Each stands for all pods that suffer from
-//! it.
+//! Problem rules for nodes, the pod network and the scheduler. Each such problem covers all the pods that it affects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,22 +23,22 @@ const PRESSURES: [(&str, ProblemKind, &str); 3] = [
     ("MemoryPressure", ProblemKind::NodeMemoryLow, "memory"),
     ("PIDPressure", ProblemKind::NodeProcessesLow, "process ids"),
 ];
-/// A cause names at most so many workloads or nodes.
+/// A cause lists at most this many workloads or nodes.
 const MAX_NAMED: usize = 3;
-/// The agents probe a node that has come back within this time. Tests cannot shorten that pause, so [`crate::Patience`]
-/// does not scale it.
+/// The agents probe a node that has come back within this time. Tests cannot shorten that interval, so
+/// [`crate::Patience`] does not scale it.
 const PROBED_WITHIN_MS: i64 = 45_000;
 
-/// The pods that suffer from one problem of the cluster.
+/// The pods affected by one cluster-level problem.
 #[derive(Default)]
 pub(crate) struct Impact {
-    /// Their numbers by namespace.
+    /// The pod counts by namespace.
     pods: BTreeMap<String, u32>,
     workloads: BTreeSet<ProblemObject>,
 }
 
 impl Impact {
-    /// Counts a pod of this workload. A stopped workload has no pod, and counts as one.
+    /// Counts a pod of this workload. A workload that is scaled to zero has no pod, and counts as one.
     pub fn add(&mut self, workload: &ProblemObject) {
         *self.pods.entry(workload.namespace.clone()).or_default() += 1;
         if !self.workloads.contains(workload) {
@@ -47,7 +46,7 @@ impl Impact {
         }
     }
 
-    /// A problem whose cause goes on with the pods and claims that wait, and the workloads that are down.
+    /// A problem whose cause also lists the pods and PVCs that wait, and the workloads that are down.
     fn problem(&self, id: ProblemId, cause: &str, claims: usize, view: &dyn ClusterView) -> Problem {
         let pods: u32 = self.pods.values().sum();
         let counts = [(pods as usize, "pod"), (claims, "claim")].into_iter().filter(|(count, _)| *count > 0);
@@ -82,7 +81,7 @@ fn condition_if_true<'a>(node: &'a Node, name: &str) -> Option<&'a NodeCondition
     node.condition(name).filter(|condition| condition.status == "True")
 }
 
-/// Whether a node gets no new pods because of a fault.
+/// Whether a node gets no new pods because of a failure.
 fn is_out_of_service(node: &Node) -> bool {
     !node.is_ready() || PRESSURES.iter().any(|(name, ..)| condition_if_true(node, name).is_some())
 }
@@ -96,12 +95,12 @@ fn is_out_of_contact(node: &Node) -> bool {
     !node.is_ready() && (is_absent(node) || node_loss::is_shut_down(node))
 }
 
-/// Whether a node is silent or off. Its problem then stands for its claims too.
+/// Whether a node is unreachable or off. Its problem then covers its PVCs too.
 pub(crate) fn is_lost(view: &dyn ClusterView, name: &str) -> bool {
     view.get(Kind::Node, name).is_some_and(|stored| stored.as_node().is_some_and(is_out_of_contact))
 }
 
-/// The suspect nodes during one look, and the pods that suffer from them.
+/// The nodes that may have a problem during one evaluation, and the pods that they affect.
 pub(crate) struct SuspectNodes<'a> {
     view: &'a dyn ClusterView,
     nodes: BTreeMap<&'a str, (SharedObject, Impact)>,
@@ -131,17 +130,17 @@ impl<'a> SuspectNodes<'a> {
         }
     }
 
-    /// Whether a node gets no new pods because of a fault.
+    /// Whether a node gets no new pods because of a failure.
     pub fn is_out_of_service(&self, name: &str) -> bool {
         self.nodes.get(name).and_then(|(stored, _)| stored.as_node()).is_some_and(is_out_of_service)
     }
 
-    /// Whether any node gets no new pods because of a fault.
+    /// Whether any node gets no new pods because of a failure.
     pub fn has_out_of_service(&self) -> bool {
         self.nodes.keys().any(|name| self.is_out_of_service(name))
     }
 
-    /// A closed node that the pod's selectors allow, if they allow no open node.
+    /// An out-of-service node that matches the pod's selectors, if no working node does.
     pub fn only_choice(&self, pod: &Pod) -> Option<String> {
         let allows = |node: &&Node| scheduling::node_matches(pod.spec(), &node.meta().labels, node.name());
         let suspects = self.nodes.values().filter_map(|(stored, _)| stored.as_node());
@@ -198,7 +197,7 @@ impl<'a> SuspectNodes<'a> {
         cut.retain(|(_, condition)| !is_alone && !names_only(&condition.message, &words));
         let object = ProblemObject::of_cluster("Network", "");
 
-        // The node that misses the most other nodes has the longest message.
+        // The node with the most unreachable peers has the longest message.
         let Some((worst, condition)) = cut.iter().max_by_key(|(_, condition)| condition.message.len()) else {
             return evaluation.hide(ProblemId { object, kind: ProblemKind::PodNetworkBroken });
         };
@@ -220,8 +219,8 @@ fn is_unavailable(node: &Node, evaluation: &mut Evaluation) -> bool {
     since_ms.is_some_and(|since_ms| !evaluation.has_come_ms(since_ms + PROBED_WITHIN_MS))
 }
 
-/// Whether all nodes that an agent misses are among `words`. Its message has `from COUNT nodes: `, and then `NAME:` or
-/// the address of each.
+/// Whether all nodes that an agent cannot reach are among `words`. Its message has `from COUNT nodes: `, and then
+/// `NAME:` or the address of each.
 fn names_only(message: &str, words: &BTreeSet<String>) -> bool {
     let Some((head, list)) = message.split_once(" nodes: ") else { return false };
     let named = list.split([' ', ',', ';']).filter(|word| words.contains(*word)).count();
@@ -243,7 +242,8 @@ fn report_pressures(node: &Node, impact: &Impact, evaluation: &mut Evaluation) {
     }
 }
 
-/// The mark of a silent node names the `--node-grace`, which a reader would take for the length of the outage.
+/// Removes the `--node-grace` from an unreachable node's message, because a reader would mistake it for the length of
+/// the outage.
 fn without_grace(message: &str) -> String {
     let parts = message.split_once(" for more than ").and_then(|(head, rest)| Some((head, rest.split_once(" s")?.1)));
     parts.map_or_else(|| message.to_owned(), |(head, tail)| format!("{head}{tail}"))
@@ -262,7 +262,7 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
         None => (ProblemKind::NodeNotReady, format!("the node cannot run pods: {message}"), changed),
     };
 
-    // Nobody can tell whether the node's other problems have ended.
+    // Nobody can tell whether the node's other problems are resolved.
     PRESSURES.iter().for_each(|(_, other, _)| evaluation.hide(id_of(node, *other)));
 
     // An administrator has drained this node for maintenance. DaemonSets stay on such a node.
@@ -278,7 +278,7 @@ fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut 
     evaluation.report(since, impact.problem(id_of(node, kind), &cause, claims, evaluation.view));
 }
 
-/// Reports the scheduler if it is not connected, or if it has not looked at the pods of `toll` since `since_ms`.
+/// Reports the scheduler if it is not connected, or if it has not processed the pods in `impact` since `since_ms`.
 pub(crate) fn report_scheduler(impact: &Impact, since_ms: Option<i64>, evaluation: &mut Evaluation) {
     // A cluster without nodes may serve only the API.
     let is_absent = evaluation.facts.has_scheduler == Some(false) && !evaluation.view.list(Kind::Node, "").is_empty();
@@ -289,7 +289,7 @@ pub(crate) fn report_scheduler(impact: &Impact, since_ms: Option<i64>, evaluatio
     };
 
     let id = ProblemId { object: ProblemObject::of_cluster("Scheduler", ""), kind: ProblemKind::NoScheduler };
-    // A scheduler that works has a young pod to look at in many moments.
+    // Even a healthy scheduler often has a new pod that it has not processed yet.
     if !is_absent && since_ms.is_some_and(|since_ms| !evaluation.is_due(id.kind, since_ms)) {
         return evaluation.mark_uncertain(id);
     }

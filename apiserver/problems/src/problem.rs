@@ -1,4 +1,4 @@
-//! A problem, its object and its identity.
+//! A *problem* (a lasting bad state, with its cause and a suggested command), the object that has it, and its identity.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -11,7 +11,7 @@ use minipod_proto::{
 
 use crate::{ProblemKind, Severity};
 
-/// The longest cause, in characters. A message for a phone has room for several such causes.
+/// The maximum length of a cause, in characters. Several fit into a phone notification.
 const MAX_CAUSE_CHARS: usize = 400;
 
 /// The thing that has a problem.
@@ -38,7 +38,7 @@ impl ProblemObject {
         ProblemObject { kind: kind.to_owned(), namespace: String::new(), name: name.to_owned() }
     }
 
-    /// The controller of an object. Users write owner references, so one with an impossible kind or name is none.
+    /// The controller of an object. Users write owner references, so one with an impossible kind or name is ignored.
     pub(crate) fn controller_of(meta: &ObjectMeta) -> Option<ProblemObject> {
         let owner = meta.controller()?;
         let is_kind =
@@ -79,7 +79,7 @@ impl fmt::Display for ProblemObject {
     }
 }
 
-/// Stays the same while the same trouble lasts, and is equal on all API servers. Its text is
+/// Stays the same while the same failure lasts, and is equal on all API servers. Its string form is
 /// `KIND/OBJECT_KIND/NAMESPACE/NAME`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProblemId {
@@ -90,7 +90,7 @@ pub struct ProblemId {
 }
 
 impl ProblemId {
-    /// Reads the text of an identity. `None` for another text, such as one with a kind of a later release.
+    /// Parses the string form. Returns `None` for anything else, such as a kind from a later version.
     #[must_use]
     pub fn parse(text: &str) -> Option<ProblemId> {
         let mut parts = text.splitn(4, '/').map(str::to_owned);
@@ -116,15 +116,15 @@ pub struct Problem {
     pub id: ProblemId,
     /// It can change while the problem lasts.
     pub severity: Severity,
-    /// The start of the bad state. It never lies in the future.
+    /// The start of the bad state. It is never in the future.
     pub since: Time,
     /// One sentence on one line, in lower case and without a full stop. It has no output of a container.
     pub cause: String,
-    /// The command that helps, quoted for a shell.
+    /// The suggested command, quoted for a shell.
     pub command: String,
-    /// The number of pods or other objects that the problem stands for.
+    /// The number of pods or other objects that the problem covers.
     pub count: u32,
-    /// For a problem of the whole cluster, the number of pods that suffer from it in each namespace.
+    /// For a cluster-level problem, the number of affected pods in each namespace.
     pub affected_pods: BTreeMap<String, u32>,
     /// The pod whose log may show the cause, or empty.
     pub pod: String,
@@ -133,7 +133,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// A problem with the kind's usual severity, for [`Look::report`](crate::look::Look::report), which sets `since`.
+    /// A problem with the kind's default severity. `Evaluation::report` sets `since`.
     pub(crate) fn new(kind: ProblemKind, object: ProblemObject, cause: &str, command: String) -> Problem {
         Problem {
             id: ProblemId { object, kind },
@@ -170,7 +170,7 @@ impl Problem {
     }
 }
 
-/// A command line of `minictl`, with `-n` unless the namespace is empty. A shell takes each word as it is.
+/// A command line of `minictl`, with `-n` unless the namespace is empty. Each word is quoted for a shell.
 pub(crate) fn minictl(words: &[&str], namespace: &str) -> String {
     let flag = ["-n", namespace].into_iter().filter(|_| !namespace.is_empty());
     let words: Vec<_> = ["minictl"].into_iter().chain(words.iter().copied()).chain(flag).map(shell_quote).collect();
@@ -182,7 +182,7 @@ pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// The refusal of a quota has the words of Kubernetes first, and then the same in plain words. Only those stay.
+/// A quota error has Kubernetes' wording first, and then the same in plain words. Keeps only the latter.
 fn without_repetition(text: &str) -> String {
     let shortened = ["exceeded quota: ", "failed quota: "].into_iter().find_map(|start| {
         let (head, rest) = text.split_once(start)?;

@@ -1,4 +1,5 @@
-//! Keeps the list of problems up to date. A look reads only the objects that may have a problem.
+//! Keeps the list of problems (lasting bad states) up to date. An evaluation reads only the *suspects*: the objects
+//! that may have a problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,20 +22,22 @@ use crate::{
 /// A new tracker needs at most this time to see the failures or the wait that the previous one has seen.
 const WARM_UP_S: i64 = 900;
 
-/// The result of one look.
+/// The result of one evaluation.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ProblemReport {
     /// The critical problems come first, and within a severity the oldest.
     pub problems: Vec<Problem>,
-    /// The faults of some kinds that are no problems yet, for objects without a problem. Their `since` is not set.
+    /// Early reports: failures of certain kinds that are too recent to be problems, for objects without a problem.
+    /// Their `since` is not set.
     pub young: Vec<Problem>,
-    /// The states that have not lasted long enough, have only just gone, or that another problem hides. If such a
-    /// state was a problem before, perhaps at another API server, then that problem has not ended. The list is sorted.
+    /// The states that have not lasted long enough, have only just gone, or that another problem hides. If such a state
+    /// was a problem before, perhaps at another API server, then that problem is not resolved. The list is sorted.
     pub undecided: Vec<ProblemId>,
-    /// The undecided states that were there at the tracker's first look, and whose start no object has. They may have
-    /// lasted for weeks.
+    /// The undecided states that were there at the tracker's first evaluation, and whose start no object records. They
+    /// may have lasted for weeks.
     pub unproven: Vec<ProblemId>,
-    /// False for some minutes after the start of the API server or a jump of its clock. Stored states may be old then.
+    /// False for some minutes after the start of the API server or a jump of its clock. Stored states may be stale
+    /// then.
     pub is_settled: bool,
     /// Whether the list lacks a state only because it is not settled.
     pub holds_back: bool,
@@ -77,7 +80,7 @@ impl ProblemTracker {
         matches!(kind, Kind::Pod | Kind::Node | Kind::Event) || findings::KINDS.contains(&kind)
     }
 
-    /// Whether a change of an object of this kind calls for a new look.
+    /// Whether a change of an object of this kind calls for a new evaluation.
     #[must_use]
     pub fn follows(kind: Kind) -> bool {
         ProblemTracker::notes(kind) || kind == Kind::PersistentVolumeClaim || data::follows(kind)

@@ -8,13 +8,13 @@ use minipod_proto::{Resource, v1::Event};
 
 use crate::ProblemObject;
 
-/// The reason of a controller whose creation the API server has refused.
+/// The event reason when the API server rejects a controller's creation.
 const REFUSED: &str = "FailedCreate";
-/// The reasons of a node that cannot start or end a pod.
+/// The event reasons when a node cannot start or stop a pod.
 const OF_NODES: [&str; 6] =
     ["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox", "FailedSync", "FailedKillPod", "FailedUnmount"];
 /// A controller repeats a refused creation every 20 s, and a burst may push some of its events out. Tests cannot
-/// shorten that pause, so [`crate::Patience`] does not scale this time.
+/// shorten that interval, so [`crate::Patience`] does not scale this time.
 const RECENT_MS: i64 = 120_000;
 
 /// The newest warning about an object.
@@ -50,7 +50,7 @@ impl Warnings {
         let key = (event.namespace().to_owned(), involved.uid.clone());
         let last_ms = minipod_columns::last_seen(event).map_or(0, |time| time.unix_ms());
 
-        // The API server counts equal events in one object for an hour, also across pauses.
+        // The API server aggregates equal events into one object for an hour, even across gaps.
         let since_ms = match self.0.get(&key) {
             Some(earlier) if earlier.last_ms > last_ms => return,
             Some(earlier) if last_ms <= earlier.end_ms() => earlier.since_ms,
@@ -65,7 +65,7 @@ impl Warnings {
     }
 
     /// A warning stays while it can be counted again. That of a suspect pod outlives its event, because a node repeats
-    /// it ever more seldom.
+    /// it less and less often.
     pub fn forget_old(&mut self, timers: Timers, is_suspect: impl Fn(&ProblemObject) -> bool) {
         const KEPT_MS: i64 = 3_600_000;
         self.0.retain(|_, warning| match warning.is_refusal {

@@ -1,4 +1,5 @@
-//! Chooses the problems of a case. One trouble gives one problem, which names the root cause.
+//! Chooses which problems to report for a *case*: the pod symptoms and status findings of one workload. One underlying
+//! failure produces one problem, which names the root cause.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use crate::{
     warnings::Warnings,
 };
 
-/// The kinds that symptoms can become. A pod counts for the first one that it is due for.
+/// The problem kinds that pod symptoms can become. A pod counts towards the first one whose threshold it has reached.
 const OF_PODS: [ProblemKind; 8] = [
     ProblemKind::PodOutOfMemory,
     ProblemKind::PodCrashing,
@@ -50,7 +51,7 @@ pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, 
     case.findings.iter().for_each(|finding| evaluation.report_early(&finding.problem));
     let chosen = choose(subject, case, evaluation);
     for candidate in &chosen {
-        // The pods that a lost node has held up need a moment after its return.
+        // Pods that a lost node blocked need a moment to recover after it returns.
         let is_cause = matches!(candidate, Candidate::Found(finding) if finding.relation == Relation::Cause);
         if !is_cause && evaluation.may_recover(&id_of(subject, candidate.kind())) {
             continue;
@@ -87,7 +88,8 @@ fn choose<'a>(subject: &ProblemObject, case: &'a Case, evaluation: &mut Evaluati
     let effects = if case.is_explained { Vec::new() } else { lasting(Relation::Effect) };
     let of_pods = due_pods(subject, case, evaluation);
 
-    // An effect that has begun first stays, so that its trouble sends no second alarm. Its cause names the pod's state.
+    // An effect that was reported first stays, so that the same failure sends no second alert. Its cause describes the
+    // pod's state.
     let begun = effects.iter().copied().find(|effect| refusal.is_none() && evaluation.has_begun(&effect.problem.id));
     if let Some(explaining) = cause.or(begun) {
         of_pods.iter().for_each(|hidden| evaluation.hide(id_of(subject, hidden.kind())));
@@ -125,7 +127,7 @@ pub(super) fn is_due(found: PodSymptom, has_begun: bool, evaluation: &mut Evalua
                 evaluation.has_come_ms(end_ms);
             }
             let is_loop = streak.is_loop(found.earliest_ms, evaluation.time_scale);
-            // Only failures make a loop longer, so a pause of the API server cannot make it seem old.
+            // Only failures extend a crash loop, so API server downtime cannot make it seem old.
             let is_old = evaluation.was_due(ProblemKind::PodCrashing, streak.since_ms.max(found.earliest_ms));
             let began_ms = evaluation.timers.now_ms - evaluation.time_scale.ms(ProblemKind::PodCrashing.lasts_s());
             has_begun
@@ -155,8 +157,8 @@ fn has_lasted(finding: &Finding, evaluation: &mut Evaluation) -> bool {
     evaluation.has_begun(id) || evaluation.is_due(id.kind, evaluation.since_ms(id, finding.since))
 }
 
-/// Whether a workload without a ready pod has one that is still within its time. Younger pods do not count, or a
-/// workload whose pods are evicted again and again would never have a problem.
+/// Whether a workload without a ready pod has one that is still within its startup allowance. Newer pods do not count,
+/// or a workload whose pods are evicted again and again would never have a problem.
 fn may_start(finding: &Finding, case: &Case, evaluation: &Evaluation) -> bool {
     let id = &finding.problem.id;
     let oldest_ms =
@@ -167,7 +169,7 @@ fn may_start(finding: &Finding, case: &Case, evaluation: &Evaluation) -> bool {
     id.kind == ProblemKind::NoReadyPod && !evaluation.has_begun(id) && case.symptoms.iter().any(starts)
 }
 
-/// Notes the states that may become a problem, and keeps those problems from ending whose end is not certain.
+/// Records the states that may become problems, and keeps problems open whose resolution is uncertain.
 fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, evaluation: &mut Evaluation) {
     for finding in
         case.findings.iter().filter(|finding| !matches!(finding.relation, Relation::Independent | Relation::OfNode))
@@ -187,7 +189,7 @@ fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, evaluati
 
     for kind in OF_PODS {
         let id = id_of(subject, kind);
-        // A pod that has replaced a troubled one may need long until it shows the same trouble.
+        // A pod that replaced a failing one may take a long time to show the same failure.
         let replaced_until_ms = evaluation.lingers_until_ms(&id);
         let is_open = |found: &PodSymptom| {
             matches!(found.symptom, Symptom::Waits(wait) if wait.kind.is_some())
@@ -219,7 +221,7 @@ fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, evaluation: &
     };
 
     let mut problem = Problem::new(id.kind, id.object.clone(), "its pod has just gone", id.object.command("why"));
-    // The symptoms of one pod follow each other.
+    // The symptoms of one pod are adjacent.
     let pods: Vec<&PodSymptom> = due.chunk_by(|left, right| left.key == right.key).map(|of_pod| &of_pod[0]).collect();
     problem.count = pods.len() as u32;
     let shown = due.iter().find_map(|found| Some((found, read_pod(found, warnings, evaluation)?)));
@@ -244,7 +246,7 @@ fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, evaluation: &
     (due.iter().map(since_ms).min().map(Time::from_unix_ms), problem)
 }
 
-/// Adds what the newest troubled pod shows, if the finding itself says only that pods have failed or are missing.
+/// Adds what the newest failing pod shows, if the finding itself says only that pods have failed or are missing.
 fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, evaluation: &Evaluation) -> Problem {
     let mut problem = finding.problem.clone();
     let is_of_job = problem.id.kind == ProblemKind::JobFailed;

@@ -1,5 +1,5 @@
-//! Collects the symptoms and findings of each workload into a *case*, and sets aside those that a node, a claim or the
-//! scheduler explains. `choice.rs` makes problems of the rest.
+//! Groups each workload's pod symptoms and status findings into a *case*, and sets aside those that a node, a
+//! PersistentVolumeClaim (PVC) or the scheduler explains. `choice.rs` turns the rest into problems.
 
 mod choice;
 
@@ -21,7 +21,7 @@ use crate::{
     tracker::Suspects,
 };
 
-/// A look reads at most so many waiting pods of one workload. The others count as the last one does.
+/// An evaluation reads at most this many waiting pods per workload. The others are treated like the last one read.
 const MAX_READ_PODS: usize = 16;
 
 /// A pod that cannot start until somebody acts is a problem after this time.
@@ -33,17 +33,17 @@ struct PodSymptom<'a> {
     key: &'a str,
     pod: &'a SuspectPod,
     symptom: Symptom<'a>,
-    /// The pod has had no chance before its node was ready.
+    /// When the pod's node became ready. Earlier time does not count against the pod.
     earliest_ms: i64,
     /// Whether the pod cannot start until somebody acts.
     is_blocked: bool,
 }
 
-/// All that is known about the troubles of one workload, Sidecar or other object.
+/// All that is known about the failures of one workload, Sidecar or other object.
 #[derive(Default)]
 struct Case<'a> {
     symptoms: Vec<PodSymptom<'a>>,
-    /// The symptoms that belong to the problem of a node, a claim or the scheduler.
+    /// The symptoms that belong to the problem of a node, a PVC or the scheduler.
     attributed_elsewhere: Vec<Symptom<'a>>,
     findings: Vec<Finding>,
     /// A node that is not ready, and has a pod of the workload.
@@ -137,7 +137,7 @@ fn top_of(owner: &ProblemObject, view: &dyn ClusterView) -> ProblemObject {
     stored.and_then(|stored| owner.parent(stored.meta())).unwrap_or_else(|| owner.clone())
 }
 
-/// The findings of the workloads that lack pods, and whose controller was refused a moment ago.
+/// The findings of the workloads that lack pods, and whose pod creations were recently rejected.
 fn refusals(suspects: &Suspects, evaluation: &mut Evaluation) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (uid, warning) in suspects.warnings.refusals() {
@@ -153,7 +153,7 @@ fn refusals(suspects: &Suspects, evaluation: &mut Evaluation) -> Vec<Finding> {
 }
 
 fn lacks_pods(workload: &SharedObject) -> bool {
-    // A quota is a usual way to limit a large Job, which goes on all the same.
+    // A quota is a common way to throttle a large Job, which still makes progress.
     if let Some(job) = workload.content::<Job>() {
         return job.status.active == 0 && !job.spec.suspend() && jobs::outcome(&job.status).is_none();
     }
@@ -194,7 +194,8 @@ impl<'a> Case<'a> {
         self.is_explained = true;
     }
 
-    /// Dates the findings that have no stored start. Later looks need no guess, because they see a finding begin.
+    /// Estimates the start of findings that have no stored one. Later evaluations need no estimate, because they see a
+    /// finding appear.
     fn guess_starts(&mut self, subject: &ProblemObject, evaluation: &Evaluation) {
         let waits = self.symptoms.iter().filter_map(|found| match found.symptom {
             Symptom::Waits(wait) if !wait.has_failed => Some((wait.since_ms, found.earliest_ms)),
@@ -202,7 +203,7 @@ impl<'a> Case<'a> {
         });
         let (waits_since_ms, nodes_ready_ms): (Vec<i64>, Vec<i64>) = waits.unzip();
 
-        // A workload whose machines were off for the night gets its whole time again.
+        // A workload whose machines were off overnight gets its full grace period again.
         let started_ms = if evaluation.facts.is_mere_restart { i64::MIN } else { evaluation.timers.steady_since_ms };
         let earliest_ms = nodes_ready_ms.into_iter().fold(started_ms, i64::max);
         for finding in self.findings.iter_mut().filter(|finding| finding.since.is_none()) {
@@ -253,14 +254,14 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Sets aside the pods that wait only because of a node or a lost claim.
+    /// Sets aside the pods that wait only because of a node or a lost PVC.
     fn attribute_waits(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, evaluation: &mut Evaluation) {
         let mut read = 0;
         let mut obstacle = None;
         let has_out_of_service_node = nodes.has_out_of_service();
         for waiting in std::mem::take(&mut self.symptoms) {
             let kinds = [ProblemKind::PodUnschedulable, ProblemKind::PodNotStarting];
-            // The first message about a node must name the pods that wait for it, however young they are.
+            // The first alert about a node must list the pods that wait for it, however new they are.
             let may_need_node = has_out_of_service_node && waiting.symptom.fits(ProblemKind::PodUnschedulable);
             let may_have_obstacle = kinds.iter().any(|kind| waiting.symptom.fits(*kind));
             if !(may_need_node || (may_have_obstacle && choice::is_due(waiting, false, evaluation))) {
@@ -284,7 +285,8 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// A stopped workload has no pod on the lost node that has its data.
+    /// Attributes a scaled-to-zero workload's inability to wake to the lost node that has its data, although it has no
+    /// pod there.
     fn attribute_wake(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, view: &dyn ClusterView) {
         let cannot_wake = self.findings.iter().any(|finding| finding.problem.id.kind == ProblemKind::CannotWake);
         if cannot_wake
@@ -316,7 +318,7 @@ impl<'a> Case<'a> {
             }
         }
 
-        // The pod replaces one of an unready node, and the other nodes have no room for it.
+        // The pod replaces one of an unready node, and the other nodes have no capacity for it.
         let replaced =
             self.unready_node.filter(|node| subject.kind != Kind::DaemonSet.name() && nodes.is_out_of_service(node));
         needs_node.then(|| nodes.only_choice(pod).or(replaced.map(str::to_owned)))?.map(Obstacle::Node)

@@ -1,4 +1,4 @@
-//! Certificates near their end. One that the cluster renews counts only after its renewal should have happened.
+//! Problem rules for expiring certificates. One that the cluster renews is reported only once its renewal is overdue.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ use crate::{
     Problem, ProblemId, ProblemKind, ProblemObject, Severity, evaluation::Evaluation, nodes::is_lost, problem::minictl,
 };
 
-/// The notice for a certificate that a user renews. Tools such as cert-manager renew after two thirds of its life, so
-/// the notice is never longer than a quarter of the life.
+/// The advance notice for a certificate that a user renews. Tools such as cert-manager renew after two thirds of its
+/// lifetime, so the notice is never longer than a quarter of the lifetime.
 const USERS_NOTICE_S: i64 = 14 * DAY_S;
 /// A new CA needs a new cluster.
 const CA_NOTICE_S: i64 = 90 * DAY_S;
 
 pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
     let facts = &evaluation.facts.data;
-    // An Ingress can have several hosts. The worst and oldest state stands for all of them.
+    // An Ingress can have several hosts. The worst and oldest state represents all of them.
     let mut found: BTreeMap<ProblemId, Vec<(Time, Problem)>> = BTreeMap::new();
     for certificate in &facts.certificates {
         if let Some((since, problem)) = evaluate(evaluation, certificate) {
@@ -52,7 +52,8 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
         let object = ProblemObject::of(Kind::Node, node.meta());
         let command = "journalctl -u minipod-nodeagent".to_owned();
 
-        // An agent with a wrong clock misjudges its login. An agent reports a login of 30 days when 7.5 days are left.
+        // An agent with a wrong clock misjudges the expiry of its client certificate. Agents report a 30-day
+        // certificate when 7.5 days are left.
         let is_part_of_other = warnings.clock.is_some() || is_lost(evaluation.view, node.name());
         let since = end.plus_seconds(-15 * DAY_S / 2);
         report_unless(
@@ -94,13 +95,13 @@ fn evaluate(evaluation: &mut Evaluation, certificate: &CertificateFacts) -> Opti
     Some((since, Problem { severity, ..Problem::new(ProblemKind::CertificateExpiring, object, &cause, command) }))
 }
 
-/// The seconds before its end from which a certificate is a problem.
+/// How many seconds before its expiry a certificate becomes a problem.
 fn notice_s(certificate: &CertificateFacts, life: CertificateValidity) -> i64 {
     let lifetime_s = life.end_s.saturating_sub(life.start_s);
     match certificate.role {
-        // The renewal begins with a third of the life left, so a short outage of the CA is no problem.
+        // The renewal begins with a third of the lifetime left, so a short outage of the CA is no problem.
         CertificateRole::OfSite { .. } if certificate.failure.is_some() => lifetime_s / 4,
-        // A CA may advise a renewal as late as a tenth of the life before the end.
+        // A CA may advise a renewal as late as a tenth of the lifetime before expiry.
         CertificateRole::OfSite { .. } => lifetime_s / 12,
         CertificateRole::ClusterCa => CA_NOTICE_S.min(lifetime_s / 4),
         CertificateRole::Member(_) | CertificateRole::OfUser(_) => USERS_NOTICE_S.min(lifetime_s / 4),

@@ -1,4 +1,5 @@
-//! Claims that have no data, or whose backups or standby copy protect less than their owner has asked for.
+//! Problem rules for PersistentVolumeClaims (PVCs) that have lost their data, or whose backups or standby copy (a
+//! replica on a second node) give less protection than their owner requested.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +17,13 @@ use super::{
 };
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::is_lost, problem::minictl};
 
-/// A claim gets its automatic promotion within this time, or the VolumeRestore that it was created for.
+/// Within this time, a PVC's standby copy is promoted automatically, or the VolumeRestore that it was created for
+/// arrives.
 const START_S: i64 = 600;
 
-/// The objects that protect or change claims.
+/// The objects that protect or change PVCs.
 pub(super) struct Protection<'a> {
-    /// By namespace. Those of the cluster have the empty one.
+    /// Backup plans by namespace. Cluster-wide plans use the empty namespace.
     plans: BTreeMap<&'a str, Vec<&'a BackupPlan>>,
     /// The namespaces that have damaged backups.
     damaged: BTreeSet<String>,
@@ -69,7 +71,7 @@ fn problem(kind: ProblemKind, claim: &Claim, cause: &str) -> Problem {
     Problem::new(kind, object, cause, command)
 }
 
-/// The end of a cause and the command, for a claim without data that has backups.
+/// The suffix for the cause, and the suggested command, for a PVC that has lost its data but has backups.
 fn restore_hint(claim: &Claim, data: &DataRecord, plans: &[&BackupPlan]) -> Option<(String, String)> {
     let used = data.backup.as_ref().map(|backup| &backup.destination);
     let destination = used.or_else(|| Some(&plans.first()?.spec.destination))?;
@@ -152,7 +154,7 @@ fn find_missing_backup(
         })
     };
     let cause = match plans.iter().find(has_passed) {
-        // Without a plan, no later backup would end the problem.
+        // Without a backup plan, no later backup would resolve the problem.
         _ if plans.is_empty() => return,
         _ if !data.backup_problem.is_empty() => format!("the claim's backup has a problem: {}", data.backup_problem),
         Some(plan) => {

@@ -1,5 +1,5 @@
-//! Clocks that differ. Nobody can tell which of two clocks is right, and one wrong clock differs from many others. So
-//! all differences are one problem.
+//! The problem rule for clock skew. Nobody can tell which of two clocks is right, and one wrong clock differs from many
+//! others. So all differences are one problem.
 
 use minipod_columns::age;
 use minipod_proto::{
@@ -9,7 +9,7 @@ use minipod_proto::{
 
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::is_lost};
 
-/// The clocks of two API servers are off from this difference on. The agents use the same limit.
+/// The difference at which two API servers' clocks count as skewed. The node agents use the same limit.
 pub const OFF_SECONDS: i64 = 60;
 /// The cause names this many differences.
 const NAMED: usize = 3;

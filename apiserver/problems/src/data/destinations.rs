@@ -1,4 +1,5 @@
-//! The results of a destination's daily care, which checks its backups and frees space.
+//! Problem rules for a backup destination's daily maintenance (`care` in the API), which verifies backups and frees
+//! space.
 
 use std::{cell::LazyCell, collections::BTreeSet};
 
@@ -11,7 +12,7 @@ use minipod_proto::{
 use super::{DAY_S, backup_command, plans::is_failing, report, report_overdue, report_unless};
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::is_lost, problem::minictl};
 
-/// The care of a large destination may take a day.
+/// Maintenance of a large destination may take a day.
 const OVERDUE_S: i64 = 3 * DAY_S;
 
 pub(super) fn find(
@@ -45,7 +46,7 @@ pub(super) fn find(
         let is_part_of_other = failing.contains(name)
             || destination.spec.directory.as_ref().is_some_and(|directory| is_lost(evaluation.view, &directory.node));
 
-        // A destination without backups gets no care.
+        // A destination without backups gets no maintenance.
         let last = care.cared_at.or_else(|| destination.metadata.creation_timestamp.filter(|_| used.contains(name)));
         match last {
             _ if !care.problem.is_empty() => {
@@ -56,7 +57,8 @@ pub(super) fn find(
                     problem(&format!("has failed: {}", care.problem)),
                 );
             }
-            // Such a care is due at once. So the time stays only if the care does not run.
+            // A timestamp in the future makes maintenance due immediately, so it persists only if maintenance does not
+            // run.
             Some(last) if evaluation.timers.is_ahead(last.unix_ms()) => {
                 let has_had_time = evaluation.has_come_ms(evaluation.timers.end_ms(last.unix_ms(), DAY_S));
                 let problem = problem(&format!("counts from {last}, in the future; compare the clocks"));

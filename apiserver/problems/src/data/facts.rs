@@ -1,16 +1,17 @@
-//! The facts that no object has. An API server gathers them. They do not change while all is well.
+//! Inputs to problem detection that are not in any API object: the state of the datastore, API servers and
+//! certificates. An API server collects them. They do not change while the cluster is healthy.
 
 use minipod_proto::v1::Time;
 
-/// The store is nearly full from this part of its quota. The API servers refuse new objects from 95 %.
+/// The quota usage at which the datastore is nearly full. The API servers reject new objects from 95 %.
 const NEARLY_FULL_PERCENT: u64 = 80;
-/// The store has room again below this part.
+/// The quota usage below which the datastore stops counting as nearly full.
 const RECOVERED_PERCENT: u64 = 70;
 
-/// The facts about the store, the API servers and the certificates.
+/// The facts about the datastore, the API servers and the certificates.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DataFacts {
-    /// The store, as this API server sees it.
+    /// The datastore, as this API server sees it.
     pub store: StoreFacts,
     /// This API server, and then the others that run.
     pub servers: Vec<ApiServerFacts>,
@@ -18,7 +19,7 @@ pub struct DataFacts {
     pub certificates: Vec<CertificateFacts>,
 }
 
-/// A failure that lasts.
+/// A failure that is still ongoing.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct OngoingFailure {
     /// The time of the first failure in a row.
@@ -35,21 +36,21 @@ impl OngoingFailure {
     }
 }
 
-/// The state of the store.
+/// The state of the datastore.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StoreFacts {
-    /// Why this API server does not get the store's changes.
+    /// Why this API server cannot watch the datastore.
     pub unreachable: Option<OngoingFailure>,
-    /// All members. It may be empty if none of them is away.
+    /// All members. May be empty if all are available.
     pub members: Vec<StoreMemberFacts>,
-    /// Why the store counts as full or nearly full.
+    /// Why the datastore counts as full or nearly full.
     pub fullness: Option<OngoingFailure>,
     /// Whether the API servers refuse new objects for lack of space.
     pub refuses_objects: bool,
 }
 
 impl StoreFacts {
-    /// Takes a measurement of the fullest member. `refusal` is the answer that a new object gets for lack of space.
+    /// Records the usage of the fullest member. `refusal` is the error that new objects get for lack of space.
     pub fn note_space(&mut self, used_percent: u64, refusal: Option<String>, now: Time) {
         let limit = if self.fullness.is_some() { RECOVERED_PERCENT } else { NEARLY_FULL_PERCENT };
         let warning = (used_percent >= limit).then(|| {
@@ -63,18 +64,18 @@ impl StoreFacts {
     }
 }
 
-/// A member of the store.
+/// A member of the datastore.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StoreMemberFacts {
     /// Its name, or else its id or address.
     pub name: String,
     /// False for a member that is still joining.
     pub is_voter: bool,
-    /// Why it takes no part in the store's work.
+    /// Why it is unavailable.
     pub absence: Option<OngoingFailure>,
 }
 
-/// An API server that runs.
+/// A running API server.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ApiServerFacts {
     /// Its address, `HOST:PORT`.
@@ -83,7 +84,7 @@ pub struct ApiServerFacts {
     pub clock: Option<(i64, Time)>,
     /// Why it cannot save its scheduled snapshots.
     pub snapshot_failure: Option<OngoingFailure>,
-    /// Why it cannot renew its certificate or the logins that it writes.
+    /// Why it cannot renew its certificate or the client credentials that it writes.
     pub renewal_failure: Option<OngoingFailure>,
 }
 
@@ -92,9 +93,9 @@ pub struct ApiServerFacts {
 pub struct CertificateFacts {
     /// Its purpose.
     pub role: CertificateRole,
-    /// `None` if a site has no certificate.
+    /// The validity period; `None` if a gateway host has no certificate.
     pub life: Option<CertificateValidity>,
-    /// Why the cluster gets no new certificate for a site.
+    /// Why the cluster cannot get a new certificate for a gateway host.
     pub failure: Option<OngoingFailure>,
 }
 
@@ -114,11 +115,11 @@ pub struct CertificateValidity {
 pub enum CertificateRole {
     /// The cluster's CA.
     ClusterCa,
-    /// This server's certificate in a fixed list of members, in this file.
+    /// This server's peer certificate for a static list of datastore members, in this file.
     Member(String),
     /// The gateway serves it from the user's Secret with this `NAMESPACE/NAME`.
     OfUser(String),
-    /// The cluster makes or orders it for a site.
+    /// The cluster issues or orders it for a gateway host.
     OfSite {
         /// The `NAMESPACE/NAME` of its Secret.
         secret: String,

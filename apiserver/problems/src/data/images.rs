@@ -1,4 +1,4 @@
-//! Loaded images that have no copy, or too few.
+//! Problem rules for cluster images (from `minictl image load`) that have too few replicas on the nodes, or none.
 
 use minipod_cluster_images::{AVAILABLE, ClusterImage, REDUNDANT, WANTED_COPIES, can_hold_replicas};
 use minipod_proto::{Kind, Resource, v1::Node};
@@ -13,7 +13,7 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
         let object = ProblemObject::of(Kind::ClusterImage, &image.metadata);
         let command = minictl(&["image", "list"], "");
         if let Some(lack) = image.false_condition(AVAILABLE) {
-            // The removal of the name would also end a current version that is whole.
+            // Removing the image by name would also delete an intact current version.
             let lost = image.status.versions.iter().find(|version| version.nodes.is_empty());
             let removal = lost.map(|version| format!(", or give it up with minictl image rm {}", version.id));
             let cause = format!("image {name} is not available: {}{}", lack.message, removal.unwrap_or_default());

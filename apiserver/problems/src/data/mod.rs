@@ -1,15 +1,15 @@
-//! The rules for claims, backups, certificates, images, clocks and the store.
+//! The problem rules for PersistentVolumeClaims (PVCs), backups, certificates, images, clocks and the datastore.
 //!
-//! | file | its problems |
+//! | file | covers |
 //! |---|---|
-//! | `store.rs` | the store's members, its space and its snapshots |
-//! | `clocks.rs` | the clocks of nodes and API servers |
-//! | `certificates.rs` | the certificates of sites, the CA, and the logins of nodes and API servers |
-//! | `space.rs` | nearly full claims and disks |
-//! | `plans.rs`, `destinations.rs` | backups, and the daily care of the stored ones |
-//! | `claims.rs` | lost claims, standby copies, and claims without a backup |
-//! | `operations.rs` | moves, promotions and restores |
-//! | `images.rs` | the copies of loaded images |
+//! | `store.rs` | the datastore's members, space and snapshots |
+//! | `clocks.rs` | clock skew of nodes and API servers |
+//! | `certificates.rs` | the certificates of gateway hosts, the CA, nodes and API servers |
+//! | `space.rs` | nearly full volumes and disks |
+//! | `plans.rs`, `destinations.rs` | backups, and the daily maintenance of their destinations |
+//! | `claims.rs` | lost PVCs, standby copies (replicas on a second node), and PVCs without a backup |
+//! | `operations.rs` | volume moves, standby promotions and restores |
+//! | `images.rs` | the replicas of cluster images |
 
 mod certificates;
 mod claims;
@@ -79,7 +79,7 @@ fn report_unless(evaluation: &mut Evaluation, is_part_of_other: bool, since: Opt
     report_quietly(evaluation, is_part_of_other, since, problem);
 }
 
-/// Names a state early that healthy objects pass through, unless the object is new.
+/// Gives an early report of a state that healthy objects also pass through, unless the object is new.
 fn report_early_if_slow(evaluation: &mut Evaluation, meta: &ObjectMeta, problem: &Problem) {
     let slow_ms =
         meta.creation_timestamp.map(|created| created.unix_ms().saturating_add(evaluation.time_scale.ms(SLOW_S)));
@@ -88,24 +88,24 @@ fn report_early_if_slow(evaluation: &mut Evaluation, meta: &ObjectMeta, problem:
     }
 }
 
-/// As [`report_unless`], but the state is not named before it is a problem.
+/// Like [`report_unless`], but without an early report before the state becomes a problem.
 fn report_quietly(evaluation: &mut Evaluation, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
-    // While the store takes no writes, all work stands still and all statuses grow old.
+    // While the datastore accepts no writes, all work stops and all statuses go stale.
     if is_part_of_other || (store::stops_work(&evaluation.facts.data.store) && !evaluation.has_begun(&problem.id)) {
         evaluation.hide(problem.id);
     } else if problem.id.kind == ProblemKind::ClaimLost || !evaluation.may_recover(&problem.id) {
-        // A copy, a backup or a move needs time after the return of its node or of the store. Lost data stays lost.
+        // A copy, a backup or a move needs time after the return of its node or of the datastore. Lost data stays lost.
         evaluation.report(since, problem);
     }
 }
 
-/// Reports a state that stands in objects.
+/// Reports a state that is recorded in API objects.
 fn report(evaluation: &mut Evaluation, since: Option<Time>, problem: Problem) {
     report_unless(evaluation, false, since, problem);
 }
 
-/// Reports work that should have ended `limit_s` after `start`. After a start of the API server or a jump of its clock,
-/// the work gets that time again.
+/// Reports work that should have finished `limit_s` after `start`. After a start of the API server or a jump of its
+/// clock, the work gets that time again.
 fn report_overdue(evaluation: &mut Evaluation, is_part_of_other: bool, start: Time, limit_s: i64, problem: Problem) {
     if evaluation.has_come(start.plus_seconds(limit_s)) {
         let has_had_time = evaluation.has_begun(&problem.id)

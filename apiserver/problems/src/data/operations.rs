@@ -1,4 +1,4 @@
-//! Moves, promotions and restores that have failed or do not go on.
+//! Problem rules for volume moves, standby promotions and restores that have failed or are stuck.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use minipod_proto::{
 use super::{report, report_early_if_slow, report_quietly};
 use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::is_lost};
 
-/// For the `NAMESPACE/NAME` of each claim that operations have changed lately: the end of the last one, or `None` while
-/// one of them runs.
+/// Maps the `NAMESPACE/NAME` of each recently changed PVC to when its last operation finished, or to `None` while one
+/// is running.
 pub(super) type ClaimChanges = BTreeMap<String, Option<Time>>;
 
 /// A VolumeMove or a VolumeRestore.
@@ -26,7 +26,8 @@ struct Operation {
 }
 
 impl Operation {
-    /// The operation's kind with the namespace and name of each claim. A later success of the same task ends a failure.
+    /// The operation's kind with the namespace and name of each PVC. A later success of the same task resolves a
+    /// failure.
     fn tasks(&self) -> impl Iterator<Item = (&'static str, &str, &str)> {
         self.status.claims.iter().map(|claim| (self.kind.name(), &*self.metadata.namespace, &**claim))
     }
@@ -115,7 +116,7 @@ fn evaluate(evaluation: &mut Evaluation, operation: &Operation) {
         Phase::Copying => {}
         Phase::Starting => report_early_if_slow(evaluation, metadata, &problem(*stuck, "still waits")),
         Phase::Waiting | Phase::Switching => {
-            // No status says when a copy has ended.
+            // No status says when a copy finished.
             let since = metadata.creation_timestamp.filter(|_| status.done_bytes == 0);
             let problem = problem(*stuck, "still waits");
             report_early_if_slow(evaluation, metadata, &problem);

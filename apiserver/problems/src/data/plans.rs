@@ -1,4 +1,5 @@
-//! Plans whose backups fail, will fail, are overdue or do not run. A plan has one of these problems at a time.
+//! Problem rules for backup plans whose backups fail, will fail, are overdue or do not run. A plan has one of these
+//! problems at a time.
 
 use minipod_proto::{
     Kind,
@@ -53,7 +54,7 @@ fn find_failure(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let since = times.filter(|time| time.seconds <= evaluation.now.seconds).min_by_key(|time| time.seconds);
     let is_final = match status.phase {
         Phase::Failed => plan.spec.schedule.is_empty(),
-        // A backup that lacks a part has a new due time.
+        // A partial backup has a new due time.
         _ => status.failures >= ATTEMPTS && status.due_at.is_some_and(|due| due.seconds > evaluation.now.seconds),
     };
 
@@ -86,7 +87,7 @@ fn find_delay(evaluation: &mut Evaluation, plan: &BackupPlan) {
     }
 }
 
-/// A pause between two backups is no problem. The restore of a cluster also suspends plans.
+/// A suspension that skips no backup is not a problem. Restoring a cluster also suspends plans.
 fn find_suspension(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let last = plan.status.last_backup_at.or(plan.metadata.creation_timestamp);
     let known = last.filter(|last| !evaluation.timers.is_ahead(last.unix_ms()));
@@ -98,7 +99,7 @@ fn find_suspension(evaluation: &mut Evaluation, plan: &BackupPlan) {
     }
 }
 
-/// The claims that the cluster still lacks after the restore of its store.
+/// The PVCs that are still missing after the cluster's datastore was restored.
 fn find_missing_claims(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let status = &plan.status;
     let destination = &plan.spec.destination;
@@ -125,7 +126,7 @@ fn find_missing_claims(evaluation: &mut Evaluation, plan: &BackupPlan) {
     report(evaluation, None, problem);
 }
 
-/// An upper bound for the time between two backups. A change to summer time can skip one of them.
+/// An upper bound for the time between two backups. A change to daylight saving time can skip one of them.
 fn longest_gap_days(schedule: &str) -> i64 {
     match schedule.split_whitespace().collect::<Vec<_>>()[..] {
         ["@hourly" | "@daily" | "@midnight"] | [_, _, "*", "*", "*"] => 2,
@@ -136,7 +137,7 @@ fn longest_gap_days(schedule: &str) -> i64 {
     }
 }
 
-/// Why a schedule has no next time, or cannot use its destination or a claim that it names.
+/// Why a schedule has no next time, or cannot use its destination or a PVC that it lists.
 fn obstacle(evaluation: &Evaluation, plan: &BackupPlan, destinations: &[BackupDestination]) -> Option<String> {
     let BackupPlan { metadata, spec, status } = plan;
     let is_too_late =

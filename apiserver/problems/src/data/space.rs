@@ -1,4 +1,4 @@
-//! The claims and disks that their nodes report as nearly full.
+//! Problem rules for PersistentVolumeClaims (PVCs) and disks that their nodes report as nearly full.
 
 use std::collections::BTreeMap;
 
@@ -38,10 +38,10 @@ pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
     }
 }
 
-/// The claims of the built-in class share the node's disk, so they have no problems of their own.
+/// The PVCs of the built-in StorageClass share the node's disk, so they have no problems of their own.
 fn find_disk(evaluation: &mut Evaluation, node: &Node, is_lost: bool, disks: &[&FullFileSystem]) {
     let Some(worst) = disks.iter().min_by_key(|full| full.below_percent) else { return };
-    // The rule for DiskPressure goes on with the same problem.
+    // The rule for DiskPressure continues the same problem.
     if node.condition("DiskPressure").is_some_and(|pressure| pressure.status == "True") && !is_lost {
         return;
     }

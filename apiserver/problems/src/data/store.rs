@@ -1,4 +1,4 @@
-//! The problems of the store.
+//! Problem rules for the datastore: quorum, unavailable members, space and snapshots.
 
 use super::{OngoingFailure, StoreFacts, StoreMemberFacts, report};
 use crate::{
@@ -45,7 +45,7 @@ pub(super) fn find(evaluation: &mut Evaluation) {
     }
 }
 
-/// Whether the state of the store keeps the cluster's own work from going on.
+/// Whether the datastore's state blocks the cluster's background work.
 pub(super) fn stops_work(store: &StoreFacts) -> bool {
     is_down(store) || store.refuses_objects
 }
@@ -62,19 +62,19 @@ fn absent(store: &StoreFacts) -> impl Iterator<Item = (&StoreMemberFacts, &Ongoi
     store.members.iter().filter_map(|member| Some((member, member.absence.as_ref()?)))
 }
 
-/// The voters that work, and all voters.
+/// The number of healthy voters, and of all voters.
 fn voters(store: &StoreFacts) -> (usize, usize) {
     let voters = || store.members.iter().filter(|member| member.is_voter);
     (voters().filter(|member| member.absence.is_none()).count(), voters().count())
 }
 
-/// The number of further voters that may fail. It is negative without a majority.
+/// How many more voters may fail. Negative if quorum is lost.
 fn spare_voters(store: &StoreFacts) -> isize {
     let (working, all) = voters(store);
     working.cast_signed() - (all / 2 + 1).cast_signed()
 }
 
-/// A sentence on the members that are away, and the time since which the first one is. `own` is this server.
+/// Describes the unavailable members, and since when the first has been down. `own` is this server.
 fn absence(store: &StoreFacts, own: &str) -> Option<OngoingFailure> {
     let (_, first) = absent(store).min_by_key(|(_, absence)| absence.since.seconds)?;
     let names = Vec::from_iter(absent(store).map(|(member, _)| member.name.as_str()));

@@ -1,5 +1,5 @@
-//! Puts the symptom of a pod into words. No text has a container's output or its termination message, because causes
-//! leave the cluster.
+//! Describes a pod's symptom, for the cause of a problem. No message includes container output or a termination
+//! message, because alerts send causes outside the cluster.
 
 use minipod_api_types::ClusterView;
 use minipod_decisions::{
@@ -16,7 +16,7 @@ use super::{Symptom, Wait, all_containers, streak::has_ended_itself, wait::refus
 use crate::{ProblemKind, problem::counted};
 
 /// The cause, and the container whose log may show more. `warning` is the newest event that says why the node cannot
-/// start or end the pod.
+/// start or stop the pod.
 pub(crate) fn describe(pod: &Pod, symptom: Symptom, warning: Option<&str>, view: &dyn ClusterView) -> (String, String) {
     let name = match symptom {
         Symptom::Waits(wait) if wait.has_failed => return of_failed_pod(pod),
@@ -31,7 +31,7 @@ pub(crate) fn describe(pod: &Pod, symptom: Symptom, warning: Option<&str>, view:
     (cause, if container.is_some_and(|(_, status)| has_begun(status)) { name.clone() } else { String::new() })
 }
 
-/// Whether a waiting pod cannot start until somebody mends its spec, or provides a ConfigMap or a Secret.
+/// Whether a waiting pod cannot start until somebody fixes its spec, or provides a ConfigMap or a Secret.
 pub(crate) fn is_blocked(pod: &Pod, wait: &Wait, view: &dyn ClusterView) -> bool {
     match all_containers(pod).find(|(spec, _)| spec.name == wait.container).map(|(_, status)| waiting(status).0) {
         Some("CreateContainerConfigError" | "CreateContainerError") => true,

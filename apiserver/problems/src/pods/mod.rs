@@ -1,4 +1,5 @@
-//! Reduces a pod to its *symptoms*. The tracker keeps those, so that a look needs no pod but one for each problem.
+//! Reduces a pod to its *symptoms*: what it waits for, and which containers keep failing. The problem tracker keeps
+//! only those, so that an evaluation reads just one pod per problem.
 
 mod causes;
 mod streak;
@@ -56,7 +57,7 @@ impl<'a> Symptom<'a> {
         }
     }
 
-    /// The Sidecar, if the symptom is that of its helper.
+    /// The Sidecar object, if the symptom belongs to the container that it injected.
     pub fn sidecar(self) -> Option<&'a ProblemObject> {
         match self {
             Symptom::Waits(wait) => wait.sidecar.as_deref(),
@@ -101,7 +102,7 @@ impl SuspectPod {
     }
 }
 
-/// The helpers with their statuses.
+/// The injected sidecars with their statuses.
 fn injected_sidecars(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
     let statuses = pod.status().init_container_statuses.iter();
     statuses.filter_map(|status| Some((pod.spec().helper(&status.name)?.container.as_ref()?, status)))
@@ -124,7 +125,8 @@ fn waiting(status: &ContainerStatus) -> (&str, &str) {
     waiting.map_or(("", ""), |waiting| (&waiting.reason, &waiting.message))
 }
 
-/// Whether a container is unready although it is its turn. The others wait for an init container or a helper.
+/// Whether a container is unready although it is its turn. The others wait for an init container or an injected
+/// sidecar.
 fn is_behind(pod: &Pod, status: &ContainerStatus) -> bool {
     let awaits_turn = waiting(status).0 == minipod_proto::helpers::POD_INITIALIZING;
     !status.ready && !awaits_turn && (!is_ready(pod) || pod.spec().helper(&status.name).is_some())

@@ -1,4 +1,5 @@
-//! Follows the failures of one container. A *streak* is a row of failures without a long good run between them.
+//! Tracks one container's failures to detect crash loops. A *streak* is a series of failures without a long healthy run
+//! between them.
 
 use minipod_clock::Timers;
 use minipod_decisions::{
@@ -19,13 +20,13 @@ const MAX_HEALTHY_RUN_S: i64 = 3_600;
 /// The node's back-off before the second restart. It doubles with each consecutive failure.
 const INITIAL_BACKOFF_MS: i64 = 10_000;
 const MAX_BACKOFF_MS: i64 = 300_000;
-/// The fewest failures of a container that keeps crashing.
+/// The minimum number of failures for a crash loop.
 const LOOP_FAILURES: i64 = 3;
 /// The same in a Job. It is above the default `backoffLimit`, so that such a Job has only the problem `JobFailed`.
 const JOB_LOOP_FAILURES: i64 = 8;
-/// The fewest failures in the life of a container from which a new tracker concludes anything.
+/// The minimum total number of a container's failures from which a new tracker draws conclusions.
 const MANY_FAILURES: i64 = 10;
-/// The failures in a row that come before a node's longest delay.
+/// The consecutive failures before a node reaches its maximum back-off.
 const QUICK_FAILURES: i64 = 6;
 
 /// The failures of a container. The times are those of its node's clock.
@@ -36,15 +37,15 @@ pub(crate) struct FailureStreak {
     pub since_ms: i64,
     last_ms: i64,
     failures: i64,
-    /// All failures in the life of the container.
+    /// All failures in the lifetime of the container.
     exits: i64,
-    /// The length of the last bad run, and of the last delay.
+    /// The duration of the last failed run plus the last back-off.
     period_ms: i64,
-    /// Whether the streak may have begun long before the tracker's first look.
+    /// Whether the streak may have begun long before the tracker's first evaluation.
     pub may_be_older: bool,
-    /// Whether the last failure was a kill for memory.
+    /// Whether the last failure was an OOM kill.
     pub is_out_of_memory: bool,
-    /// Whether the program has ended the last bad run by itself. Only then does its log tell the cause.
+    /// Whether the process exited on its own in the last failed run. Only then does its log show the cause.
     pub has_ended_itself: bool,
     is_of_job: bool,
     /// The start of the present run. `None` while the container waits for its restart.
@@ -72,7 +73,8 @@ impl FailureStreak {
         let run_ms = end.started_at.map_or(0, |start| last_ms.saturating_sub(start.unix_ms()).max(0));
         let (mut failures, mut since_ms) = from_status(pod, status, (exits, end), last_ms - run_ms);
 
-        // After a long run the node has no delay. A pause before the restart then comes from a reboot or a pull.
+        // After a long run the node applies no back-off, so a delay before the restart comes from a reboot or an image
+        // pull.
         if failures == 1 || run_ms >= 2 * MAX_BACKOFF_MS {
             (failures, since_ms) = (1, last_ms);
         }
@@ -110,8 +112,8 @@ impl FailureStreak {
     }
 
     /// Lengthens the streak by the failures that a new tracker has not seen. The restart count belongs to the streak if
-    /// the failures are dense in the pod's whole life, or if the node has reached its longest delay. This also finds
-    /// slow loops, and those on a node with a short `--max-restart-backoff-ms`.
+    /// the failures are dense in the pod's whole lifetime, or if the node has reached its maximum back-off. This also
+    /// finds slow loops, and those on a node with a short `--max-restart-backoff-ms`.
     pub fn guess_past(&mut self, created_ms: i64) {
         if self.exits < MANY_FAILURES {
             return;
@@ -147,13 +149,13 @@ impl FailureStreak {
             && length_ms >= time_scale.ms(ProblemKind::PodCrashing.lasts_s())
     }
 
-    /// Whether the last failure is a problem by itself. A Job tries again, and has its own verdict.
+    /// Whether the last failure is a problem by itself. A Job retries, and reports its own result.
     pub fn is_severe(&self) -> bool {
         self.is_out_of_memory && !self.is_of_job
     }
 }
 
-/// A program may answer the TERM after a failed probe with the exit code 0.
+/// A process may exit with code 0 on the SIGTERM that follows a failed probe.
 pub(super) fn has_ended_itself(spec: &Container, end: &ContainerStateTerminated) -> bool {
     let may_kill = spec.liveness_probe.iter().chain(&spec.startup_probe).any(|it| it.failure_threshold < i32::MAX);
     match end.exit_code {
@@ -168,7 +170,7 @@ pub(super) fn restarts_always(pod: &Pod) -> bool {
 }
 
 /// The number of failures in a row and the time of the first one, as far as one status shows them. The restart count
-/// does not, because it includes all restarts of the past. But the node's delay does.
+/// does not, because it includes all restarts of the past. But the node's back-off does.
 fn from_status(
     pod: &Pod,
     status: &ContainerStatus,
@@ -182,7 +184,8 @@ fn from_status(
         return (exits, since.map_or(run_start_ms, |time| time.unix_ms()));
     }
 
-    // The first restart has no delay. A much longer pause than the longest delay has another cause, such as a reboot.
+    // The first restart has no back-off. A delay much longer than the maximum back-off has another cause, such as a
+    // reboot.
     let delay_ms = delay_ms(status).filter(|delay_ms| (INITIAL_BACKOFF_MS..2 * MAX_BACKOFF_MS).contains(delay_ms));
     let in_a_row = match delay_ms {
         Some(delay_ms) if delay_ms >= MAX_BACKOFF_MS => exits,

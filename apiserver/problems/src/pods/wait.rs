@@ -1,4 +1,4 @@
-//! Finds out what a pod waits for, and since when.
+//! Determines what an unready pod is waiting for and since when, for problem detection.
 
 use minipod_clock::Timers;
 use minipod_decisions::{
@@ -23,11 +23,12 @@ pub(crate) struct Wait {
     pub sidecar: Option<Box<ProblemObject>>,
     /// Whether the pod has failed, and its controller decides what follows.
     pub has_failed: bool,
-    /// The time that the pod's spec grants it: for probes, or for its end.
+    /// The time that the pod's spec allows for probes or for termination.
     pub granted_s: i64,
     /// The start according to the pod.
     stored_ms: i64,
-    /// The start. It is the time of the first look if the stored time lies in the future, or is known to be too early.
+    /// The start. It is the time of the first evaluation if the stored time is in the future, or is known to be too
+    /// early.
     pub since_ms: i64,
 }
 
@@ -45,7 +46,7 @@ impl Wait {
         };
 
         match before {
-            // No time in a pod says when its last scheduling gate has opened.
+            // A pod does not record when its last scheduling gate was removed.
             Some(before) if before.kind.is_none() && pod.node_name().is_none() => wait.since_ms = i64::MAX,
             Some(before) if before.stored_ms == wait.stored_ms => wait.since_ms = before.since_ms,
             _ => {}
@@ -134,7 +135,7 @@ fn changed(pod: &Pod, condition: &str) -> Option<Time> {
 fn kind_on_node(pod: &Pod, culprit: Option<(&Container, &ContainerStatus)>) -> Option<ProblemKind> {
     let kind = match culprit {
         Some((_, status)) if LACKS_IMAGE.contains(&waiting(status).0) => return Some(ProblemKind::PodImageMissing),
-        // Such a container has a streak.
+        // Such a container is covered by its failure streak.
         Some((_, status)) if matches!(waiting(status).0, "CrashLoopBackOff" | "RunContainerError") => return None,
         Some((_, status)) if !waiting(status).0.is_empty() => return Some(ProblemKind::PodNotStarting),
         None if pod.phase() != Phase::Running => return Some(ProblemKind::PodNotStarting),
@@ -142,7 +143,7 @@ fn kind_on_node(pod: &Pod, culprit: Option<(&Container, &ContainerStatus)>) -> O
         _ => ProblemKind::PodNotReady,
     };
 
-    // The containers of a task may run for hours, and need not be ready.
+    // The containers of a run-to-completion pod may run for hours, and need not be ready.
     restarts_always(pod).then_some(kind)
 }
 

@@ -1,4 +1,4 @@
-//! Follows problems from their stories to the messages that a receiver gets.
+//! Tests problems end to end, from the scenarios in `testdata` to the alerts that a receiver gets.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 use super::scenario::Scenario;
 use crate::{Problem, ProblemId, ProblemKind, ProblemReport};
 
-/// The last list stands for this time. It is longer than all waits of the alarms.
+/// How long the last problem list stays in effect. This is longer than all alerting delays.
 const LAST_LIST_MS: i64 = 7_200_000;
 
 /// The bodies that a target gets while the lists follow each other. Each list has its time.
@@ -62,7 +62,8 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
     bodies
 }
 
-/// The kinds of which a receiver hears the beginning, with a listed cause, and then the end. All formats must agree.
+/// The kinds for which a receiver gets a firing alert with a listed cause, and then its resolution. All formats must
+/// agree.
 pub(crate) fn notified_kinds(lists: &[(i64, ProblemReport)]) -> BTreeSet<ProblemKind> {
     let [webhook, ntfy, slack] =
         [AlarmFormat::Alertmanager, AlarmFormat::Ntfy, AlarmFormat::Slack].map(|format| messages(lists, format));
@@ -91,7 +92,7 @@ pub(crate) fn notified_kinds(lists: &[(i64, ProblemReport)]) -> BTreeSet<Problem
     notified
 }
 
-/// `data/tests/alarms.rs` has the other kinds.
+/// `data/tests/alerts.rs` has the other kinds.
 #[test]
 fn a_receiver_hears_of_each_kind_of_nodes_pods_and_workloads() {
     let mut untold = Vec::from_iter(ProblemKind::ALL.iter().filter(|kind| **kind <= ProblemKind::JobFailed));

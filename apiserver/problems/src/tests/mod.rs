@@ -1,4 +1,4 @@
-//! Plays the stories in `testdata`. `story.rs` describes their lines.
+//! Runs the problem detection scenarios in `testdata`. `scenario.rs` describes their syntax.
 
 pub(crate) mod alerts;
 mod scenario;
@@ -52,7 +52,7 @@ fn a_healthy_cluster_has_no_problem() {
 }
 
 #[test]
-fn a_sleeper_and_a_sidecar_are_named_at_once_and_not_beside_their_problems() {
+fn a_sleeping_workload_and_a_sidecar_are_named_at_once_and_not_beside_their_problems() {
     let sleeper = |kind: &str, state: &str| {
         format!(
             "app {kind} x 1; put {kind} x {{metadata: {{annotations: {{minipod.dev/sleep-after: 1m, \
@@ -115,7 +115,7 @@ impl ClusterView for CountingView<'_> {
 }
 
 #[test]
-fn a_thousand_crashing_pods_are_one_problem_and_a_look_reads_one_of_them() {
+fn a_thousand_crashing_pods_are_one_problem_and_an_evaluation_reads_one_of_them() {
     let mut scenario = Scenario::new();
     scenario.play("app deployment web 1000; +1h");
     let end = "{exitCode: 3, reason: Error, startedAt: NOW, finishedAt: NOW}";
@@ -137,7 +137,7 @@ fn a_thousand_crashing_pods_are_one_problem_and_a_look_reads_one_of_them() {
 }
 
 #[test]
-fn a_cluster_at_rest_asks_for_no_look() {
+fn an_idle_cluster_asks_for_no_evaluation() {
     let mut scenario = Scenario::new();
     scenario.play(
         "app deployment web 1; pod web-1 deployment/web a; crashes web-1 6 1s Error; +160s; ready web-1; +1h; news 2",
@@ -170,7 +170,7 @@ fn a_new_tracker_names_the_states_whose_age_it_cannot_tell() {
 }
 
 #[test]
-fn a_first_look_finds_and_dates_the_faults_of_the_last_week() {
+fn a_first_evaluation_finds_and_dates_the_faults_of_the_last_week() {
     let loops_fast = "put pod web {status: {containerStatuses: [{name: app, restartCount: 4000, state: {waiting: \
         {reason: CrashLoopBackOff, message: back-off 10s restarting}}, lastState: {terminated: \
         {exitCode: 3, reason: Error, startedAt: NOW, finishedAt: NOW}}}]}}";

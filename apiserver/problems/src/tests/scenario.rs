@@ -1,4 +1,4 @@
-//! A cluster in memory and in virtual time, which a test changes with lines of text. Objects are in the namespace
+//! Interprets test scenarios: scripts that drive an in-memory cluster in virtual time. Objects are in the namespace
 //! `shop` unless their name has another one.
 //!
 //! | line | effect |
@@ -6,7 +6,7 @@
 //! | `put KIND NAME YAML` | creates or changes an object; `NOW` is the present time |
 //! | `cond KIND NAME TYPE=STATUS REASON MESSAGE` | sets a condition |
 //! | `event KIND NAME REASON MESSAGE`, `rm KIND NAME` | records an event, removes an object |
-//! | `node NAME ready\|silent\|off` | sets the state of a node and of its pods |
+//! | `node NAME ready\|silent\|off` | sets the state of a node (`silent`: unreachable) and of its pods |
 //! | `app KIND NAME REPLICAS` | creates a workload whose status counts its pods |
 //! | `pod NAME OWNER NODE` | creates a pod; `-` is no owner or no node |
 //! | `runs POD`, `ready POD`, `waits POD REASON MESSAGE`, `exits POD CODE REASON`, `fails POD REASON` | changes a pod |
@@ -14,8 +14,8 @@
 //! | `+TIME`, `off TIME`, `leader` | lets time pass, boots the API server's machine after a pause, changes the leader |
 //! | `restart`, `age TIME` | restarts only the API server, expects the age of the first problem |
 //! | `skew SECONDS`, `scheduler gone\|back` | shifts the times that objects get, sets a fact |
-//! | `= PROBLEM // PROBLEM` | expects problems, each as pieces of its text between `…` |
-//! | `news N` | expects so many beginnings and ends so far |
+//! | `= PROBLEM // PROBLEM` | expects problems, each as substrings of its text between `…` |
+//! | `news N` | expects N firing and resolved notifications so far |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,11 +40,11 @@ pub(super) struct Scenario {
     skew_s: i64,
     pub tracker: ProblemTracker,
     pub report: ProblemReport,
-    /// The problems whose beginning a receiver of alarms has heard of.
+    /// The problems that an alert receiver would consider firing.
     open: BTreeSet<ProblemId>,
     news: Vec<String>,
     pub seen_kinds: BTreeSet<ProblemKind>,
-    /// Each new result of a look, with its time.
+    /// Each new result of an evaluation, with its time.
     pub lists: Vec<(i64, ProblemReport)>,
 }
 
@@ -98,7 +98,7 @@ impl Scenario {
         scenario
     }
 
-    /// Plays a line. Its steps are separated by `; `, and the tracker looks after each.
+    /// Plays a line. Its steps are separated by `; `, and the tracker evaluates after each.
     pub fn play(&mut self, line: &str) {
         match line.strip_prefix('=') {
             Some(expected) => self.expect(expected.trim()),
@@ -110,7 +110,7 @@ impl Scenario {
         }
     }
 
-    /// Performs a step without a look.
+    /// Performs a step without an evaluation.
     pub fn step(&mut self, step: &str) {
         let words: Vec<&str> = step.split(' ').collect();
         let rest = |first: usize| words[first..].join(" ");
@@ -165,7 +165,7 @@ impl Scenario {
         Time::from_unix_ms(self.timers.now_ms).plus_seconds(self.skew_s)
     }
 
-    /// Looks only at the times that the tracker has asked for.
+    /// Advances time, evaluating only at the times that the tracker requested.
     fn pass(&mut self, ms: i64) {
         let end_ms = self.timers.now_ms + ms;
         while let Some(due_ms) = self.report.reevaluate_at.map(|time| time.unix_ms()).filter(|due_ms| *due_ms <= end_ms)
@@ -240,7 +240,7 @@ impl Scenario {
         merge(json, patch);
 
         let mut object = Object::from_json(kind, json.clone()).unwrap_or_else(|error| panic!("{error}: {json}"));
-        // JSON has no field for helpers, so an annotation names the Sidecar of the helper `logs`.
+        // JSON has no field for injected sidecars (`helpers`), so an annotation names the Sidecar that injected `logs`.
         if let (Some(source), Some(pod)) = (object.meta().annotations.get("helper").cloned(), object.as_pod_mut()) {
             let container = Some(Container { name: "logs".to_owned(), ..Container::default() });
             pod.spec_mut().helpers.push(PodHelper { source, container, ..PodHelper::default() });
@@ -350,7 +350,8 @@ impl Scenario {
         }
     }
 
-    /// Gives the pod's container a new state. An end becomes its last state, and a start after that is a restart.
+    /// Gives the pod's container a new state. A termination becomes its last state, and a start after that is a
+    /// restart.
     fn set_container(&mut self, pod: &str, state: Json, is_ready: bool) {
         let mut status = self.stored(Kind::Pod, pod)["status"]["containerStatuses"][0].clone();
         if status["state"]["terminated"].is_object() {

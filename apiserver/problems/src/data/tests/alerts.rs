@@ -1,4 +1,4 @@
-//! Each of these kinds reaches a receiver of alarms.
+//! Tests that each problem kind about data and the datastore reaches an alert receiver.
 
 use minipod_cluster_images::{AVAILABLE, REDUNDANT};
 use minipod_proto::{
@@ -77,7 +77,7 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
     })
 }
 
-/// The other tests of this folder have the usual remedy for each state.
+/// The other tests in this directory cover the usual fix for each state.
 #[test]
 fn a_receiver_hears_of_each_kind_of_data_and_the_store() {
     for &kind in ProblemKind::ALL.iter().filter(|kind| **kind > JobFailed) {

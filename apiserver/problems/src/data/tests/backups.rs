@@ -85,7 +85,7 @@ fn a_schedule_that_makes_no_backups_is_named() {
 }
 
 #[test]
-fn a_care_with_a_bad_result_or_time_is_named() {
+fn maintenance_with_a_bad_result_or_time_is_named() {
     let days_ago = |days: i64| CareRecord { cared_at: Some(ago(days * DAY_S)), ..CareRecord::default() };
     let failed = CareRecord { problem: "no disk".into(), ..days_ago(0) };
     let damaged = CareRecord { damage: [("shop".into(), "b is damaged".into())].into(), ..days_ago(0) };

@@ -10,7 +10,7 @@ use super::{
     *,
 };
 
-/// The claim `shop/data`, an hour old. It has its directory on `node`, unless that is empty.
+/// The PVC `shop/data`, an hour old. It has its directory on `node`, unless that is empty.
 pub fn claim(node: &str, change: impl FnOnce(&mut DataRecord)) -> Object {
     let mut claim = PersistentVolumeClaim::default();
     (claim.meta_mut().namespace, claim.meta_mut().name) = ("shop".into(), "data".into());
@@ -82,7 +82,7 @@ fn a_standby_copy_that_stays_old_or_missing_is_named() {
 }
 
 #[test]
-fn a_lost_claim_has_one_problem_with_its_way_back() {
+fn a_lost_claim_has_one_problem_with_its_restore_hint() {
     let saved = claim("gone", |data| {
         data.backup = Some(LastBackup { destination: "nas".into(), ..LastBackup::default() });
         data.backup_problem = "it is Lost".into();

@@ -19,7 +19,7 @@ pub fn server(address: &str) -> ApiServerFacts {
 
 #[test]
 fn the_store_says_how_many_members_it_can_spare() {
-    // `+` is a voter that works, `-` one that is away, and `l` a learner that is away.
+    // `+` is a healthy voter, `-` an unavailable voter, and `l` an unavailable learner.
     for (signs, age_s, is_reachable, want) in [
         ("+", 900, true, ""),
         ("++", 900, true, ""),
@@ -102,7 +102,7 @@ fn the_lasting_failures_of_any_api_server_are_named() {
 fn all_clocks_that_differ_are_one_problem() {
     let off = |name: &str, ahead_seconds: i64, age_s: i64| {
         let clock = Some(ClockOffset { ahead_seconds, server: "https://own".into(), since: Some(ago(age_s)) });
-        // An agent whose clock is ahead also takes its login for old.
+        // An agent whose clock is ahead also thinks that its client certificate is expiring.
         node(name, NodeWarnings { clock, login_end: Some(ago(0)), ..NodeWarnings::default() })
     };
 
@@ -131,7 +131,7 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
     };
 
     let own = || CertificateRole::OfUser("shop/tls".into());
-    // The life and the rest of it are in days.
+    // The total and the remaining lifetime are in days.
     for (role, life, is_self_signed, failure, want) in [
         (own(), Some((365, 15)), false, None, ""),
         (own(), Some((365, 13)), true, None, "warning CertificateExpiring/Secret/shop/tls*expires at 2026-01-23"),

@@ -6,7 +6,7 @@ use minipod_proto::{
 
 use super::{backups::destination, *};
 
-/// A claim with data that asks for a standby copy, and has none.
+/// A PVC with data that asks for a standby copy, and has none.
 fn claim(problem: &str, awaits_restore: bool, age_s: i64) -> Object {
     let claim = claims::claim("a", |data| {
         data.policy = Some(Policy { standby: Some(StandbyPolicy::default()), ..Policy::default() });
@@ -16,7 +16,7 @@ fn claim(problem: &str, awaits_restore: bool, age_s: i64) -> Object {
 }
 
 #[test]
-fn a_first_look_names_a_fault_that_is_no_problem_yet() {
+fn a_first_evaluation_names_a_fault_that_is_no_problem_yet() {
     let plan = |spec: &str, status: &str| aged(backups::plan(Kind::BackupPlan, spec, status), 1);
     let image = |holders: &str, lack: &str| cluster::image(holders, lack, 1).to_object();
     let moving = |status: &str| object(Kind::VolumeMove, "shop", &format!("status: {{{status}, message: why}}"));
@@ -42,7 +42,7 @@ fn a_first_look_names_a_fault_that_is_no_problem_yet() {
         (image("", AVAILABLE), "is not available: REASON"),
     ] {
         let mut fixture = Fixture::new([object, destination("", &CareRecord::default())]);
-        // After a start, overdue work gets its time again.
+        // After an API server start, overdue work gets its full time limit again.
         fixture.timers.steady_since_ms = fixture.timers.now_ms;
         let causes = Vec::from_iter(fixture.report().young.into_iter().map(|fault| fault.cause));
         assert_eq!(causes.len(), usize::from(!want.is_empty()), "want {want:?}: {causes:?}");

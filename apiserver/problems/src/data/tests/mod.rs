@@ -1,4 +1,5 @@
-//! Each row of these tables has parts of the one problem that a new tracker lists, or nothing.
+//! Table-driven tests of the problem rules for data and the datastore. Each row has substrings of the one problem that
+//! a new tracker lists, or is empty.
 
 mod alerts;
 mod backups;
@@ -45,7 +46,7 @@ fn aged(mut object: Object, seconds: i64) -> Object {
     object
 }
 
-/// The node `lost` has been silent for an hour, `cordoned` is so, and `old` has an agent of an earlier release.
+/// The node `lost` has been unreachable for an hour, `cordoned` is cordoned, and `old` runs an older agent.
 fn node(name: &str, warnings: NodeWarnings) -> Object {
     let mut node = Node::default();
     node.meta_mut().name = name.to_owned();
@@ -60,7 +61,7 @@ fn node(name: &str, warnings: NodeWarnings) -> Object {
     node.into()
 }
 
-/// A cluster with the nodes `a`, `b` and `lost`, and a tracker that looks at it.
+/// A cluster with the nodes `a`, `b` and `lost`, and a tracker that evaluates it.
 struct Fixture {
     objects: Objects,
     facts: DataFacts,
