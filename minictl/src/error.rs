@@ -9,8 +9,8 @@ use minipod_client::ClientError;
 use minipod_fs::FileError;
 use minipod_proto::Kind;
 use minipod_proto::manifest::Problems;
+use minipod_store::admin::AdminError;
 use minipod_store::remote::RemoteError;
-use minipod_store::tool::ToolError;
 
 use crate::local::{self, LocalError};
 
@@ -28,7 +28,7 @@ pub enum CliError {
     Client(#[from] ClientError),
     /// A data directory of the store or a saved snapshot is unusable.
     #[error(transparent)]
-    StoreFiles(#[from] ToolError),
+    StoreFiles(#[from] AdminError),
     /// A call to a member of the store failed.
     #[error(transparent)]
     StoreMember(#[from] RemoteError),
@@ -258,15 +258,15 @@ fn silent_node(message: &str) -> Option<&str> {
 }
 
 /// Advice about an unusable data directory or snapshot. `None` if the error message itself says what to do.
-const fn store_hint(error: &ToolError) -> Option<&'static str> {
+const fn store_hint(error: &AdminError) -> Option<&'static str> {
     match error {
-        ToolError::Saved { .. } | ToolError::Restore { .. } => {
+        AdminError::InvalidSnapshot { .. } | AdminError::Restore { .. } => {
             Some("use an older snapshot, or save one from a running server: minictl store snapshot FILE")
         }
-        ToolError::NotEmpty { .. } => {
+        AdminError::NotEmpty { .. } => {
             Some("a restore never replaces a store: move the directory away first, or name another one")
         }
-        ToolError::Empty { .. } => {
+        AdminError::Empty { .. } => {
             Some("name the directory that the API server has as --data-dir, or a saved snapshot")
         }
         _ => None,

@@ -5,7 +5,7 @@
 //! ```text
 //! file   "MPODSNAP" version:u32 meta_len:u32 meta crc:u32 · chunk* · end
 //! chunk  length:u32 (not 0) crc:u32 data            the CRC covers the chunk's number and the data
-//! end    0:u32 crc:u32 chunks:u64 bytes:u64         the CRC covers the two numbers and the CRC of the head
+//! end    0:u32 crc:u32 chunks:u64 bytes:u64         the CRC covers the two numbers and the CRC of the header
 //! ```
 //!
 //! A file has a temporary name until it is complete and durable. So a crash leaves no incomplete snapshot.

@@ -174,7 +174,7 @@ pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), 
     }
 
     // A damaged backup must not stop a server that works.
-    minipod_store::tool::verify_saved(snapshot)?;
+    minipod_store::admin::verify_snapshot(snapshot)?;
     Service::ApiServer.stop()?;
     new_cluster::finish()?;
     let dir = StoreDir::of(server_options);

@@ -10,7 +10,7 @@ use std::{
 };
 
 use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
-use minipod_store::tool::verify_saved;
+use minipod_store::admin::verify_snapshot;
 
 use super::{
     content::sha256,
@@ -43,7 +43,7 @@ impl SnapshotDir {
             (Err(error), _) => error.kind() == ErrorKind::NotFound,
         };
 
-        has_usable_keys && verify_saved(&self.0.join(&snapshot.name)).is_ok_and(|report| report.is_checked)
+        has_usable_keys && verify_snapshot(&self.0.join(&snapshot.name)).is_ok_and(|report| report.is_checked)
     }
 
     /// The snapshots that an API server has saved here, oldest first.
@@ -79,7 +79,7 @@ impl SnapshotDir {
 
     /// The metadata for a snapshot of an earlier version, of which only the revision is known.
     fn infer(&self, snapshot: &Snapshot, now: &Position) -> Option<Metadata> {
-        let revision = verify_saved(&self.0.join(&snapshot.name)).ok()?.revision;
+        let revision = verify_snapshot(&self.0.join(&snapshot.name)).ok()?.revision;
         let keys = self.read_keys(&snapshot.name).unwrap_or_default();
 
         Some(Metadata {

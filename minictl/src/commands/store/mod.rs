@@ -68,7 +68,7 @@ pub async fn run(connection: &ConnectionArgs, command: &StoreCommand) -> Result<
             // The reader may close the output (`| head`). Then the rest is not printed, and the error is returned at
             // the end.
             let mut printed = Ok(());
-            tool::dump(data_dir, &mut |line| {
+            admin::dump(data_dir, &mut |line| {
                 if printed.is_ok() {
                     printed = print(&format!("{line}\n"));
                 }

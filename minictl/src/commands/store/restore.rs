@@ -80,7 +80,7 @@ pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
 
 /// Moves the present store out of the way, unless the snapshot is damaged or a server uses the directory.
 fn set_store_aside(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
-    tool::verify_saved(snapshot)?;
+    admin::verify_snapshot(snapshot)?;
 
     let dir = StoreDir(data_dir.to_owned());
     let _lock = dir.lock()?;
@@ -93,7 +93,7 @@ pub fn restore_alone(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
 }
 
 fn restore(snapshot: &Path, data_dir: &Path, name: &str, cluster: &Cluster, bump: u32) -> Result<(), CliError> {
-    let revision = tool::restore(snapshot, data_dir, name, cluster, bump)?;
+    let revision = admin::restore(snapshot, data_dir, name, cluster, bump)?;
     print(&format!("restored {} at revision {revision}\n", data_dir.display()))?;
     super::keys::restore(snapshot, data_dir)
 }

@@ -56,7 +56,7 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
         },
     };
     // Reads the whole file again, so that the user learns now, and not at the restore, if it is unusable.
-    let report = tool::verify_saved(file)?;
+    let report = admin::verify_snapshot(file)?;
     if report.keys == 0 {
         print_warning!("there is nothing in this store: is {from} that of the cluster?");
     }

@@ -28,10 +28,10 @@ pub async fn run(options: &VerifyArgs) -> Result<(), CliError> {
     // Opening the path first gives a clear error if it does not exist.
     let found = File::open(path).and_then(|file| file.metadata()).map_err(CliError::file("open", path))?;
     let (text, revision, compacted, hash) = if found.is_dir() {
-        let report = tool::verify(path)?;
+        let report = admin::verify(path)?;
         (report.to_string(), report.revision, report.compacted, report.hash)
     } else {
-        let report = tool::verify_saved(path)?;
+        let report = admin::verify_snapshot(path)?;
         if !report.is_checked {
             print_stderr!(
                 "{}: this copy of a database has no digest: damage inside of values would not show",
