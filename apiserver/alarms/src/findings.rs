@@ -1,4 +1,4 @@
-//! Selects the problems that one target hears of.
+//! Selects the problems that one alert target (`AlarmTarget`) is notified about. The API type of an alert is `Alarm`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,7 +12,7 @@ use minipod_proto::{
 use crate::clipped;
 
 pub(crate) const CRITICAL: &str = "critical";
-/// The most bytes of a cause and of a command. They bound the size of a target's status.
+/// The maximum size of a cause and of a command. This bounds the size of a target's status.
 const TEXT_BYTES: usize = 600;
 
 /// The list of all problems.
@@ -20,9 +20,9 @@ const TEXT_BYTES: usize = 600;
 pub struct ProblemSnapshot<'a> {
     /// The most severe first.
     pub problems: &'a [Problem],
-    /// The ids of problems that are not in the list, and may last all the same.
+    /// The ids of problems that are not in the list, but may still exist.
     pub undecided: &'a [String],
-    /// Whether all other problems have ended.
+    /// Whether the list is complete, so that all other problems are resolved.
     pub is_certain: bool,
     /// A problem as the team of a namespace sees it, if it concerns that team.
     pub in_namespace: fn(&Problem, &str) -> Option<Problem>,
@@ -40,14 +40,14 @@ pub struct LogSource {
 /// The list of problems for one target. The default is a list that is not known yet.
 #[derive(Debug, Default)]
 pub struct TargetProblems {
-    /// The problems that the target wants, each as a new alarm.
+    /// The problems that the target wants, each as a new alert.
     pub(crate) wanted: Vec<Alarm>,
-    /// The problems below the target's severity. They begin no alarm, but they describe one that has begun.
+    /// The problems below the target's severity. They fire no alert, but update the description of one that is firing.
     pub(crate) below_threshold: Vec<Alarm>,
-    /// The ids of all alarms that have not ended. An alarm does not end because its problem has become less severe.
+    /// The ids of all unresolved alerts. An alert is not resolved just because its problem became less severe.
     pub(crate) lasting: HashSet<String>,
     pub(crate) is_certain: bool,
-    /// By the id of the alarm. Empty unless the target asks for logs.
+    /// By the id of the alert. Empty unless the target asks for logs.
     pub(crate) logs: HashMap<String, LogSource>,
 }
 
@@ -66,7 +66,7 @@ impl TargetProblems {
             findings.lasting.insert(alarm_id(&problem.id, ""));
             findings.lasting.extend(problem.affected_pods.keys().map(|namespace| alarm_id(&problem.id, namespace)));
 
-            // A target can only hear of its own failure when the failure is over.
+            // A target could only be notified of its own failure once that is over.
             if problem.object_kind == Kind::AlarmTarget.name() && problem.name == target.metadata.name {
                 continue;
             }
@@ -85,7 +85,7 @@ impl TargetProblems {
         findings
     }
 
-    /// A certain list with this one alarm, or with none.
+    /// A complete list with this one alert, or with none.
     pub(crate) fn of(alarm: Option<Alarm>) -> TargetProblems {
         let lasting = alarm.iter().map(|alarm| alarm.id.clone()).collect();
         TargetProblems { wanted: Vec::from_iter(alarm), lasting, is_certain: true, ..TargetProblems::default() }
@@ -115,7 +115,7 @@ impl TargetProblems {
     }
 }
 
-/// `team` is the namespace that hears of a problem of the whole cluster, and otherwise empty.
+/// `team` is the namespace that is notified of a cluster-level problem, and is otherwise empty.
 fn alarm_id(problem_id: &str, team: &str) -> String {
     format!("{:016x}", fnv1a(problem_id.bytes().chain([0]).chain(team.bytes())))
 }

@@ -1,18 +1,19 @@
-//! The messages about problems: when an AlarmTarget gets one, and what it says. The API server's task `alarms` performs
-//! the decisions of this crate. Only `receiver` does I/O.
+//! Alerting: decides when an alert target is notified about the cluster's problems (lasting bad states), and what the
+//! message says. The API calls an alert an `Alarm`, and its target an `AlarmTarget`. A background task in the API
+//! server executes this crate's decisions. Only `receiver` does I/O.
 //!
 //! ```text
-//! problems ─▸ Findings ─▸ AlarmBook ─▸ Courier ─▸ AlarmMessage ─▸ format ─▸ Receiver
-//!                            └──── stored in the target's status
+//! problems ─▸ TargetProblems ─▸ AlertTracker ─▸ Notifier ─▸ AlertMessage ─▸ format ─▸ Receiver
+//!                                  └──── stored in the target's status
 //! ```
 //!
-//! | module | what it has |
+//! | module | purpose |
 //! |---|---|
-//! | `findings` | the part of the list of problems that concerns one target |
-//! | `book` | the alarms of one target: which have begun or ended, and when a message is due |
-//! | `courier` | the next step for one target: which API server sends, when it stores, and when it tries again |
-//! | `format` | the request for Alertmanager's webhook, Slack, ntfy and a heartbeat |
-//! | `receiver` | sends a request, and judges the answer without showing the URL |
+//! | `findings` | selects the problems that concern one target |
+//! | `tracker` | which of a target's alerts are firing or resolved, and when a message is due |
+//! | `notifier` | the next step for one target: which API server sends, when it stores, and when it retries |
+//! | `format` | the requests for an Alertmanager webhook, Slack, ntfy and a heartbeat |
+//! | `receiver` | sends a request, and interprets the response without revealing the URL |
 #![forbid(unsafe_code)]
 
 mod findings;
@@ -31,16 +32,16 @@ use minipod_proto::v1::Time;
 pub use notifier::{Notifier, NotifierInputs, NotifierStep, SaveOutcome};
 pub use receiver::{Delivery, DeliveryFailure, Receiver};
 
-/// The present time on two clocks.
+/// The current time, on the monotonic clock and the wall clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Moment {
     /// The time since any fixed start, on the monotonic clock. All waits use it.
     pub running: Duration,
-    /// The wall clock, in whole seconds as the store keeps times. Only people read it.
+    /// The wall clock, in whole seconds like stored timestamps. It is used only for display.
     pub wall: Time,
 }
 
-/// The start of a text, with at most `limit_bytes` bytes. A text that is cut ends with `…`.
+/// Truncates a string to at most `limit_bytes` bytes. A truncated string ends with `…`.
 fn clipped(text: &str, limit_bytes: usize) -> String {
     if text.len() <= limit_bytes {
         return text.to_owned();

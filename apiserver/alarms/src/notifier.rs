@@ -1,9 +1,10 @@
-//! Decides the next step of one API server for one target.
+//! The state machine with which one API server delivers alerts to one alert target (`AlarmTarget`).
 //!
-//! Only the target's *sender* stores alarms and sends them. It stores a message's alarms before it sends the message,
-//! and marks them as announced afterwards. So a new sender loses no message, and repeats at most one.
+//! Only one API server, the target's *sender*, stores and sends alerts. It stores a message's alerts before sending,
+//! and marks them as announced afterwards, so a new sender loses no message and repeats at most one. The *summary* that
+//! each server writes periodically shows that it is alive.
 //!
-//! A server without its store cannot know whether it is the sender. It tells only that it has no store.
+//! A server that cannot reach the datastore cannot know whether it is the sender. It alerts only about that outage.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,20 +15,20 @@ use minipod_proto::alarms::{
 
 use crate::{AlertMessage, DeliveryFailure, Moment, TargetProblems, findings::CRITICAL, tracker::AlertTracker};
 
-/// The longest wait between two steps. Nothing announces a new Secret, the loss of the store, or the sender's end.
+/// The longest wait between steps. No notification arrives for a new Secret, a datastore outage or the sender's exit.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 /// The longest wait after a failed delivery, in units of `groupSeconds`.
 const RETRY_UNITS: u32 = 30;
-/// The longest `Retry-After` that counts.
+/// The longest `Retry-After` that is honoured.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
-/// A server tells of the loss of its store after so many units. An election or a restart takes less.
+/// A server alerts about a datastore outage after this many units. An election or a restart takes less.
 const OUTAGE_UNITS: u32 = 6;
-/// The kind of that alarm. The list of problems has this kind too.
+/// The kind of that alert. The list of problems has this kind too.
 const STORE_DOWN: &str = "StoreDown";
-/// No server can write its summary into a full store. The sender then counts as alive for this long.
+/// No server can write its summary into a full datastore. The sender then counts as alive for this long.
 const FULL_STORE_SENDER_GRACE: Duration = Duration::from_secs(600);
 
-/// The facts for one step.
+/// The inputs for one step.
 #[derive(Clone, Copy)]
 pub struct NotifierInputs<'a> {
     /// The present time.
@@ -38,9 +39,9 @@ pub struct NotifierInputs<'a> {
     pub findings: &'a TargetProblems,
     /// The revision of the target's Secret, or why the Secret is of no use.
     pub secret: Result<i64, &'a str>,
-    /// Whether the cache has lost the store.
+    /// Whether the cache has lost its connection to the datastore.
     pub lacks_store: bool,
-    /// Whether the store refuses new objects.
+    /// Whether the datastore refuses new objects.
     pub is_store_full: bool,
     /// The age of the summary of the server that the target names as its sender; `None` if there is no summary.
     pub sender_summary: Option<Duration>,
@@ -53,7 +54,7 @@ pub struct NotifierInputs<'a> {
 pub enum NotifierStep {
     /// Wait this long, or until the list of problems or the target changes.
     Wait(Duration),
-    /// Read the target from the store. If [`Notifier::may_replace`] allows it, store this status unless it is there
+    /// Read the target from the datastore. If [`Notifier::may_replace`] allows it, store this status unless it is there
     /// already. Then call [`Notifier::saved`].
     Save(AlarmTargetStatus),
     /// Send the message, and call [`Notifier::delivered`].
@@ -63,24 +64,24 @@ pub enum NotifierStep {
 /// The result of [`NotifierStep::Save`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SaveOutcome {
-    /// The store has the status.
+    /// The status was stored.
     Stored,
     /// Another server has written the status, or the target is gone.
     Overtaken,
-    /// The read has succeeded and the write has failed, as in a full store.
+    /// The read has succeeded and the write has failed, as in a full datastore.
     Unwritten,
     /// The read has failed.
     Unreachable,
 }
 
-/// The pause after failed deliveries.
+/// The back-off after failed deliveries.
 #[derive(Debug, Default)]
 struct Retry {
     failures: u32,
     not_before: Duration,
 }
 
-/// The step whose result the courier awaits, or that follows from the last result.
+/// The step whose result the notifier awaits, or that follows from the last result.
 #[derive(Debug, Default)]
 enum Stage {
     #[default]
@@ -100,22 +101,22 @@ enum Stage {
 #[derive(Debug)]
 pub struct Notifier {
     id: String,
-    /// The server's address, for the alarm about its store.
+    /// The server's address, for the datastore outage alert.
     address: String,
     /// A sender counts as gone when it has written nothing for this long.
     grace: Duration,
     stage: Stage,
     /// The status that this server has read or written last.
     stored: AlarmTargetStatus,
-    /// The present results of deliveries. The present alarms are in `book`.
+    /// The current delivery results. The current alerts are in `tracker`.
     status: AlarmTargetStatus,
     tracker: AlertTracker,
-    /// The spec and the Secret's revision at the last step. A change ends the pause after a failure.
+    /// The spec and the Secret's revision at the last step. A change resets the back-off after a failure.
     settings: (AlarmTargetSpec, Option<i64>),
-    /// A change of the target's annotations ends that pause too. `minictl alarms test` makes one after a success.
+    /// A change of the target's annotations resets the back-off too. `minictl alarms test` makes one after a success.
     annotations: BTreeMap<String, String>,
     retry: Retry,
-    /// No other server's place is taken before this time.
+    /// This server does not take over from another sender before this time.
     defers_until: Duration,
     /// Changes wait for this time, so that a flood of problems needs few writes.
     next_save: Duration,
@@ -151,19 +152,20 @@ impl Notifier {
         notifier
     }
 
-    /// Goes on with the [alarm about the store](Courier::outage) that an earlier process of this server has left.
+    /// Resumes the [datastore outage alert](Notifier::outage) that an earlier process of this server left.
     #[must_use]
     pub fn with_outage(self, alarms: Vec<Alarm>) -> Notifier {
         Notifier { outage: AlertTracker::new(alarms), ..self }
     }
 
-    /// The alarm about this server's store, until the receiver has heard of its end. Keep it outside of the store.
+    /// This server's datastore outage alert, until its resolution is delivered. Persist it outside the datastore.
     #[must_use]
     pub fn outage(&self) -> &[Alarm] {
         &self.outage.alarms
     }
 
-    /// Whether this server may write over a stored status. If the status names this server, the memory is newer.
+    /// Whether this server may write over a stored status. If the status names this server, the in-memory state is
+    /// newer.
     #[must_use]
     pub fn may_replace(&self, status: &AlarmTargetStatus) -> bool {
         status.sender == self.id || *status == self.stored
@@ -180,7 +182,7 @@ impl Notifier {
         Duration::from_secs(self.settings.0.group_seconds.unwrap_or(DEFAULT_GROUP_SECONDS).max(1).into())
     }
 
-    /// The time between two calls; `None` for a target that gets messages.
+    /// The heartbeat interval; `None` for a target that receives alerts.
     fn heartbeat(&self) -> Option<Duration> {
         let spec = &self.settings.0;
         let seconds = spec.heartbeat_seconds.unwrap_or(DEFAULT_HEARTBEAT_SECONDS).max(1);
@@ -190,7 +192,7 @@ impl Notifier {
     /// Decides the next step.
     pub fn next(&mut self, inputs: &NotifierInputs<'_>) -> NotifierStep {
         let NotifierInputs { now, target, findings, .. } = *inputs;
-        // The message must have exactly the stored alarms, so nothing is observed between the two steps.
+        // The message must have exactly the stored alerts, so nothing is observed between the two steps.
         if let Stage::Confirmed = std::mem::take(&mut self.stage) {
             self.stage = Stage::Sending { begun: now.running };
             return NotifierStep::Send(AlertMessage::of_problems(target, &self.tracker.alarms, findings));
@@ -261,14 +263,14 @@ impl Notifier {
         !sender.is_empty() && *sender != self.id && (is_alive || inputs.now.running < self.defers_until)
     }
 
-    /// Returns when the next message about this server's store is due.
+    /// Returns when the next message about a datastore outage is due.
     fn follow_outage(&mut self, inputs: &NotifierInputs<'_>) -> Option<Duration> {
         let now = inputs.now;
         let unit = self.unit();
         let lacks_store = inputs.lacks_store || self.is_unreachable;
         self.lacks_store_since = lacks_store.then(|| self.lacks_store_since.unwrap_or(now));
         if lacks_store {
-            // The sender needs a moment after the store's return to write its summary.
+            // The sender needs a moment after the datastore's return to write its summary.
             self.defers_until = now.running + self.grace;
         }
         if self.heartbeat().is_some() || !inputs.target.spec.namespaces.is_empty() {
@@ -311,7 +313,7 @@ impl Notifier {
             (!inputs.is_store_full).then_some(self.next_heartbeat)
         } else {
             self.tracker.observe(inputs.findings, now, unit);
-            // The list may still have the loss of the store, of which this server has told already.
+            // The list may still contain the datastore outage, which this server has already reported.
             let has_reported_outage = !self.outage.alarms.is_empty();
             let is_repeated = |alarm: &Alarm| has_reported_outage && alarm.kind == STORE_DOWN && !alarm.announced;
             let is_covered =
@@ -337,14 +339,14 @@ impl Notifier {
         (self.status.failing_since, self.status.failure) = (None, String::new());
     }
 
-    /// Takes the result of [`NotifierStep::Save`].
+    /// Records the result of [`NotifierStep::Save`].
     pub fn saved(&mut self, outcome: SaveOutcome, now: Moment) {
         let Stage::Saving { status, then_sends } = std::mem::take(&mut self.stage) else { return };
         self.is_unreachable = outcome == SaveOutcome::Unreachable;
         self.next_save = now.running + self.unit();
         match outcome {
             SaveOutcome::Stored => self.stored = status,
-            // A full store must not silence the alarms. The memory then keeps them from being repeated.
+            // A full datastore must not silence alerts. The in-memory state then prevents repeats.
             SaveOutcome::Unwritten => {}
             SaveOutcome::Overtaken | SaveOutcome::Unreachable => {
                 // The cache may need a moment to show the other server's write.
@@ -358,7 +360,7 @@ impl Notifier {
         }
     }
 
-    /// Takes the result of [`NotifierStep::Send`].
+    /// Records the result of [`NotifierStep::Send`].
     pub fn delivered(&mut self, failure: Option<&DeliveryFailure>, now: Moment) {
         let unit = self.unit();
         let heartbeat = self.heartbeat();
@@ -372,7 +374,7 @@ impl Notifier {
             (Stage::SendingOutage, None) => self.outage.mark_notified(now.running),
             (Stage::Sending { .. }, Some(failure)) => self.note_failure(&failure.reason, now),
             (Stage::Sending { begun }, None) => {
-                // A heartbeat that goes on working changes nothing, so that the store rests.
+                // A heartbeat that keeps working changes nothing, to avoid datastore writes.
                 if heartbeat.is_none() || self.status.failing_since.is_some() || self.status.delivered_at.is_none() {
                     self.status.delivered_at = Some(now.wall);
                 }

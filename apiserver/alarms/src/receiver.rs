@@ -1,6 +1,6 @@
-//! Sends a request to a target's URL, and judges the answer.
+//! Sends a request to an alert target's URL, and interprets the response.
 //!
-//! The URL is a password. So these types have no `Debug` that shows it, and each text loses the URL's parts.
+//! The URL is a secret, so these types have no `Debug` that shows it, and its parts are redacted from every message.
 
 use std::time::Duration;
 
@@ -12,22 +12,22 @@ use reqwest::{Response, StatusCode, Url};
 
 use crate::{AlertRequest, clipped};
 
-/// The time for a connection, the request, and the headers of the answer.
+/// The timeout for connecting, sending the request and receiving the response headers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The status decides. So the body of an answer gets little time, and only its start is read.
+/// The status code determines the result, so the response body gets little time and only its start is read.
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 16 << 10;
 const SHOWN_BYTES: usize = 300;
-/// A shorter part of a URL hides nothing, and would be found in most words.
+/// Shorter parts of a URL are not redacted: they are no secret, and would match within most words.
 const LEAST_HIDDEN_BYTES: usize = 3;
-/// healthchecks.io has given this answer, with the status 200, for a check that does not exist.
+/// healthchecks.io has given this response, with the status 200, for a check that does not exist.
 const UNKNOWN_CHECK: &str = "OK (not found)";
 
 /// The contents of a target's Secret.
 pub struct Receiver {
     url: Url,
     token: String,
-    /// Further certificates of CAs, as PEM.
+    /// Additional CA certificates, as PEM.
     ca_bundle: String,
     timeout: Duration,
 }
@@ -35,30 +35,30 @@ pub struct Receiver {
 /// The result of one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Delivery {
-    /// The HTTP status; 0 if there was no answer.
+    /// The HTTP status; 0 if there was no response.
     pub status: u16,
-    /// The start of the answer's body, as one line.
+    /// The start of the response body, as one line.
     pub answer: String,
-    /// `None` if the receiver has taken the message.
+    /// `None` if the receiver has accepted the message.
     pub failure: Option<DeliveryFailure>,
 }
 
-/// Why a receiver has not taken a message.
+/// Why a receiver has not accepted a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeliveryFailure {
     /// One sentence, which is the same for each attempt that fails in the same way.
     pub reason: String,
     /// The things that an administrator can do.
     pub advice: &'static str,
-    /// The time of the header `Retry-After`.
+    /// The value of the `Retry-After` header.
     pub retry_after: Duration,
 }
 
 impl Receiver {
-    /// `value` gives the text for a key of the Secret, or an empty one.
+    /// `value` returns the value for a key of the Secret, or an empty string.
     ///
     /// # Errors
-    /// The key that is wrong, and what would be right. The text has no value of the Secret.
+    /// Names the invalid key and what is expected. The message contains no value from the Secret.
     pub fn read(value: impl Fn(&str) -> String) -> Result<Receiver, String> {
         // A value that was read from a file often ends with a line break.
         let [url, token, ca_bundle] =
@@ -79,7 +79,7 @@ impl Receiver {
         Ok(Receiver { url, token, ca_bundle, timeout: REQUEST_TIMEOUT })
     }
 
-    /// Shortens the wait for an answer, for tests.
+    /// Shortens the request timeout, for tests.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Receiver {
         Receiver { timeout, ..self }
@@ -96,7 +96,7 @@ impl Receiver {
         let body = start_of_body(response).await;
         let answer = self.shown(&body);
         let failure = if !status.is_success() {
-            // Slack names the fault in one such word. Any other text may differ each time, or quote the request.
+            // Slack names the error in one such word. Any other text may differ each time, or quote the request.
             let is_word =
                 (1..=40).contains(&answer.len()) && answer.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
             let word = if is_word { format!(" ({answer})") } else { String::new() };
@@ -157,7 +157,8 @@ impl Receiver {
         DeliveryFailure { reason, advice, retry_after: Duration::ZERO }
     }
 
-    /// A foreign text as one short line, without the parts of the URL and the token. Receivers quote them in answers.
+    /// Untrusted text as one short line, with the URL's parts and the token redacted. Receivers quote them in
+    /// responses.
     fn shown(&self, text: &str) -> String {
         let url = &self.url;
         let whole =

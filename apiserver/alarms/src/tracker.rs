@@ -1,7 +1,9 @@
-//! The alarms of one target: which have begun or ended, and when the next message is due.
+//! Tracks the alerts (`Alarm` in the API) of one alert target: which are firing or resolved, and when the next message
+//! is due.
 //!
-//! The alarms are stored in the target's status. The timers are only in memory, so a new sender begins them again. All
-//! waits are multiples of the target's `groupSeconds`, which this file calls the *unit*.
+//! The alerts are stored in the target's status. The timers exist only in memory, so they restart when another API
+//! server takes over sending. All delays are multiples of the target's `groupSeconds`, which this file calls the
+//! *unit*.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -12,30 +14,31 @@ use minipod_proto::alarms::Alarm;
 
 use crate::{Moment, TargetProblems};
 
-/// A problem counts as ended when it has been out of the list for so many units.
+/// An alert is resolved once its problem has been absent from the list for this many units.
 const RESOLVE_UNITS: u32 = 6;
-/// A problem that comes back within so many units after its end is *flapping*. It must then stay away as long.
+/// A problem that returns within this many units after being resolved is *flapping*. It must then be absent for as
+/// long.
 const FLAP_UNITS: u32 = 180;
 /// The units between two messages about one kind of problem, after one, two and more such messages.
 const BACKOFF_UNITS: [u32; 5] = [3, 9, 27, 81, 90];
-/// A message counts for these pauses for so many units.
+/// A message counts towards the back-off for this many units.
 const BACKOFF_WINDOW_UNITS: u32 = 360;
-/// The most alarms of one kind that have a name. One more alarm stands for the further ones. The limit is for each
-/// kind, so that a thousand crashing pods cannot hide a lost node.
+/// The maximum number of individual alerts per problem kind. One *overflow* alert (with `further` set) covers the rest.
+/// The limit is per kind, so that a thousand crashing pods cannot hide a lost node.
 pub(crate) const MAX_INDIVIDUAL_ALERTS: usize = 30;
-/// The most ids in the alarm for the further ones. A problem beyond them is announced when there is room.
+/// The maximum number of ids in an overflow alert. Problems beyond that are announced once there is space.
 const MAX_OVERFLOW_IDS: usize = 2_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct AlertTracker {
     pub alarms: Vec<Alarm>,
-    /// By id: since when a problem has been out of a certain list.
+    /// By id: since when a problem has been absent from a list that is known to be complete.
     absent: HashMap<String, Moment>,
-    /// By id: when a named alarm ended. An entry stays for [`FLAP_UNITS`].
+    /// By id: when an individual alert was resolved. An entry stays for [`FLAP_UNITS`].
     ended: HashMap<String, Duration>,
-    /// By id: a named alarm as the list has described it last. A new cause alone is not worth a write.
+    /// By id: the latest description of an individual alert. A changed cause alone is not worth a write.
     newest: HashMap<String, Alarm>,
-    /// By kind: since when there is something to tell.
+    /// By kind: since when there have been unsent changes.
     changes: BTreeMap<String, Duration>,
     /// The kinds in the messages of the last [`BACKOFF_WINDOW_UNITS`], the oldest first.
     notified: Vec<(String, Duration)>,
@@ -46,12 +49,12 @@ impl AlertTracker {
         AlertTracker { alarms, ..AlertTracker::default() }
     }
 
-    /// Forgets for how long problems have been absent, because the list was not followed meanwhile.
+    /// Forgets for how long problems have been absent, because the list was not watched meanwhile.
     pub fn reset_absence_timers(&mut self) {
         self.absent.clear();
     }
 
-    /// Begins and ends alarms.
+    /// Fires and resolves alerts.
     pub fn observe(&mut self, findings: &TargetProblems, now: Moment, unit: Duration) {
         let age = |then: Duration| now.running.saturating_sub(then);
         self.ended.retain(|_, at| age(*at) < unit * FLAP_UNITS);
@@ -71,21 +74,21 @@ impl AlertTracker {
         self.newest.extend(listed.map(|alarm| (alarm.id.clone(), alarm.clone())));
     }
 
-    /// Brings the alarms up to date for a message, which may have waited for a pause or for its receiver.
+    /// Updates the alerts for a message that may have been delayed by the back-off or by its receiver.
     pub fn refresh(&mut self, findings: &TargetProblems, now: Moment, unit: Duration, has_failed: bool) {
         let is_old = |since: &Duration| now.running.saturating_sub(*since) >= unit * RESOLVE_UNITS;
         self.end(findings, now, unit, has_failed || self.changes.values().any(is_old));
         self.take_newest();
     }
 
-    /// Gives each alarm the last words of the list.
+    /// Gives each alert its latest description from the problem list.
     pub fn take_newest(&mut self) {
         for alarm in &mut self.alarms {
             if !alarm.further.is_empty() {
                 alarm.cause = overflow_cause(alarm.further.len());
             } else if let Some(newest) = self.newest.get(&alarm.id) {
                 (alarm.cause, alarm.command) = (newest.cause.clone(), newest.command.clone());
-                // A webhook knows an alarm by its labels, and the severity is one of them.
+                // A webhook identifies an alert by its labels, and the severity is one of them.
                 if !alarm.announced {
                     alarm.severity.clone_from(&newest.severity);
                 }
@@ -93,7 +96,7 @@ impl AlertTracker {
         }
     }
 
-    /// Drops the other alarms without a message.
+    /// Silently drops the alerts that `keeps` rejects.
     pub fn retain(&mut self, keeps: impl Fn(&Alarm) -> bool) {
         self.alarms.retain(keeps);
         self.changes.retain(|kind, _| self.alarms.iter().any(|alarm| alarm.kind == *kind && alarm.is_news()));
@@ -105,7 +108,7 @@ impl AlertTracker {
         let new: Vec<&Alarm> = findings.wanted.iter().filter(|alarm| known.insert(&alarm.id)).collect();
         for alarm in new {
             if let Some(ended) = self.alarms.iter_mut().find(|known| known.id == alarm.id) {
-                // The receiver may have heard of the end without a record of that. So it hears of the beginning again.
+                // The resolution may have been delivered without being recorded, so announce the alert again.
                 (ended.ended_at, ended.announced, ended.flapping) = (None, false, true);
                 continue;
             }
@@ -142,7 +145,8 @@ impl AlertTracker {
         }
     }
 
-    /// A message that `is_late` must not announce a problem as open that has left the list. So that one ends at once.
+    /// Resolves alerts. A message that `is_late` must not announce a problem as firing that has left the list, so such
+    /// an alert is resolved immediately.
     fn end(&mut self, findings: &TargetProblems, now: Moment, unit: Duration, is_late: bool) {
         let before = std::mem::take(&mut self.absent);
         if !findings.is_certain {
@@ -172,7 +176,7 @@ impl AlertTracker {
         }
     }
 
-    /// When the next message is due. `None` if there is nothing to tell.
+    /// When the next message is due. `None` if there is nothing to send.
     pub fn due(&self, unit: Duration) -> Option<Duration> {
         let of_kind = |(kind, since): (&String, &Duration)| {
             let last = self.notified.iter().filter(|(notified, _)| notified == kind).enumerate().last();
@@ -183,12 +187,12 @@ impl AlertTracker {
         self.changes.iter().map(of_kind).min()
     }
 
-    /// Whether a problem is absent, and has not ended yet.
+    /// Whether a problem is absent but its alert is not resolved yet.
     pub fn awaits_end(&self) -> bool {
         !self.absent.is_empty()
     }
 
-    /// Records that the receiver has taken a message with all alarms.
+    /// Records that the receiver accepted a message with all alerts.
     pub fn mark_notified(&mut self, now: Duration) {
         self.notified.extend(std::mem::take(&mut self.changes).into_keys().map(|kind| (kind, now)));
         self.alarms.retain(|alarm| alarm.ended_at.is_none());

@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{alarm_receiver::AlarmReceiver, delivery::receiver};
 
-/// Our requests when two problems begin, when one ends, and when the other ends.
+/// Our requests when two problems begin, when one is resolved, and when the other is resolved.
 fn our_requests() -> Vec<AlertRequest> {
     let mut target = AlarmTarget::default();
     (target.metadata.name, target.spec.cluster_name) = ("ops".to_owned(), "Büro \"1\"".to_owned());
@@ -76,7 +76,7 @@ fn our_requests() -> Vec<AlertRequest> {
     requests
 }
 
-/// Alertmanager has a page of its own, and no fixed order of alerts.
+/// Alertmanager has a web UI of its own, and no fixed order of alerts.
 fn comparable(body: &str) -> Json {
     let mut body: Json = serde_json::from_str(body).expect("JSON");
     body["externalURL"] = body["externalURL"].is_string().into();

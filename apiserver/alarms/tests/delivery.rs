@@ -1,4 +1,4 @@
-//! Receivers that answer well and badly.
+//! Tests alert delivery to well-behaved and misbehaving receivers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -33,7 +33,7 @@ fn reason(delivery: &Delivery) -> &str {
 }
 
 #[tokio::test]
-async fn a_request_has_the_method_and_the_login_of_its_target() {
+async fn a_request_has_the_method_and_the_credentials_of_its_target() {
     let server = AlarmReceiver::start().await;
     let with_token = receiver(&[("url", &format!("\u{feff}{}?a=b\r\n", server.url())), ("token", "tk_1\n")]);
     let with_password = receiver(&[("url", &server.url().replace("//", "//me:p%40ss@"))]);

@@ -1,7 +1,7 @@
-//! The body that Alertmanager posts to a webhook, in version 4.
+//! Formats alerts as the body of an Alertmanager webhook, version 4.
 //!
-//! All alarms of a cluster are one *group*. As in Alertmanager, each message has every open alarm of the group, and is
-//! `resolved` only if none is open. Receivers close their whole incident at that word.
+//! All of a cluster's alerts form one *group*. As in Alertmanager, each message contains every firing alert of the
+//! group, and is `resolved` only if none is firing. Receivers close their whole incident on that status.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Turns a message into the request of a format.
+//! Renders an alert message as an HTTP request in its target's format: Alertmanager webhook, Slack, ntfy or heartbeat.
 
 mod alertmanager;
 mod text;
@@ -17,11 +17,11 @@ use crate::{LogSource, TargetProblems, clipped, findings::CRITICAL};
 
 /// The command that shows the problems that a message leaves out.
 pub(crate) const LIST_COMMAND: &str = "minictl problems";
-/// The most containers whose logs one message has, and the lines and bytes of each.
+/// The maximum number of container logs in one message, of lines per log, and of bytes per line.
 const LOGS: usize = 3;
 const LOG_LINES: usize = 5;
 const LOG_LINE_BYTES: usize = 160;
-/// The sender asks for the logs of at most so many containers. Some of them have no output.
+/// The sender asks for the logs of at most this many containers. Some of them have no output.
 const ASKED_LOGS: usize = 30;
 /// ntfy turns a body of 4,096 bytes or more into an attachment.
 const NTFY_BYTES: usize = 4_000;
@@ -34,11 +34,11 @@ pub struct AlertMessage {
     format: AlarmFormat,
     cluster: String,
     target: String,
-    /// The news, and the other open alarms.
+    /// The changed alerts, and all others that are firing.
     pub(crate) alarms: Vec<Alarm>,
-    /// Whether the message lacks the cluster's other alarms. Its end must then not close them at the receiver.
+    /// Whether the message omits the cluster's other alerts. Its resolution must then not close them at the receiver.
     is_standalone: bool,
-    /// The logs to ask for, each with the id of its alarm. The most important one comes first.
+    /// The logs to ask for, each with the id of its alert. The most important one comes first.
     pub wanted_logs: Vec<(String, LogSource)>,
     logs: BTreeMap<String, Vec<String>>,
 }
@@ -90,7 +90,7 @@ impl AlertMessage {
         AlertMessage::standalone(target, vec![alarm])
     }
 
-    /// Adds the end of one of the [wanted logs](AlarmMessage::wanted_logs). The first ones with output stay.
+    /// Adds the tail of one of the [wanted logs](AlarmMessage::wanted_logs). The first ones with output stay.
     pub fn add_log(&mut self, alarm_id: &str, log: &[u8]) {
         let log = String::from_utf8_lossy(log);
         let last = log.lines().rev().filter(|line| !line.trim().is_empty()).take(LOG_LINES);

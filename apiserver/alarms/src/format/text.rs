@@ -1,4 +1,4 @@
-//! A message as plain text for people.
+//! Renders an alert message as human-readable text, for Slack and ntfy.
 
 use std::collections::HashMap;
 
@@ -10,9 +10,9 @@ use super::{AlertMessage, LIST_COMMAND};
 use crate::{clipped, findings::CRITICAL};
 
 pub(super) const TEST_KIND: &str = "AlarmTest";
-/// The most alarms that a text describes.
+/// The maximum number of alerts that a message describes.
 const SHOWN_ALERTS: usize = 10;
-/// The room for the last paragraph, which counts the other alarms.
+/// The space reserved for the last paragraph, which counts the remaining alerts.
 const FOOTER_BYTES: usize = 120;
 
 /// The kind and the object, such as `PodCrashing deployment/web in shop`.
@@ -28,7 +28,7 @@ pub(super) fn subject(alarm: &Alarm) -> String {
     log_line::escape(&format!("{} {}{place}", alarm.kind, alarm.object))
 }
 
-/// The number of problems that an alarm stands for. An alarm for further problems has no ids after its end.
+/// The number of problems that these alerts cover. An overflow alert has no ids once it is resolved.
 fn count<'a>(alarms: impl Iterator<Item = &'a Alarm>) -> usize {
     alarms.map(|alarm| alarm.further.len().max(1)).sum()
 }
@@ -48,7 +48,8 @@ pub(super) fn title(message: &AlertMessage) -> String {
     format!("{}: {summary}", log_line::escape(&message.cluster))
 }
 
-/// The news with the first alarm of each kind at the top, so that many alarms of one kind push out no other kind.
+/// The changed alerts, with the first of each kind at the top, so that many alerts of one kind do not crowd out the
+/// others.
 pub(super) fn changes_in_order(message: &AlertMessage) -> Vec<&Alarm> {
     let mut changes: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
     changes.sort_by_key(|alarm| (alarm.ended_at.is_some(), alarm.severity != CRITICAL));
@@ -83,7 +84,7 @@ fn paragraph(alarm: &Alarm) -> String {
     }
 }
 
-/// The paragraphs of the news. The result has at most `limit_bytes` after `escape`.
+/// One paragraph per changed alert. The result has at most `limit_bytes` after `escape`.
 pub(super) fn body(message: &AlertMessage, limit_bytes: usize, escape: fn(&str) -> String) -> String {
     let changes = changes_in_order(message);
     let mut room = limit_bytes - FOOTER_BYTES;
@@ -95,7 +96,7 @@ pub(super) fn body(message: &AlertMessage, limit_bytes: usize, escape: fn(&str) 
         paragraphs.push(text);
     }
 
-    // Logs get only the room that the alarms leave. The mark keeps a line of a log from passing for an alarm.
+    // Logs get only the space that the alerts leave. The prefix keeps a log line from posing as an alert.
     for (text, alarm) in paragraphs.iter_mut().zip(&changes) {
         let lines = message.logs.get(&alarm.id).into_iter().flatten();
         let log: String = lines.map(|line| escape(&format!("\n| {line}"))).collect();

@@ -1,9 +1,9 @@
-//! Failures of the receiver, of the sender and of the store.
+//! Tests alert delivery when the receiver, the sending API server or the datastore fails.
 
 use super::*;
 
 #[test]
-fn a_receiver_that_was_away_hears_of_everything_in_one_message() {
+fn a_receiver_that_was_down_hears_of_everything_in_one_message() {
     let mut world = World::new(3);
     let [a, b, c] = ["a", "b", "c"].map(|name| problem("NodeLost", name));
     assert_eq!(world.have(&[a], 20), ["+a"]);
@@ -26,7 +26,7 @@ fn a_receiver_that_was_away_hears_of_everything_in_one_message() {
 }
 
 #[test]
-fn the_pause_that_a_receiver_demands_counts_until_its_secret_changes() {
+fn the_delay_that_a_receiver_demands_counts_until_its_secret_changes() {
     let mut world = World::new(1);
     world.refusal = refusal(120);
     world.have(&[problem("NodeLost", "a")], 100);
@@ -136,7 +136,7 @@ fn a_sender_that_is_cut_off_leaves_the_problems_to_the_others() {
 }
 
 #[test]
-fn a_full_store_silences_no_alarm() {
+fn a_full_store_silences_no_alert() {
     let mut world = World::new(3);
     world.run(20);
     world.is_full = true;
@@ -155,7 +155,7 @@ fn a_write_without_an_answer_repeats_nothing() {
 }
 
 #[test]
-fn a_late_message_has_the_newest_words_and_announces_no_mended_problem_as_open() {
+fn a_late_message_has_the_newest_description_and_announces_no_fixed_problem_as_open() {
     let mut world = World::new(1);
     let changed = |name, severity: &str| {
         let cause = "new".to_owned();
@@ -185,7 +185,7 @@ fn a_late_message_has_the_newest_words_and_announces_no_mended_problem_as_open()
 }
 
 #[test]
-fn a_new_annotation_ends_the_pause_after_a_failure() {
+fn a_new_annotation_ends_the_backoff_after_a_failure() {
     let mut world = World::new(3);
     world.refusal = refusal(0);
     world.have(&[problem("NodeLost", "a")], 700);

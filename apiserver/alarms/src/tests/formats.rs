@@ -1,4 +1,5 @@
-//! The requests of the formats. `tests/alertmanager.rs` compares the first format with the real program.
+//! Tests the request of each alert format. `tests/alertmanager.rs` compares the webhook format with a real
+//! Alertmanager.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value as Json, json};
@@ -128,7 +129,7 @@ fn no_text_exceeds_the_limit_of_its_receiver() {
 }
 
 #[test]
-fn a_webhook_is_resolved_only_when_no_alarm_of_its_group_is_open() {
+fn a_webhook_is_resolved_only_when_no_alert_of_its_group_is_open() {
     let mut world = World::with(1, target(AlarmFormat::Alertmanager));
     let a = problem("NodeLost", "a");
     let b = problem("PodCrashing", "b");

@@ -1,4 +1,4 @@
-//! Which messages a target gets while nothing else fails.
+//! Tests which messages an alert target gets when delivery works.
 
 use minipod_proto::alarms::MinSeverity;
 
@@ -49,7 +49,7 @@ fn a_thousand_workloads_that_begin_to_crash_over_ten_minutes_give_a_handful_of_m
     let text = world.received.last().expect("a message").1.request().body.expect("a body");
     assert!(text.starts_with("CRITICAL NodeLost node/n") && text.contains("of this kind is 970"), "{text}");
 
-    // One of the unnamed ones stays, and the target must not believe that all is well.
+    // One problem in the overflow alert remains, so the target must not be told that all is well.
     let notified = world.have(&all[999..], 900);
     assert!(notified.len() == 1 && notified[0].contains("-app0") && !notified[0].contains("further"), "{notified:?}");
     assert_eq!(world.have(&[], 1_000), ["-further objects"]);

@@ -1,4 +1,5 @@
-//! Tests in virtual time. A [`World`] has API servers with their couriers, the stored target, and a receiver.
+//! Alerting tests in virtual time. A [`World`] has API servers with their notifiers, the stored alert target, and a
+//! receiver.
 
 mod failures;
 mod formats;
@@ -44,7 +45,7 @@ fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
     problem.affected_pods.contains_key(namespace).then_some(seen)
 }
 
-/// The news of a message: `+OBJECT` for a beginning, `-OBJECT` for an end, and `±OBJECT` for both.
+/// The changes in a message: `+OBJECT` for firing, `-OBJECT` for resolved, and `±OBJECT` for both.
 fn changes(message: &AlertMessage) -> String {
     let changes = message.alarms.iter().filter(|alarm| alarm.is_news()).map(|alarm| {
         let sign = match (alarm.announced, alarm.ended_at) {
@@ -57,7 +58,7 @@ fn changes(message: &AlertMessage) -> String {
     changes.collect::<Vec<_>>().join(" ")
 }
 
-/// The places at which a server's process can end.
+/// The points at which a server's process can crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Crash {
     BeforeSave,
@@ -80,7 +81,7 @@ struct Server {
 
 struct World {
     seconds: u64,
-    /// The difference of the wall clock.
+    /// The offset of the wall clock.
     clock_shift: i64,
     target: AlarmTarget,
     servers: Vec<Server>,
@@ -93,11 +94,11 @@ struct World {
     secret: Result<i64, &'static str>,
     has_summaries: bool,
     is_full: bool,
-    /// Writes take effect, and their writer hears of a failure.
+    /// Writes take effect, but the writer gets an error.
     loses_responses: bool,
     refusal: Option<DeliveryFailure>,
     crash: Option<Crash>,
-    /// The servers that have ended between a message and its record.
+    /// How many servers crashed between sending a message and recording it.
     lost_after_send: usize,
     writes: usize,
     attempts: Vec<u64>,
@@ -166,7 +167,7 @@ impl World {
         self.servers[index] = Server { notifier: new.notifier.with_outage(outage), ..new };
     }
 
-    /// Sets the problems, and lets time pass. Returns the news of each message of that time.
+    /// Sets the problems, and advances time. Returns the changes in each message sent meanwhile.
     fn have(&mut self, problems: &[Problem], seconds: u64) -> Vec<String> {
         self.problems = problems.to_vec();
         self.run(seconds)

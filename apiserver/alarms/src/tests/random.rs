@@ -1,13 +1,13 @@
-//! Seeded histories of problems and failures.
+//! Randomized alerting tests, with seeded sequences of problems and failures.
 
 use std::collections::BTreeMap;
 
 use super::*;
 
-/// Longer than a takeover and the pause between two writes. Some server stores a problem that lasts this long.
+/// Longer than a takeover and the interval between two writes. Some server stores a problem that lasts this long.
 const LASTING_SECONDS: u64 = 60;
 
-/// Each problem has a new name, so the receiver must hear of one beginning and one end for each name.
+/// Each problem has a new name, so the receiver must get one firing and one resolved notification for each name.
 fn history(seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut world = World::new(random.usize(1..=3));
