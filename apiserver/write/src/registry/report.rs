@@ -1,8 +1,8 @@
 //! The fast path for a node's routine pod status report, which is the most frequent write in a large cluster.
 //!
-//! A report is routine if the pod is settled both before and after it (see `SchedulingStatus`). The node's resource ledger
-//! then does not change, and the new status can replace the old one within the encoded pod. All other reports need
-//! [`Registry::modify_without_admission_while`].
+//! A report is routine if the pod is settled both before and after it (see `SchedulingStatus`). The node's resource
+//! ledger then does not change, and the new status can replace the old one within the encoded pod. All other reports
+//! need [`Registry::modify_without_admission_while`].
 
 use minipod_apiserver_cache::{
     DecodedValue,
