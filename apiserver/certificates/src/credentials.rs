@@ -1,5 +1,5 @@
-//! The values in the Secret `minipod-gateway-acme`. No message may show them, so these types have
-//! no `Debug`.
+//! The ACME and DNS credentials in the Secret `minipod-gateway-acme`. No message may show them, so these types have no
+//! `Debug`.
 
 use base64::{
     Engine,

@@ -1,4 +1,5 @@
-//! Decides the next step for one host, and the record after each step. Nothing here reads a clock or the store.
+//! Decides the next step for the certificate of one gateway host, and computes its *record* (the contents of its
+//! Secret) after each step. Nothing here reads a clock or the datastore.
 
 use minipod_clock::Timers;
 use minipod_routing::{HTTP_PORT, HTTPS_PORT, SETTINGS};
@@ -25,7 +26,7 @@ pub enum CertificateStep {
     Store(Box<CertificateRecord>),
     /// Store the result of [`CertificatePlanner::begin`], and then ask the CA.
     Order,
-    /// Ask the CA when to renew, and store the result of [`CertificatePlanner::with_renewal_info`].
+    /// Ask the CA when to renew (ARI), and store the result of [`CertificatePlanner::with_renewal_info`].
     FetchRenewalInfo,
     /// Delete the Secret.
     Delete,
@@ -63,12 +64,12 @@ fn stopped(mut record: CertificateRecord) -> CertificateRecord {
     record
 }
 
-/// All that the decisions for the hosts of routes depend on.
+/// Decides about the certificates of hosts that routes use, from these inputs.
 #[derive(Clone, Copy)]
 pub struct CertificatePlanner<'a> {
     /// The administrator's settings.
     pub settings: &'a Settings,
-    /// The cluster's CA for sites.
+    /// The cluster's CA for private hostnames.
     pub authority: &'a SiteCa,
     /// Whether a gateway listens at port 80.
     pub has_http: bool,
@@ -112,7 +113,7 @@ impl<'a> CertificatePlanner<'a> {
     /// The record with a new certificate, from the cluster's CA or self-signed.
     ///
     /// # Errors
-    /// When the host is no name, or the random generator fails.
+    /// When the host is not a DNS name, or the random generator fails.
     pub fn issue(&self, host: &str, stored: Option<&CertificateRecord>) -> Result<CertificateRecord, rcgen::Error> {
         let mut record = CertificateRecord { host: host.to_owned(), ..stored.cloned().unwrap_or_default() };
         record.notes.signer = self.own_signer(host);
@@ -132,7 +133,7 @@ impl<'a> CertificatePlanner<'a> {
         let settings = acme.fingerprint().to_owned();
         let (count, outages) = if last.settings == settings { (last.count, last.outages) } else { (0, 0) };
 
-        // The attempt of a server that has ended goes on, and does not count twice.
+        // The attempt of a server that exited is resumed, and is not counted twice.
         let count = if last.is_running && last.order.is_some() { count.max(1) } else { count.saturating_add(1) };
         record.is_requested = false;
         record.notes.attempt = Some(Attempt {
@@ -142,7 +143,7 @@ impl<'a> CertificatePlanner<'a> {
             outages,
             since: self.now,
             pause: schedule::backoff_after_rejection(count, record.validity, self.now),
-            demanded_pause: 0,
+            retry_after: 0,
             is_running: true,
             order: last.order,
             failure: last.failure,
@@ -166,7 +167,7 @@ impl<'a> CertificatePlanner<'a> {
                 (attempt.count, attempt.outages, attempt.order, attempt.failure) = (0, 0, None, None);
             }
             Err(failure) => {
-                attempt.demanded_pause = failure.demanded_pause;
+                attempt.retry_after = failure.retry_after;
                 if failure.keeps_order {
                     attempt.count = attempt.count.saturating_sub(1);
                     attempt.outages = attempt.outages.saturating_add(1);
@@ -181,7 +182,7 @@ impl<'a> CertificatePlanner<'a> {
         self.described(record)
     }
 
-    /// The record after a question for advice.
+    /// The record after an ARI (renewal information) request.
     #[must_use]
     pub fn with_renewal_info(
         &self,
@@ -226,7 +227,7 @@ impl<'a> CertificatePlanner<'a> {
         Some(format!("the challenge {} needs port {port}, and no gateway listens there", method.name()))
     }
 
-    /// The record of a host that is in use, with the texts for this situation.
+    /// The record of a host that is in use, with up-to-date state and problem messages.
     fn described(&self, mut record: CertificateRecord) -> CertificateRecord {
         record.notes.unused_since = None;
         let settings = self.usable_acme(&record.host).map(AcmeSettings::fingerprint);

@@ -1,4 +1,4 @@
-//! The HTTP client for servers outside of the cluster: CAs, providers of DNS, and the receivers of alarms.
+//! The HTTP client for servers outside the cluster: CAs, DNS providers and alert receivers.
 
 use std::{error::Error, net::Ipv4Addr, sync::Arc, time::Duration};
 
@@ -14,8 +14,8 @@ pub use crate::settings::roots;
 
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The authorities of this machine, and those of a PEM text. Each call reads the machine's files. So an idle server
-/// keeps none of them, and an authority that was just installed counts without a restart.
+/// This machine's trusted CAs, plus those in a PEM string. Each call reads the machine's files, so an idle server keeps
+/// none of them in memory, and a newly installed CA takes effect without a restart.
 #[must_use]
 pub fn machine_roots_with(pem: &str) -> RootCertStore {
     let mut ca_bundle = read_machine_roots();
@@ -23,7 +23,7 @@ pub fn machine_roots_with(pem: &str) -> RootCertStore {
     ca_bundle
 }
 
-/// The authorities for a URL without TLS. This spares reading those of the machine.
+/// An empty trust store, for a URL without TLS. This avoids reading the machine's CAs.
 #[must_use]
 pub fn no_roots() -> RootCertStore {
     RootCertStore::empty()
@@ -50,14 +50,14 @@ pub fn client(url: &Url, roots: RootCertStore) -> Result<reqwest::Client, Box<dy
     Ok(if is_local || url.scheme() == "http" { http.no_proxy() } else { http }.build()?)
 }
 
-/// The innermost cause of a request without an answer. It does not show the URL.
+/// The innermost cause of a request without a response. It does not show the URL.
 #[must_use]
 pub fn cause_of(error: reqwest::Error) -> String {
     let first: &dyn Error = &error.without_url();
     std::iter::successors(Some(first), |error| (*error).source()).last().unwrap_or(first).to_string()
 }
 
-/// The seconds of the header `Retry-After`; 0 without a valid one.
+/// The `Retry-After` header in seconds; 0 if it is missing or invalid.
 #[must_use]
 pub fn retry_after_seconds(headers: &HeaderMap) -> u64 {
     let [text, date] = [RETRY_AFTER, DATE].map(|name| headers.get(name).and_then(|value| value.to_str().ok()));

@@ -1,4 +1,5 @@
-//! Makes and reads the certificates of hosts. All keys are P-256, because browsers accept no Ed25519.
+//! Creates and parses the leaf certificates of gateway hosts. All keys are P-256, because browsers do not accept
+//! Ed25519.
 
 use std::{fmt, time::Duration};
 
@@ -48,7 +49,7 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// The time after two thirds of the certificate's life.
+    /// The time after two thirds of the certificate's lifetime.
     #[must_use]
     pub fn renewal(self) -> i64 {
         self.start + self.lifetime() * 2 / 3
@@ -106,7 +107,7 @@ pub(crate) fn sign_itself(params: &CertificateParams) -> Result<CertificatePair,
     Ok(CertificatePair { chain: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
 }
 
-/// The DER of a request for a certificate. `key` is PEM.
+/// The DER of a certificate signing request. `key` is PEM.
 pub(crate) fn signing_request(host: &str, key: &str) -> Result<Vec<u8>, rcgen::Error> {
     Ok(named(host)?.serialize_request(&KeyPair::from_pem(key)?)?.der().to_vec())
 }

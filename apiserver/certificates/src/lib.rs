@@ -1,21 +1,22 @@
-//! The certificates that the cluster makes or gets for the gateway's hosts. The API server's task `site_certificates`
-//! performs the decisions of this crate.
+//! Manages TLS certificates for the hosts that the gateway (minipod's ingress proxy) serves. A certificate comes from
+//! an ACME CA or from the cluster's own *site CA*, or is self-signed. The API server's `site_certificates` task
+//! executes this crate's decisions.
 //!
-//! | module | what it has |
+//! | module | purpose |
 //! |---|---|
 //! | `settings` | the administrator's settings, and which hosts are private or public |
 //! | `credentials` | the keys and passwords that go with the settings |
 //! | `record` | the contents of one host's Secret |
 //! | `decide` | the next step for a host: issue, order, wait or delete |
-//! | `schedule` | the times of orders, and of questions for the CA's advice |
-//! | `authority` | the cluster's CA for sites, and its encrypted keys |
-//! | `leaf` | the certificates of hosts |
-//! | [`acme`] | the client that gets certificates from a public CA |
-//! | [`http`] | the HTTP client for servers outside of the cluster, which the alarms use too |
-//! | `text` | foreign text and times for messages |
+//! | `schedule` | when to place orders, and when to poll for renewal information (ARI) |
+//! | `site_ca` | the CA for private hostnames, and its encrypted keys |
+//! | `leaf` | creates and parses host certificates |
+//! | [`acme`] | the ACME client |
+//! | [`http`] | the HTTP client for servers outside the cluster, which alerting uses too |
+//! | `text` | formats untrusted text and timestamps for messages |
 //!
-//! Each certificate has one host or wildcard, and its key stays in the namespace `kube-system`. So a team never holds
-//! the key, and keeps nothing when its host goes to another team.
+//! Each certificate covers one host or wildcard, and its key stays in the `kube-system` namespace. A team therefore
+//! never holds the key, and keeps nothing when its host passes to another team.
 #![forbid(unsafe_code)]
 
 pub mod acme;

@@ -1,4 +1,5 @@
-//! The contents of one host's Secret: the certificate, and all that a restarted API server must know about it.
+//! The contents of the Secret for one gateway host: the certificate, and all that a restarted API server must know
+//! about it.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::leaf::{CertificatePair, Validity};
 
-/// The key of a Secret's data with the JSON of [`IssuanceState`]. It is no annotation, because an order has a private key.
+/// The key of a Secret's data with the JSON of [`IssuanceState`]. It is not an annotation, because an order has a
+/// private key.
 const NOTES_KEY: &str = "notes";
 
 /// The contents of one host's Secret.
@@ -20,11 +22,11 @@ const NOTES_KEY: &str = "notes";
 pub struct CertificateRecord {
     /// The host; empty for the default certificate.
     pub host: String,
-    /// The certificate that serves.
+    /// The certificate being served.
     pub pair: CertificatePair,
     /// `None` if the certificate is damaged.
     pub validity: Option<Validity>,
-    /// The answer that the gateways give to the CA.
+    /// The ACME challenge response that the gateways serve.
     pub challenge: Option<Challenge>,
     /// One sentence on the certificate.
     pub state: String,
@@ -35,7 +37,7 @@ pub struct CertificateRecord {
     pub(crate) notes: IssuanceState,
 }
 
-/// The facts that only API servers read.
+/// The state that only API servers read.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct IssuanceState {
@@ -46,14 +48,14 @@ pub(crate) struct IssuanceState {
     pub advice: Option<RenewalAdvice>,
 }
 
-/// The CA's last advice on the renewal of the certificate that serves (RFC 9773).
+/// The CA's latest renewal information (ARI, RFC 9773) for the current certificate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct RenewalAdvice {
     pub renew_at: Option<i64>,
-    /// The start of the pause before the next question.
+    /// The start of the interval before the next ARI request.
     pub since: i64,
-    /// `None` if the CA gives no advice.
+    /// The poll interval in seconds; `None` if the CA does not support ARI.
     pub pause: Option<i64>,
 }
 
@@ -78,15 +80,17 @@ pub(crate) struct Attempt {
     pub settings: String,
     /// The attempts since the last success. One counts from its start, so that a crash cannot multiply orders.
     pub count: usize,
-    /// The attempts since the last success that have put no limit of the CA at stake. `count` lacks them.
+    /// The attempts since the last success that did not count against the CA's rate limits. They are not included in
+    /// `count`.
     pub outages: usize,
-    /// The start of the pause before the next attempt.
+    /// The start of the back-off before the next attempt. `pause` is its length in seconds.
     pub since: i64,
     pub pause: i64,
-    /// The pause that the CA has asked for. It also holds after a change of the settings.
-    pub demanded_pause: i64,
+    /// The CA's `Retry-After`, in seconds. It applies even after the settings change.
+    #[serde(rename = "demandedPause")]
+    pub retry_after: i64,
     pub is_running: bool,
-    /// The order that the next attempt goes on with.
+    /// The order that the next attempt resumes.
     pub order: Option<Order>,
     /// The reason of the last failure.
     pub failure: Option<String>,
@@ -98,7 +102,7 @@ pub struct Order {
     pub(crate) url: String,
     /// The private key for the new certificate, as PEM. It is stored before the CA signs, or a restart would lose it.
     pub(crate) key: String,
-    /// The value of the TXT record for `dns-01`. The attempt that ends the order removes the record.
+    /// The value of the TXT record for `dns-01`. The attempt that finishes the order removes the record.
     pub(crate) proof: Option<String>,
 }
 
@@ -170,7 +174,7 @@ impl CertificateRecord {
         self.notes.attempt.as_ref()?.order.as_ref()
     }
 
-    /// Whether an attempt to get a certificate by ACME has begun and not ended.
+    /// Whether an attempt to get a certificate by ACME is in progress.
     #[must_use]
     pub fn is_ordering(&self) -> bool {
         self.notes.attempt.as_ref().is_some_and(|attempt| attempt.is_running)

@@ -19,7 +19,7 @@ use crate::{
 const PRIVATE_DOMAINS: [&str; 3] = ["home.arpa", "internal", "localhost"];
 /// The top-level domains for special uses (RFC 6761 and its registry). A public CA cannot check a name below them.
 const SPECIAL_DOMAINS: [&str; 7] = ["alt", "arpa", "example", "invalid", "local", "onion", "test"];
-/// The most domains in a list. Each of `private-domains` makes the CA's certificate larger.
+/// The maximum number of domains in a list. Each of `private-domains` makes the CA's certificate larger.
 const MAX_DOMAINS: usize = 100;
 /// The default and the maximum of `acme-dns-wait`.
 const DEFAULT_DNS_WAIT_S: u64 = 60;
@@ -31,8 +31,8 @@ pub struct Settings {
     pub private_domains: Vec<String>,
     /// The CA for public names.
     pub acme: Option<AcmeSettings>,
-    /// One message for each invalid value. While there is one, nothing is ordered: after a slip in `private-domains`, a
-    /// private name must not reach the public logs of certificates.
+    /// One message for each invalid value. While there is one, nothing is ordered: after a typo in `private-domains`, a
+    /// private name must not reach the Certificate Transparency logs.
     pub problems: Vec<String>,
 }
 
@@ -41,11 +41,11 @@ pub struct Settings {
 pub struct AcmeSettings {
     /// The URL of its directory.
     pub directory: String,
-    /// The address for its messages.
+    /// The contact address of the account.
     pub email: Option<String>,
-    /// The PEM of the authorities that may sign its HTTPS. `None`: those of the machine.
+    /// The CAs to trust for its HTTPS endpoint, as PEM. `None`: the machine's CAs.
     pub ca_bundle: Option<String>,
-    /// How it checks a name, unless [`Dns::domains`] excludes the name.
+    /// The challenge type, unless [`Dns::domains`] excludes the name.
     method: ChallengeType,
     pub(crate) profile: Option<String>,
     pub(crate) external_account: Option<ExternalAccount>,
@@ -65,12 +65,12 @@ pub(crate) struct Dns {
     pub wait: Duration,
 }
 
-/// The way to change the DNS.
+/// How DNS records are changed.
 #[derive(Clone)]
 pub(crate) enum Provider {
     /// Updates by RFC 2136 to `HOST:PORT`.
     Nameserver(String, Box<TsigKey>),
-    /// Calls of an HTTP server.
+    /// Requests to an HTTP webhook.
     Webhook(Url, Option<BasicAuth>),
 }
 
@@ -98,7 +98,7 @@ impl ChallengeType {
 }
 
 impl AcmeSettings {
-    /// A short text that changes with each of these settings.
+    /// A short string that changes with each of these settings.
     #[must_use]
     pub fn fingerprint(&self) -> &str {
         &self.fingerprint
@@ -226,7 +226,7 @@ impl<'data> Reader<'_, 'data> {
         Some(Dns { provider, domains, alias, wait: Duration::from_secs(wait_s.unwrap_or(DEFAULT_DNS_WAIT_S)) })
     }
 
-    /// Settings that version 0.1.2 lacked count only if they are set, so that an upgrade ends no pause.
+    /// Settings that version 0.1.2 lacked count only if they are set, so that an upgrade resets no back-off.
     fn fingerprint(&self, method: ChallengeType) -> String {
         let mut parts = ["acme-directory", "acme-email", "acme-ca"].map(|it| self.text(it).unwrap_or("")).to_vec();
         parts.push(method.name());
@@ -273,7 +273,7 @@ impl Settings {
     }
 }
 
-/// The authorities that this machine trusts. They are read once.
+/// The CAs that this machine trusts. They are read once.
 #[must_use]
 pub fn machine_roots() -> &'static RootCertStore {
     static ROOTS: LazyLock<RootCertStore> = LazyLock::new(read_machine_roots);
@@ -286,7 +286,7 @@ pub(crate) fn read_machine_roots() -> RootCertStore {
     roots
 }
 
-/// The authorities in a PEM text; `None` if it has none, or an invalid one.
+/// The CAs in a PEM string; `None` if it has none, or an invalid one.
 pub fn roots(pem: &str) -> Option<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
@@ -299,7 +299,7 @@ fn is_within(host: &str, domain: &str) -> bool {
     host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
-/// Whether a text is a name of the DNS in lower case, and neither a wildcard nor an address.
+/// Whether a string is a DNS name in lower case, and neither a wildcard nor an address.
 fn is_domain(text: &str) -> bool {
     let is_label = |label: &str| {
         let has_letters = label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
@@ -328,7 +328,7 @@ fn webhook_url(text: &str) -> Option<Url> {
     url(text).filter(|url| url.scheme() == "https" || url.scheme() == "http" && url.host_str().is_some_and(is_near))
 }
 
-/// `HOST:PORT` for a text with or without a port.
+/// `HOST:PORT` for a string with or without a port.
 fn nameserver(text: &str) -> Option<String> {
     let url = url(&format!("dns://{text}")).filter(|url| url.authority() == text)?;
     Some(format!("{}:{}", url.host_str()?, url.port().unwrap_or(53)))

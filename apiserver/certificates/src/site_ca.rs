@@ -1,10 +1,12 @@
-//! The cluster's CA for sites, and the key of its ACME account.
+//! The *site CA*, with which the cluster signs certificates for the gateway's private hostnames, and the key of the
+//! cluster's ACME account.
 //!
-//! Browsers trust this CA, so it is not the CA that signs logins, and name constraints limit it to private domains.
+//! Users make their browsers trust this CA, so it is separate from the cluster CA that signs client certificates, and
+//! name constraints limit it to private domains.
 //!
-//! Both keys lie beside the CA's certificate in its ConfigMap, encrypted with a key that follows from the key of the CA
-//! for logins. Only API servers have that one. They cannot be derived from it, because ring makes no P-256 key from a
-//! given number.
+//! Both private keys are stored next to the CA certificate in its ConfigMap, encrypted with a key derived from the
+//! cluster CA's key, which only API servers have. The keys cannot be derived directly, because ring cannot build a
+//! P-256 key from a given scalar.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +39,7 @@ const PROOF: &str = "ca.crt.hmac";
 const CA_LIFETIME: i64 = 20 * 365 * DAY;
 const LEAF_LIFETIME: i64 = 90 * DAY;
 
-/// The CA for sites, with its key.
+/// The site CA, with its key.
 pub struct SiteCa {
     issuer: Issuer<'static, KeyPair>,
     id: String,
@@ -47,9 +49,9 @@ pub struct SiteCa {
 }
 
 impl SiteCa {
-    /// The CA for these domains. It keeps all that is intact and current in the stored data of its ConfigMap, and makes
-    /// the rest anew. `cluster_key` is the PEM key of the CA for logins. A new certificate has the old key and name, so
-    /// a browser with the old certificate still trusts the old domains.
+    /// The CA for these domains. It keeps all that is intact and current in the stored data of its ConfigMap, and
+    /// regenerates the rest. `cluster_key` is the PEM key of the cluster CA. A new certificate has the old key and
+    /// name, so a browser with the old certificate still trusts the old domains.
     ///
     /// # Errors
     /// When `cluster_key` is invalid, or the random generator fails.
@@ -156,7 +158,7 @@ struct Seal {
 impl Seal {
     fn new(cluster_key: &str) -> Result<Seal, rcgen::Error> {
         let secret = hmac::Key::new(hmac::HMAC_SHA256, KeyPair::from_pem(cluster_key)?.serialized_der());
-        // Servers of all versions must agree on these two texts.
+        // Servers of all versions must agree on these two strings.
         let cipher = hmac::sign(&secret, b"minipod gateway keys");
         let mac = hmac::sign(&secret, b"minipod gateway certificate");
         let cipher = UnboundKey::new(&CHACHA20_POLY1305, cipher.as_ref()).map_err(|_| rcgen::Error::RingUnspecified)?;

@@ -1,7 +1,7 @@
-//! Makes foreign text and times fit for messages.
+//! Formats untrusted text and timestamps for messages.
 
-/// A text as one line of at most `limit` ASCII characters, and dots if it was longer. Other characters could steer a
-/// terminal.
+/// A string as one line of at most `limit` ASCII characters, and dots if it was longer. Other characters could control
+/// a terminal.
 pub(crate) fn printable(text: &str, limit: usize) -> String {
     let shown = |letter: char| if letter.is_ascii_graphic() { letter } else { ' ' };
     let mut letters = text.chars();

@@ -1,4 +1,4 @@
-//! A CA that refuses, or whose answers are wrong.
+//! Tests the ACME client against a CA that rejects requests or sends invalid responses.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,7 +9,7 @@ use crate::{
     servers::identity,
 };
 
-/// Returns a host whose CA gives this answer for one path. `URL` in an answer stands for the CA's server.
+/// Returns a host whose CA gives this response for one path. `URL` in a response stands for the CA's server.
 async fn host_with(odd_path: &'static str, status: &str, body: String) -> Host {
     let odd = (status.to_owned(), body);
     let answer = move |path: &str, _: &str| {
@@ -58,7 +58,7 @@ async fn a_wrong_answer_ends_the_attempt_with_one_short_line() {
 }
 
 #[tokio::test]
-async fn the_pause_is_as_long_as_the_ca_demands() {
+async fn the_backoff_is_as_long_as_the_ca_demands() {
     let tomorrow = httpdate::fmt_http_date(SystemTime::now() + Duration::from_secs(86_400));
     let cases = [
         ("429 No", "7200", 7_200..=7_200),

@@ -1,4 +1,4 @@
-//! The challenge `dns-01` at pebble, with Knot as the nameserver.
+//! Tests the `dns-01` challenge against Pebble, Let's Encrypt's test CA, with Knot as the nameserver.
 
 use serde::Deserialize;
 use tokio::net::TcpListener;
@@ -59,7 +59,7 @@ struct Call {
     value: String,
 }
 
-/// Answers a call as the server of a provider would. The login is `me:secret`.
+/// Handles a webhook request as a DNS provider would. The credentials are `me:secret`.
 fn provide(pebble: &Pebble, path: &str, request: &str) -> (String, String) {
     if !request.contains("authorization: Basic bWU6c2VjcmV0\r\n") {
         return ("401 No".to_owned(), "a token of the provider".to_owned());

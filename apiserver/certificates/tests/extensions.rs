@@ -1,4 +1,5 @@
-//! Profiles, and the advice on renewals (RFC 9773). Debian's pebble has neither, so the tests play the CA.
+//! Tests ACME profiles and renewal information (ARI, RFC 9773). Debian's Pebble supports neither, so the tests mock the
+//! CA.
 
 use std::sync::mpsc::{Receiver, channel};
 
@@ -60,7 +61,7 @@ async fn start(window: [&'static str; 2]) -> (Host, Receiver<Json>) {
 }
 
 #[tokio::test]
-async fn the_advice_decides_between_an_order_and_the_next_question() {
+async fn the_renewal_info_decides_between_an_order_and_the_next_poll() {
     for (window, pause) in [
         (["1974-01-01T00:00:00Z", "1974-01-02T00:00:00.5+01:00"], 3_600),
         (["3000-01-01T00:00:00Z", "3000-01-02T00:00:00Z"], 7_200),

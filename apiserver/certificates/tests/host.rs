@@ -1,4 +1,4 @@
-//! One host with its record, as the API server's task treats it.
+//! The test fixture: one host with its certificate record, driven as the API server's task drives it.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl Host {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 if let Ok(stream) = tls.accept(stream).await {
-                    // The client closes the connection of an answer that is too large.
+                    // The client closes the connection if a response is too large.
                     let _ = answer_once(stream, &mut answer).await;
                 }
             }

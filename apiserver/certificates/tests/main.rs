@@ -1,4 +1,4 @@
-//! The client of ACME against servers on loopback: pebble, the test CA of Let's Encrypt, and CAs that answer badly.
+//! Tests the ACME client against servers on loopback: Pebble (Let's Encrypt's test CA), and misbehaving CAs.
 
 // Helpers.
 mod host;

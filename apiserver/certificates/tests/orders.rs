@@ -1,4 +1,4 @@
-//! Orders at pebble.
+//! Tests ACME orders against Pebble, Let's Encrypt's test CA.
 
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use tokio::sync::watch;
@@ -56,7 +56,7 @@ async fn a_new_client_goes_on_with_a_stored_order() {
     assert_eq!(host.attempt().await, Ok(()));
     let issued = host.record.pair.clone();
 
-    // The API server has ended after the CA has signed, and before it has stored the certificate.
+    // The API server exited after the CA signed, but before it stored the certificate.
     host.record = stored;
     assert_eq!(host.attempt().await, Ok(()));
     assert_eq!(host.record.pair, issued);

@@ -1,5 +1,5 @@
-//! Runs pebble, its nameserver, and the servers that answer its challenges. Each test has an address of its own on
-//! loopback, and pebble's own nameserver answers every name with that address.
+//! Runs pebble (Let's Encrypt's test CA), its nameserver, and the servers that answer its challenges. Each test has an
+//! address of its own on loopback, and pebble's own nameserver answers every name with that address.
 
 use std::{
     net::Ipv4Addr,
@@ -28,7 +28,7 @@ pub const KEY: &str = "b25seSBmb3IgdGhlIHRlc3Rz";
 const ACME_PORT: u16 = 14_000;
 const DNS_PORT: u16 = 14_053;
 
-/// Ends its processes when it is dropped.
+/// Kills its processes when it is dropped.
 pub struct Pebble {
     _processes: [Child; 2],
     dir: TempDir,

@@ -1,4 +1,4 @@
-//! Small servers of HTTP and TLS.
+//! Minimal HTTP and TLS servers for the tests.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub fn acceptor(chain: &str, key: &str, protocol: &str) -> TlsAcceptor {
     Arc::new(config).into()
 }
 
-/// Answers one request. `answer` gets the path and the whole request. It returns the status with further header
+/// Answers one request. `answer` gets the path and the whole request. It returns the status with additional header
 /// lines, and the body.
 pub async fn answer_once(
     stream: impl AsyncRead + AsyncWrite + Unpin,

@@ -1,4 +1,4 @@
-//! Adds and removes the TXT record of the challenge `dns-01`.
+//! Adds and removes the TXT record for ACME's `dns-01` challenge.
 
 use serde_json::json;
 
@@ -40,7 +40,7 @@ pub(super) async fn change(acme: &AcmeSettings, host: &str, value: &str, change:
             let body = json!({"fqdn": name, "value": value}).to_string();
             let response = request.header("content-type", "application/json").body(body).send().await;
 
-            // The answer's body could show a provider's token.
+            // The response body could reveal a provider's token.
             match response.map_err(|error| unreachable("acme-dns-url", error))?.status() {
                 status if status.is_success() => Ok(()),
                 status => Err(AcmeError::transient(format!("acme-dns-url answers /{action} for {name} with {status}"))),

@@ -105,7 +105,7 @@ pub(super) struct Problem {
 }
 
 impl Problem {
-    /// The type without its usual start, such as `badNonce`.
+    /// The type without its URN prefix, such as `badNonce`.
     pub fn kind(&self) -> &str {
         self.r#type.trim_start_matches("urn:ietf:params:acme:error:")
     }

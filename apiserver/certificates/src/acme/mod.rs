@@ -1,6 +1,6 @@
-//! A client of ACME (RFC 8555) that gets the certificate for one host.
+//! An ACME (RFC 8555) client that gets the certificate for one host.
 //!
-//! Each step follows from the state that the CA reports. So any API server can go on with a stored order.
+//! Each step follows from the state that the CA reports. So any API server can resume a stored order.
 
 mod dns;
 mod error;
@@ -28,7 +28,7 @@ use crate::{
     site_ca::SiteCa,
 };
 
-/// The time limit of an attempt, without the wait for the DNS.
+/// The timeout of an attempt, excluding the wait for DNS propagation.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(300);
 /// The initial interval between polls of an order.
 const INITIAL_POLL_INTERVAL_S: i64 = 1;
@@ -54,24 +54,24 @@ pub struct Client {
     account: OnceCell<String>,
 }
 
-/// The time in which a CA wants a certificate to be renewed (RFC 9773), in seconds since 1970.
+/// The window in which a CA wants a certificate renewed (ARI, RFC 9773), in seconds since 1970.
 #[derive(Debug, Clone, Copy)]
 pub struct RenewalWindow {
     pub(crate) start: i64,
     pub(crate) end: i64,
-    /// The seconds of the header `Retry-After`.
-    pub(crate) demanded_pause: i64,
+    /// The `Retry-After` header, in seconds.
+    pub(crate) retry_after: i64,
 }
 
 impl Client {
-    /// Makes a client. It sends nothing before the first attempt.
+    /// Creates a client. It sends nothing before the first attempt.
     #[must_use]
     pub fn new(settings: &AcmeSettings, authority: &SiteCa) -> Client {
         let key = authority.account_key().to_vec();
         Client { settings: settings.clone(), key, server: OnceCell::new(), account: OnceCell::new() }
     }
 
-    /// Gets a new certificate for a record. It goes on with the record's order, if there is one.
+    /// Gets a new certificate for a record. It resumes the record's order, if there is one.
     ///
     /// # Errors
     /// When the CA cannot be reached or refuses, the DNS cannot be changed, or the journal fails.
@@ -94,14 +94,14 @@ impl Client {
         let late = || AcmeError::transient(format!("the CA has not finished within {} s", limit.as_secs()));
         let outcome = tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| Err(late()));
         if let Some(proof) = proof.filter(|_| !outcome.as_ref().is_err_and(|failure| failure.keeps_order)) {
-            // A record that stays proves nothing for another order, so a failure must not cost the certificate.
+            // A leftover TXT record validates no other order, so failing to remove it must not cost the certificate.
             let _ = dns::change(settings, host, &proof, Change::Remove).await;
         }
 
         outcome
     }
 
-    /// Asks the CA when to renew one of its certificates. Returns `None` if the CA gives no such advice.
+    /// Asks the CA when to renew one of its certificates. Returns `None` if the CA does not support ARI.
     ///
     /// # Errors
     /// When the CA cannot be reached, refuses, or names no valid window.
@@ -112,7 +112,7 @@ impl Client {
         let window = answer.json::<RenewalInfo>()?.suggested_window;
         match [window.start, window.end].map(|time| time.parse().map(Timestamp::as_second)) {
             [Ok(start), Ok(end)] if start < end => {
-                Ok(Some(RenewalWindow { start, end, demanded_pause: answer.demanded_pause() }))
+                Ok(Some(RenewalWindow { start, end, retry_after: answer.retry_after() }))
             }
             _ => Err(AcmeError::permanent("the CA's window for the renewal is invalid")),
         }
@@ -124,7 +124,7 @@ impl Client {
             let directory = transport.get(&self.settings.directory).await?.json()?;
             Ok((transport, directory))
         };
-        // A proxy before a CA that is away can give any answer, and no limit counts this request.
+        // A proxy in front of an unavailable CA can return anything, and this request counts against no rate limit.
         self.server.get_or_try_init(connect).await.map_err(|failure| AcmeError { keeps_order: true, ..failure })
     }
 
@@ -192,15 +192,12 @@ impl Attempt<'_> {
                 _ => {}
             }
 
-            let demanded_pause = answer.demanded_pause();
-            if demanded_pause > MAX_POLL_INTERVAL_S {
-                return Err(AcmeError {
-                    demanded_pause,
-                    ..AcmeError::transient("the CA needs more time for the order")
-                });
+            let retry_after = answer.retry_after();
+            if retry_after > MAX_POLL_INTERVAL_S {
+                return Err(AcmeError { retry_after, ..AcmeError::transient("the CA needs more time for the order") });
             }
 
-            sleep(Duration::from_secs(pause.max(demanded_pause).unsigned_abs())).await;
+            sleep(Duration::from_secs(pause.max(retry_after).unsigned_abs())).await;
             pause = (pause * 2).min(MAX_POLL_INTERVAL_S);
             answer = self.session.post(&order.url, None).await?;
         }
@@ -271,7 +268,7 @@ impl Attempt<'_> {
 
     /// Returns when the CA can find the answer to its challenge.
     async fn publish(&mut self, token: String, order: &Order, journal: &mut impl Journal) -> Result<(), AcmeError> {
-        // The token becomes a part of a path and of a page.
+        // The token becomes part of a URL path and a response body.
         let is_plain = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_');
         if !is_plain || !(1..=256).contains(&token.len()) {
             return Err(AcmeError::permanent(format!("the CA's token is invalid: {token}")));

@@ -1,4 +1,4 @@
-//! Sends signed requests to a CA (RFC 8555, section 6), and limits the size and the time of its answers.
+//! Sends signed requests to an ACME CA (RFC 8555, section 6), and limits the size and duration of its responses.
 
 use std::error::Error;
 
@@ -26,13 +26,13 @@ use crate::{
     settings::{AcmeSettings, machine_roots, roots},
 };
 
-/// The largest answer. A chain of certificates has about 5 KiB.
+/// The maximum response size. A certificate chain is about 5 KiB.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// The longest URL. That of an order is stored.
 const URL_BYTES: usize = 2_000;
 /// A CA may refuse any nonce, and then sends a new one.
 const NONCE_TRIES: usize = 20;
-/// The longest `Retry-After` that counts. The limits of Let's Encrypt are those of a week.
+/// The longest `Retry-After` that is honoured. Let's Encrypt's rate limits span a week.
 const MAX_RETRY_AFTER: i64 = 7 * DAY;
 
 pub(super) fn encode(bytes: impl AsRef<[u8]>) -> String {
@@ -46,14 +46,14 @@ pub(super) struct Transport {
     key: EcdsaKeyPair,
 }
 
-/// An answer of the CA.
+/// A response from the CA.
 pub(super) struct AcmeResponse {
     status: StatusCode,
     headers: HeaderMap,
     pub body: Vec<u8>,
 }
 
-/// A series of requests. Each one uses the nonce from the answer before it.
+/// A series of requests. Each one uses the nonce from the previous response.
 pub(super) struct Session<'a> {
     pub transport: &'a Transport,
     pub directory: &'a Directory,
@@ -93,7 +93,7 @@ impl Transport {
         encode(digest(&SHA256, self.public_key().to_string().as_bytes()))
     }
 
-    /// The thumbprint needs the members in the order of the alphabet.
+    /// The thumbprint needs the members in alphabetical order.
     fn public_key(&self) -> Json {
         // The key is the byte 4, followed by two coordinates.
         let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
@@ -101,7 +101,7 @@ impl Transport {
     }
 
     async fn send(&self, method: Method, url: &str, body: Option<String>) -> Result<AcmeResponse, AcmeError> {
-        // An answer or a stored order must not lead the API server to another machine.
+        // A response or a stored order must not lead the API server to another machine.
         let is_own = |parsed: &Url| parsed.origin() == self.directory.origin() && url.len() <= URL_BYTES;
         let Some(parsed) = Url::parse(url).ok().filter(is_own) else {
             return Err(AcmeError::permanent(format!(
@@ -131,7 +131,7 @@ fn no_response(error: reqwest::Error) -> AcmeError {
     unreachable("the CA", error)
 }
 
-/// The failure for a request to `server` that got no answer. It does not show the URL.
+/// The failure for a request to `server` that got no response. It does not show the URL.
 pub(super) fn unreachable(server: &str, error: reqwest::Error) -> AcmeError {
     AcmeError::transient(format!("the API server cannot reach {server}: {}", http::cause_of(error)))
 }
@@ -186,8 +186,8 @@ impl AcmeResponse {
             .map_err(|error| AcmeError::permanent(format!("the answer is not ACME: {error}")))
     }
 
-    /// The seconds of the header `Retry-After`; 0 without a valid one.
-    pub fn demanded_pause(&self) -> i64 {
+    /// The `Retry-After` header in seconds; 0 if it is missing or invalid.
+    pub fn retry_after(&self) -> i64 {
         let seconds = http::retry_after_seconds(&self.headers);
         i64::try_from(seconds).unwrap_or(i64::MAX).min(MAX_RETRY_AFTER)
     }
@@ -201,7 +201,7 @@ impl AcmeResponse {
             return Ok(self);
         }
         Err(AcmeError {
-            demanded_pause: self.demanded_pause(),
+            retry_after: self.retry_after(),
             keeps_order: self.status.is_server_error() || self.status == StatusCode::TOO_MANY_REQUESTS,
             ..AcmeError::permanent(format!("the CA answers with {}: {}", self.status.as_u16(), self.problem()))
         })

@@ -1,6 +1,7 @@
-//! Changes a TXT record by a signed update (RFC 2136 and RFC 8945), over TCP.
+//! Changes a TXT record with a TSIG-signed dynamic DNS update (RFC 2136 and RFC 8945), over TCP.
 //!
-//! The signature of the answer is not checked. A forged answer gains nothing, because the CA looks at the DNS itself.
+//! The signature of the response is not checked. A forged response gains nothing, because the CA queries the DNS
+//! itself.
 
 use std::{error::Error, time::UNIX_EPOCH};
 
@@ -67,7 +68,7 @@ async fn zone_of(address: &str, key: &TsigKey, mut name: Name) -> Outcome<Name> 
     Err("it has no zone with this name".into())
 }
 
-/// Questions are signed too, because a nameserver with several views chooses one by the key.
+/// Queries are signed too, because a nameserver with several views chooses one by the key.
 async fn exchange(address: &str, key: &TsigKey, mut message: Message) -> Outcome<Message> {
     let now_s = minipod_clock::now().duration_since(UNIX_EPOCH)?.as_secs();
     let tsig = TSIG::new(key.algorithm.clone(), now_s, FUDGE_S, Vec::new(), message.metadata.id, None, Vec::new());

@@ -1,4 +1,4 @@
-//! The steps for a host over its life, with a clock that the tests move.
+//! Tests the lifecycle of a host's certificate, with a clock that the tests advance.
 
 use minipod_routing::table::Challenge;
 
@@ -52,7 +52,7 @@ impl World {
         assert_eq!(self.record, record);
     }
 
-    /// The next step that does more than change texts.
+    /// The next step that does more than change messages.
     fn step(&mut self) -> CertificateStep {
         if let CertificateStep::Store(record) = self.situation().decide(Some(&self.record)) {
             self.store(*record);
@@ -93,14 +93,14 @@ impl World {
         self.store(self.situation().end(self.record.clone(), Ok(leaf::sign_itself(&params).expect("signed"))));
     }
 
-    /// A cluster that has just got a certificate with this life.
+    /// A cluster that has just got a certificate with this lifetime.
     fn with_lifetime(lifetime: i64) -> World {
         let mut world = World::new(PUBLIC, &[DIRECTORY]);
         world.receive(Validity { start: NOW, end: NOW + lifetime });
         world
     }
 
-    /// Lets time pass until an order is due. The CA gives this answer to each question.
+    /// Lets time pass until an order is due. The CA gives this response to each ARI request.
     fn until_order(&mut self, answer: &Result<Option<RenewalWindow>, AcmeError>) -> i64 {
         loop {
             match self.step() {
@@ -225,12 +225,12 @@ fn another_server_goes_on_with_an_order() {
 }
 
 #[test]
-fn new_settings_end_our_pause_but_not_that_of_the_ca() {
+fn new_settings_end_our_backoff_but_not_that_of_the_ca() {
     let email = [DIRECTORY, ("acme-email", "ops@example.org")];
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     world.fail(AcmeError::permanent("no such host"));
     world.settings = settings(&email);
-    world.fail(AcmeError { demanded_pause: DAY, ..AcmeError::transient("too many orders") });
+    world.fail(AcmeError { retry_after: DAY, ..AcmeError::transient("too many orders") });
     assert_eq!(world.step(), CertificateStep::Wait(NOW + DAY));
 
     world.settings = settings(&[DIRECTORY]);
@@ -327,7 +327,7 @@ fn refusals_come_more_often_near_the_end_and_keep_the_limit_of_a_public_ca() {
 }
 
 #[test]
-fn an_outage_does_not_lengthen_the_pause_after_a_refusal() {
+fn an_outage_does_not_lengthen_the_backoff_after_a_refusal() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     world.failures(&AcmeError::transient("away"));
     let times = world.failures(&AcmeError::permanent("no such host"));
@@ -335,22 +335,22 @@ fn an_outage_does_not_lengthen_the_pause_after_a_refusal() {
 }
 
 #[test]
-fn a_request_ends_our_pause_but_not_that_of_the_ca_and_the_certificate_stays() {
+fn a_request_ends_our_backoff_but_not_that_of_the_ca_and_the_certificate_stays() {
     let mut world = World::with_lifetime(90 * DAY);
     let serving = world.record.pair.clone();
     world.request();
     world.fail(AcmeError::permanent("no such host"));
     assert_eq!(world.step(), CertificateStep::Wait(NOW + 30));
     world.request();
-    world.fail(AcmeError { demanded_pause: DAY, ..AcmeError::transient("too many orders") });
+    world.fail(AcmeError { retry_after: DAY, ..AcmeError::transient("too many orders") });
     world.request();
     assert_eq!((world.step(), &world.record.pair), (CertificateStep::Wait(NOW + DAY), &serving));
 }
 
 #[test]
-fn the_renewal_follows_the_advice_of_the_ca() {
+fn the_renewal_follows_the_renewal_info_of_the_ca() {
     let window =
-        |start, end| Ok(Some(RenewalWindow { start: NOW + start * DAY, end: NOW + end * DAY, demanded_pause: DAY }));
+        |start, end| Ok(Some(RenewalWindow { start: NOW + start * DAY, end: NOW + end * DAY, retry_after: DAY }));
     for (name, answer, due) in [
         ("no advice", Ok(None), 6 * DAY..=6 * DAY),
         ("no answer", Err(AcmeError::transient("away")), 6 * DAY..=6 * DAY),
@@ -363,7 +363,7 @@ fn the_renewal_follows_the_advice_of_the_ca() {
         assert!(due.contains(&waited), "{name}: {waited}");
     }
 
-    // Advice holds while the CA is away, and new advice replaces it.
+    // A renewal window stays valid while the CA is unavailable, and a new one replaces it.
     for (later, due) in [(Err(AcmeError::transient("away")), 3 * DAY..=4 * DAY), (window(-2, -1), DAY..=DAY)] {
         let mut world = World::with_lifetime(9 * DAY);
         world.store(world.situation().with_renewal_info(world.record.clone(), window(3, 4)));
@@ -372,7 +372,7 @@ fn the_renewal_follows_the_advice_of_the_ca() {
 }
 
 #[test]
-fn certificates_and_pauses_heal_when_the_clock_is_right_again() {
+fn certificates_and_backoffs_heal_when_the_clock_is_right_again() {
     for shift in [DAY, -DAY, 730 * DAY, -730 * DAY, 30 * 365 * DAY, -NOW] {
         for host in ["a.internal", "a.test"] {
             let mut world = World::new(host, &[]);
@@ -402,7 +402,7 @@ fn certificates_and_pauses_heal_when_the_clock_is_right_again() {
 }
 
 #[test]
-fn the_pause_and_the_order_of_version_0_1_2_hold() {
+fn the_backoff_and_the_order_of_version_0_1_2_hold() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     let notes = serde_json::json!({"signer": "itself", "unusedSince": null, "attempt": {
         "directory": DIRECTORY_URL, "settings": "6de47005c8caf333", "count": 3, "since": NOW, "pause": 900,
