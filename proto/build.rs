@@ -29,7 +29,7 @@ const RUST_NAMES: &[(&str, &str)] = &[("podIPs", "pod_ips"), ("hostIPs", "host_i
 /// Protobuf cannot tell an empty `storageClassName` from an absent one. This field is printed in its place.
 const EMPTY_CLASS: &str = "PersistentVolumeClaimSpec.emptyStorageClassName";
 
-/// Fields that exist only in gRPC and in the store. JSON and manifests do not have them.
+/// Fields that exist only in gRPC and in the datastore. JSON and manifests do not have them.
 const NOT_IN_JSON: &[&str] = &[
     "ObjectMeta.traceparent",
     "ObjectMeta.managedFieldsJson",
@@ -256,7 +256,7 @@ fn descriptors(out: &Path) -> FileDescriptorSet {
     FileDescriptorSet::decode(bytes.as_slice()).expect("protoc writes a FileDescriptorSet")
 }
 
-/// Ends the build with an error message. A panic would add a hint about backtraces.
+/// Aborts the build with an error message. A panic would add a hint about backtraces.
 fn fail(message: &str) -> ! {
     eprintln!("minipod-proto: {message}");
     std::process::exit(1)

@@ -32,12 +32,12 @@ use crate::transport::Transport;
 /// Maximum number of frames that wait to be sent, for each process, port or copy. A frame has up to some tens of KiB,
 /// so a few frames keep the connection busy. When the queue is full, the sender waits.
 pub(crate) const SEND_QUEUE_FRAMES: usize = 8;
-/// Time limit for an answer about images. A node reads all layers of an image before it sends the first byte, and a
-/// slow disk needs time to remove many images. The server gives each node half an hour. If the server itself is gone,
-/// the connection breaks much earlier.
+/// Timeout for a response about images. A node reads all layers of an image before it sends the first byte, and a slow
+/// disk needs time to remove many images. The server gives each node half an hour. If the server itself is gone, the
+/// connection breaks much earlier.
 pub(crate) const IMAGES_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// A log that is being read. Dropping it ends the stream.
+/// A log that is being read. Dropping it closes the stream.
 #[derive(Debug)]
 pub struct Logs {
     stream: ResponseStream<LogChunk>,
@@ -66,7 +66,7 @@ impl Logs {
     }
 }
 
-/// The archive of an image that is being read. Dropping it ends the stream.
+/// The archive of an image that is being read. Dropping it closes the stream.
 #[derive(Debug)]
 pub struct ImageArchive {
     stream: ResponseStream<ImageChunk>,
@@ -94,7 +94,7 @@ impl ImagePull {
     /// finished. Cancel safe.
     ///
     /// # Errors
-    /// When the connection breaks. The failure of a single node is no error here: it arrives as a message.
+    /// When the connection breaks. The failure of a single node is not an error here: it arrives as a message.
     pub async fn next(&mut self) -> Result<Option<ImagePullNews>, ClientError> {
         self.stream.next().await
     }
@@ -107,7 +107,7 @@ pub enum ExecOutput {
     Stdout(Bytes),
     /// Bytes of its standard error.
     Stderr(Bytes),
-    /// The process has ended with this exit code, or 128 + signal if a signal has killed it. This is the last event.
+    /// The process has exited with this exit code, or 128 + signal if a signal has killed it. This is the last event.
     Exit(i32),
 }
 
@@ -133,7 +133,7 @@ impl ExecStdin {
         self.frames.send(frame(exec_frame::Frame::Stdin(data))).await.is_ok()
     }
 
-    /// Ends the input.
+    /// Closes the input.
     pub async fn close(self) {
         // An error means that the process is gone.
         let _ = self.frames.send(frame(exec_frame::Frame::StdinClosed(true))).await;
@@ -167,7 +167,7 @@ impl Exec {
     /// The next event of the process. Do not call this again after [`ExecOutput::Exit`]. Cancel safe.
     ///
     /// # Errors
-    /// `Refused` with the reason when the process could not start. Any other error means that the connection broke.
+    /// `Refused` The reason when the process could not start. Any other error means that the connection broke.
     pub async fn next(&mut self) -> Result<ExecOutput, ClientError> {
         while let Some(ExecFrame { frame }) = self.frames.next().await? {
             // This build skips frames of unknown kinds.
@@ -193,16 +193,16 @@ impl Exec {
     }
 }
 
-/// An event of a connection to a program in a pod.
+/// An event of a connection to a process in a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PortEvent {
-    /// Bytes from the program.
+    /// Bytes from the process.
     Data(Bytes),
-    /// The program has closed its output. It may still read.
+    /// The process has closed its output. It may still read.
     Closed,
 }
 
-/// Reads from a program in a pod. Dropping it closes the connection.
+/// Reads from a process in a pod. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct PortReader {
     frames: ResponseStream<PortFrame>,
@@ -226,19 +226,19 @@ impl PortReader {
     }
 }
 
-/// Writes to a program in a pod. Dropping it ends the program's input.
+/// Writes to a process in a pod. Dropping it half-closes the connection.
 #[derive(Debug)]
 pub struct PortWriter {
     frames: mpsc::Sender<PortFrame>,
 }
 
 impl PortWriter {
-    /// Sends bytes, and waits while the program does not read. Returns `false` when the connection is over.
+    /// Sends bytes, and waits while the process does not read. Returns `false` when the connection is over.
     pub async fn send(&self, data: Bytes) -> bool {
         self.frames.send(port_frame(port_frame::Frame::Data(data))).await.is_ok()
     }
 
-    /// Ends the program's input. The program may still send.
+    /// Half-closes the connection. The process may still send.
     pub async fn close(self) {
         // An error means that the connection is over.
         let _ = self.frames.send(port_frame(port_frame::Frame::Closed(true))).await;
@@ -265,7 +265,7 @@ impl CopySender {
         self.frames.send(CopyFrame { frame: Some(frame) }).await.is_ok()
     }
 
-    /// As [`CopySender::send`], for a thread outside of the runtime.
+    /// Like [`CopySender::send`], for a thread outside of the runtime.
     pub fn blocking_send(&self, frame: copy_frame::Frame) -> bool {
         self.frames.blocking_send(CopyFrame { frame: Some(frame) }).is_ok()
     }
@@ -320,7 +320,7 @@ impl Client {
     /// Copies files out of a running container or into it.
     ///
     /// # Errors
-    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors that every call has.
+    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors common to all calls.
     pub async fn copy(&self, start: CopyStart) -> Result<Copy, ClientError> {
         let what = format!("Pod {}/{}", start.namespace, start.pod);
         let operation = Operation::new(if start.upload { "copy to" } else { "copy from" }, what);
@@ -334,7 +334,7 @@ impl Client {
     /// returns the error.
     ///
     /// # Errors
-    /// `NotFound` for the pod, and the errors that every call has.
+    /// `NotFound` for the pod, and the errors common to all calls.
     pub async fn port_forward(&self, start: PortStart) -> Result<(PortReader, PortWriter), ClientError> {
         let what = format!("Pod {}/{}", start.namespace, start.pod);
         let operation = Operation::new("connect to a port of", what);
@@ -348,7 +348,7 @@ impl Client {
     /// Reads a container's log.
     ///
     /// # Errors
-    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors that every call has.
+    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors common to all calls.
     pub async fn logs(&self, request: LogsRequest) -> Result<Logs, ClientError> {
         let operation = Operation::new("read the logs of", format!("Pod {}/{}", request.namespace, request.pod));
         let call = |channel| async { PodAccessClient::new(channel).logs(request.clone()).await };
@@ -359,7 +359,7 @@ impl Client {
     /// Starts a process in a container. With `start.stdin` its input comes from [`Exec::take_stdin`].
     ///
     /// # Errors
-    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors that every call has.
+    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors common to all calls.
     pub async fn exec(&self, start: ExecStart) -> Result<Exec, ClientError> {
         let operation = Operation::new("run a command in", format!("Pod {}/{}", start.namespace, start.pod));
         let with_stdin = start.stdin;
@@ -372,11 +372,11 @@ impl Client {
     }
 
     /// Attaches to the streams of a container's main process. The output begins now; with `start.from_start` it also
-    /// includes earlier output. The events are the same as for [`Client::exec`]. Dropping the result does not end the
-    /// process. `tty` says whether the container has a terminal; [`Exec::take_terminal`] can then change its size.
+    /// includes earlier output. The events are the same as for [`Client::exec`]. Dropping the result does not terminate
+    /// the process. `tty` says whether the container has a terminal; [`Exec::take_terminal`] can then change its size.
     ///
     /// # Errors
-    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors that every call has.
+    /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors common to all calls.
     pub async fn attach(&self, start: AttachStart, tty: bool) -> Result<Exec, ClientError> {
         let operation = Operation::new("attach to", format!("Pod {}/{}", start.namespace, start.pod));
         let with_stdin = start.stdin;
@@ -385,17 +385,17 @@ impl Client {
             self.open_duplex(operation, first, |mut access, frames| async move { access.attach(frames).await }).await?;
         let terminal = tty.then(|| sender.clone());
 
-        // When the client's frames end, the API server ends the process's input. So the sender is kept even if the
+        // When the client's frames end, the API server closes the process's input. So the sender is kept even if the
         // client sends no input.
         let (stdin, idle_sender) = if with_stdin { (Some(sender), None) } else { (None, Some(sender)) };
         Ok(Exec { frames, stdin, terminal, _idle_sender: idle_sender })
     }
 
-    /// Loads an image archive into nodes. `data` yields the file's bytes in pieces of at most a few hundred KiB. If
+    /// Loads an image archive into nodes. `data` yields the file's bytes in chunks of at most a few hundred KiB. If
     /// `data` yields an error, the load is cancelled and no node stores anything.
     ///
     /// # Errors
-    /// `Input` when `data` fails, and the errors that every call has. The summary has the errors of single nodes.
+    /// `Input` when `data` fails, and the errors common to all calls. The summary has the errors of single nodes.
     pub async fn load_image(
         &self,
         start: ImageLoadStart,
@@ -437,7 +437,7 @@ impl Client {
     /// Lists the images that `nodes` store. If `nodes` is empty, lists the images of every ready node.
     ///
     /// # Errors
-    /// The errors that every call has. The summary has the errors of single nodes.
+    /// The errors common to all calls. The summary has the errors of single nodes.
     pub async fn list_images(&self, nodes: Vec<String>) -> Result<ImageListSummary, ClientError> {
         let request = ImageListRequest { nodes };
         let call = |channel| async { images_client(channel).list(request.clone()).await };
@@ -448,7 +448,7 @@ impl Client {
     /// is empty, this happens on every ready node.
     ///
     /// # Errors
-    /// The errors that every call has. The summary has the removed images and the errors of single nodes.
+    /// The errors common to all calls. The summary has the removed images and the errors of single nodes.
     pub async fn prune_images(&self, nodes: Vec<String>, all: bool) -> Result<ImageListSummary, ClientError> {
         let request = ImagePruneRequest { nodes, all };
         let call = |channel| async { images_client(channel).prune(request.clone()).await };
@@ -459,7 +459,7 @@ impl Client {
     /// every ready node.
     ///
     /// # Errors
-    /// The errors that every call has. The summary has the removed names and the errors of single nodes, such as an
+    /// The errors common to all calls. The summary has the removed names and the errors of single nodes, such as an
     /// image in use.
     pub async fn remove_images(
         &self,
@@ -477,7 +477,7 @@ impl Client {
     /// ready nodes are searched.
     ///
     /// # Errors
-    /// `NotFound` when no node has the image, and the errors that every call has.
+    /// `NotFound` when no node has the image, and the errors common to all calls.
     pub async fn save_image(&self, nodes: Vec<String>, image: &str) -> Result<ImageArchive, ClientError> {
         self.save_images(nodes, vec![image.to_owned()]).await
     }
@@ -486,7 +486,7 @@ impl Client {
     /// empty, all ready nodes are searched.
     ///
     /// # Errors
-    /// `NotFound` when no node has all of the images, and the errors that every call has.
+    /// `NotFound` when no node has all of the images, and the errors common to all calls.
     pub async fn save_images(&self, nodes: Vec<String>, mut images: Vec<String>) -> Result<ImageArchive, ClientError> {
         let operation = Operation::new("save", format!("image {}", images.join(", ")));
         // Older servers know only the field for a single image.
@@ -500,7 +500,7 @@ impl Client {
     /// Makes nodes pull an image from its registry. If `request.nodes` is empty, every ready node pulls it.
     ///
     /// # Errors
-    /// The errors that every call has. The messages of the pull have the errors of single nodes.
+    /// The errors common to all calls. The messages of the pull have the errors of single nodes.
     pub async fn pull_image(&self, request: ImagePullRequest) -> Result<ImagePull, ClientError> {
         let operation = Operation::new("pull", format!("image {}", request.image));
         let call = |channel| async { images_client(channel).pull(request.clone()).await };
@@ -509,7 +509,7 @@ impl Client {
     }
 }
 
-/// A client with a larger message limit, because one answer has the images of all nodes, some tens of KiB for each
+/// A client with a larger message limit, because one response has the images of all nodes, some tens of KiB for each
 /// node.
 fn images_client(channel: Transport) -> ImagesClient<Transport> {
     ImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)

@@ -42,12 +42,12 @@ pub enum Delta<K> {
     Modified {
         /// The former state of the object in the cache. The watch may have missed states in between.
         old: Arc<K>,
-        /// The present state of the object.
+        /// The current state of the object.
         new: Arc<K>,
     },
     /// The last known state of a deleted object.
     Deleted(Arc<K>),
-    /// A list is complete. The cache is exact at `revision`.
+    /// A list is complete. The cache is up to date as of `revision`.
     Synced {
         /// The revision of the list.
         revision: i64,
@@ -55,7 +55,7 @@ pub enum Delta<K> {
 }
 
 impl<K> Delta<K> {
-    /// The object, in its present or last state.
+    /// The object, in its current or last state.
     pub fn object(&self) -> Option<&Arc<K>> {
         match self {
             Delta::Added(object) | Delta::Modified { new: object, .. } | Delta::Deleted(object) => Some(object),
@@ -138,7 +138,7 @@ impl<K: Resource + Send + Sync + 'static> Reflector<K> {
         self.launch_with_deltas(Table::default())
     }
 
-    /// As [`Reflector::start_with_deltas`], for a subscriber that keeps its own summary of each object. The reflector
+    /// Like [`Reflector::start_with_deltas`], for a subscriber that keeps its own summary of each object. The reflector
     /// keeps no copies, which saves some kilobytes for each pod.
     ///
     /// In two cases, an object therefore has only its namespace, name, uid and resourceVersion. One is `old` in
@@ -232,7 +232,7 @@ impl<K> Cache<K> {
 }
 
 impl<K> Deltas<K> {
-    /// The next change; `None` only when the runtime ends. Cancel safe.
+    /// The next change; `None` only when the runtime shuts down. Cancel safe.
     pub async fn next(&mut self) -> Option<Delta<K>> {
         self.receiver.recv().await
     }
@@ -248,7 +248,7 @@ impl<K> Deltas<K> {
 struct Table<K> {
     objects: HashMap<String, CacheEntry<K>>,
     revision: i64,
-    /// Whether the objects are [`CacheEntry::Full`]. Otherwise they are [`CacheEntry::Version`].
+    /// Whether entries are `CacheEntry::Full`. Otherwise they are `CacheEntry::Version`.
     keeps_copies: bool,
 }
 
@@ -399,7 +399,7 @@ fn compare<K: Resource>(old: Option<Arc<K>>, new: Arc<K>) -> Vec<Delta<K>> {
     }
 }
 
-/// Performs the calls that the state machine names. Only the driver writes to the table.
+/// Performs the calls that the state machine requests. Only the driver writes to the table.
 struct Driver<K> {
     reflector: Reflector<K>,
     table: Arc<RwLock<Table<K>>>,

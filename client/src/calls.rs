@@ -1,5 +1,6 @@
-//! Calls about objects, scheduling, explanations, timelines, usage, versions and the acceptance of nodes. Most calls
-//! about objects exist in two forms: for a type such as `Pod`, and for a [`Kind`] that is known only at run time.
+//! Client calls for objects, scheduling and its explanations, pod startup timelines, resource usage, versions and
+//! adopting nodes. Most calls for objects exist in two forms: for a type such as `Pod`, and for a [`Kind`] that is
+//! known only at run time.
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
@@ -75,7 +76,7 @@ impl Query {
 pub struct List<K> {
     /// The objects.
     pub items: Vec<K>,
-    /// The revision of the store that the list shows. A watch can continue from here.
+    /// The revision of the datastore that the list shows. A watch can continue from here.
     pub revision: i64,
 }
 
@@ -108,7 +109,7 @@ pub struct Created {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteOptions {
     /// Seconds between the signals TERM and KILL; `None`: the grace period in the pod's spec. With 0 the API server
-    /// removes the object at once, even if its node does not answer.
+    /// removes the object immediately, even if its node does not respond.
     pub grace_seconds: Option<i64>,
     /// Delete the object only if it has this uid; empty: any.
     pub uid: String,
@@ -133,7 +134,7 @@ const PAGE: i64 = 500;
 /// MiB for a message.
 const CREATE_OBJECTS: usize = 500;
 const CREATE_BYTES: usize = 3 << 20;
-/// Maximum number of times that a list starts over because the store has compacted its revision.
+/// Maximum number of times that a list starts over because the datastore has compacted its revision.
 const LIST_RESTARTS: usize = 3;
 
 impl Client {
@@ -142,7 +143,7 @@ impl Client {
     /// Reads an object.
     ///
     /// # Errors
-    /// `NotFound`, and the errors that every call has.
+    /// `NotFound`, and the errors common to all calls.
     pub async fn get<K: Resource>(&self, namespace: &str, name: &str) -> Result<K, ClientError> {
         let object = self.get_object(K::KIND, namespace, name).await?;
         typed(object, || Operation::new("get", subject(K::KIND, namespace, name)))
@@ -151,7 +152,7 @@ impl Client {
     /// Lists objects. Reads all pages, which together show the state at one revision.
     ///
     /// # Errors
-    /// `Invalid` for a bad selector, and the errors that every call has.
+    /// `Invalid` for a bad selector, and the errors common to all calls.
     pub async fn list<K: Resource>(&self, query: &Query) -> Result<List<K>, ClientError> {
         let list = self.list_objects(K::KIND, query).await?;
         let items = list.items.into_iter().map(|object| typed(object, || listing(K::KIND, query)));
@@ -161,7 +162,7 @@ impl Client {
     /// Creates an object and returns it as stored.
     ///
     /// # Errors
-    /// `AlreadyExists`, `Invalid`, and the errors that every call has.
+    /// `AlreadyExists`, `Invalid`, and the errors common to all calls.
     pub async fn create<K: Resource>(&self, object: K) -> Result<K, ClientError> {
         let operation = Operation::new("create", subject_of_meta(K::KIND, object.meta()));
         typed(self.create_object(object.into(), false).await?, || operation)
@@ -171,7 +172,7 @@ impl Client {
     /// changed the object since that revision.
     ///
     /// # Errors
-    /// `NotFound`, `Conflict`, `Refused`, `Invalid`, and the errors that every call has.
+    /// `NotFound`, `Conflict`, `Refused`, `Invalid`, and the errors common to all calls.
     pub async fn update<K: Resource>(&self, object: K) -> Result<K, ClientError> {
         let operation = Operation::new("update", subject_of_meta(K::KIND, object.meta()));
         typed(self.update_object(object.into(), false).await?, || operation)
@@ -216,7 +217,7 @@ impl Client {
     /// condition `PodResizePending`.
     ///
     /// # Errors
-    /// `NotFound`, `Conflict`, `Refused` if the uid does not match, `Invalid`, and the errors that every call has.
+    /// `NotFound`, `Conflict`, `Refused` if the uid does not match, `Invalid`, and the errors common to all calls.
     pub async fn resize(&self, request: ResizeRequest) -> Result<Pod, ClientError> {
         let operation = Operation::new("resize", subject(Kind::Pod, &request.namespace, &request.name));
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.resize(request).await };
@@ -229,7 +230,7 @@ impl Client {
     ///
     /// # Errors
     /// `NotFound`, `Refused` if the uid does not match, `Conflict` if the resourceVersion does not match, and the
-    /// errors that every call has.
+    /// errors common to all calls.
     pub async fn delete<K: Resource>(
         &self,
         namespace: &str,
@@ -259,7 +260,7 @@ impl Client {
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.evict(request).await };
         let response = self.objects(operation.clone(), Retry::NeverSent, request, call).await;
         let response = response.map_err(|error| match error {
-            // A full store gives the same gRPC code. Only the server's message distinguishes the two errors.
+            // A full datastore gives the same gRPC code. Only the server's message distinguishes the two errors.
             ClientError::TooLarge { operation, message } if message.contains("disruption budget") => {
                 ClientError::Budget { operation, message }
             }
@@ -273,17 +274,17 @@ impl Client {
     ///
     /// # Errors
     /// `NotFound`, `Refused` if the uid does not match, `Unsupported` from an API server of version 0.1.0, and the
-    /// errors that every call has.
+    /// errors common to all calls.
     pub async fn timeline(&self, request: TimelineRequest) -> Result<Timeline, ClientError> {
         let operation = Operation::new("get the timeline of", subject(Kind::Pod, &request.namespace, &request.pod));
         let call = |channel| async { TimelinesClient::new(channel).get(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 
-    /// Asks the node of a pod that can sleep who keeps the pod awake.
+    /// Queries a pod's node for the clients whose traffic keeps the pod from sleeping.
     ///
     /// # Errors
-    /// `NotFound`, `Unsupported` from an older API server, and the errors that every call has.
+    /// `NotFound`, `Unsupported` from an older API server, and the errors common to all calls.
     pub async fn pod_use(&self, request: PodUseRequest) -> Result<PodUse, ClientError> {
         let operation = Operation::new("get the clients of", subject(Kind::Pod, &request.namespace, &request.pod));
         let call = |channel| async { TimelinesClient::new(channel).get_use(request.clone()).await };
@@ -293,7 +294,7 @@ impl Client {
     /// Measures CPU and memory usage: of nodes if `kind` is [`Kind::Node`], else of pods. This takes half a second.
     ///
     /// # Errors
-    /// `NotFound`, `Unsupported` from an API server of version 0.1.0, and the errors that every call has.
+    /// `NotFound`, `Unsupported` from an API server of version 0.1.0, and the errors common to all calls.
     pub async fn usage(&self, kind: Kind, request: UsageRequest) -> Result<UsageReport, ClientError> {
         let operation = Operation::new("measure", subject(kind, &request.namespace, &request.name));
         let call = |channel| {
@@ -307,17 +308,17 @@ impl Client {
     /// The version of the API server, with the git commit if the server knows it.
     ///
     /// # Errors
-    /// `Unsupported` from an API server of version 0.1.0, and the errors that every call has.
+    /// `Unsupported` from an API server of version 0.1.0, and the errors common to all calls.
     pub async fn server_version(&self) -> Result<String, ClientError> {
         let call = |channel| async move { VersionsClient::new(channel).get(VersionRequest {}).await };
         Ok(self.call(Operation::new("get the version of", "the API server"), Retry::Always, call).await?.version)
     }
 
-    /// Lets a node that has pods of another cluster join this cluster. The node ends those of its pods that do not
-    /// exist in this cluster.
+    /// Lets a node that has pods of another cluster join this cluster. The node terminates those of its pods that do
+    /// not exist in this cluster.
     ///
     /// # Errors
-    /// `Refused` when the node belongs to this cluster already, and the errors that every call has.
+    /// `Refused` when the node belongs to this cluster already, and the errors common to all calls.
     pub async fn accept_node(&self, name: &str) -> Result<(), ClientError> {
         let request = AcceptNodeRequest { node: name.to_owned() };
         let call = |channel| async { NodeAccessClient::new(channel).accept(request.clone()).await };
@@ -326,7 +327,7 @@ impl Client {
 
     // ---------------------------------------------------------------------------------- objects of kinds at run time
 
-    /// As [`Client::get`], for a kind that is known at run time.
+    /// Like [`Client::get`], for a kind that is known at run time.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -349,7 +350,7 @@ impl Client {
         })
     }
 
-    /// As [`Client::list`], for a kind that is known at run time.
+    /// Like [`Client::list`], for a kind that is known at run time.
     ///
     /// # Errors
     /// As [`Client::list`].
@@ -376,7 +377,7 @@ impl Client {
         }
     }
 
-    /// As [`Client::create`], for a kind that is known at run time; `dry_run` stores nothing.
+    /// Like [`Client::create`], for a kind that is known at run time; `dry_run` stores nothing.
     ///
     /// # Errors
     /// As [`Client::create`].
@@ -453,7 +454,7 @@ impl Client {
         })
     }
 
-    /// As [`Client::update`], for a kind that is known at run time; `dry_run` stores nothing.
+    /// Like [`Client::update`], for a kind that is known at run time; `dry_run` stores nothing.
     ///
     /// # Errors
     /// As [`Client::update`].
@@ -470,7 +471,7 @@ impl Client {
         })
     }
 
-    /// As [`Client::patch`], for a kind that is known at run time.
+    /// Like [`Client::patch`], for a kind that is known at run time.
     ///
     /// # Errors
     /// As [`Client::patch`].
@@ -484,7 +485,7 @@ impl Client {
         self.send_patch(kind, namespace, name, merge_patch, false).await
     }
 
-    /// As [`Client::patch_object`], for the object's status.
+    /// Like [`Client::patch_object`], for the object's status.
     ///
     /// # Errors
     /// As [`Client::patch`].
@@ -520,7 +521,7 @@ impl Client {
         })
     }
 
-    /// As [`Client::delete`], for a kind that is known at run time.
+    /// Like [`Client::delete`], for a kind that is known at run time.
     ///
     /// # Errors
     /// As [`Client::delete`].
@@ -587,7 +588,7 @@ impl Client {
     /// bound. A watch of the pods shows which are bound.
     ///
     /// # Errors
-    /// The errors that every call has. If a single pod cannot be bound, only its result says so.
+    /// The errors common to all calls. If a single pod cannot be bound, only its result says so.
     pub async fn bind_batch(&self, request: BindBatchRequest) -> Result<BindBatchResponse, ClientError> {
         let item_count = request.items.len();
         let operation = Operation::new("bind", format!("{item_count} pods"));
@@ -605,7 +606,7 @@ impl Client {
     /// Reports why pods stay pending.
     ///
     /// # Errors
-    /// The errors that every call has.
+    /// The errors common to all calls.
     pub async fn report_unschedulable(&self, request: ReportUnschedulableRequest) -> Result<(), ClientError> {
         let operation = Operation::new("report", format!("{} unschedulable pods", request.items.len()));
         let call = |channel| async { SchedulingClient::new(channel).report_unschedulable(request.clone()).await };
@@ -613,14 +614,14 @@ impl Client {
         self.call(operation, Retry::Always, call).await.map(drop)
     }
 
-    /// Ends pods, with their own grace periods, to free their resources for a pod of higher priority.
+    /// Terminates pods, with their own grace periods, to free their resources for a pod of higher priority.
     ///
     /// # Errors
-    /// The errors that every call has. The answer lists pods that could not be ended.
+    /// The errors common to all calls. The response lists pods that could not be terminated.
     pub async fn preempt(&self, request: PreemptRequest) -> Result<PreemptResponse, ClientError> {
         let operation = Operation::new("end", format!("{} pods for {}", request.victims.len(), request.preemptor));
         let call = |channel| async { SchedulingClient::new(channel).preempt(request.clone()).await };
-        // A second call has no effect on pods that are ending already.
+        // A second call has no effect on pods that are terminating already.
         self.call(operation, Retry::Always, call).await
     }
 
@@ -629,8 +630,8 @@ impl Client {
     /// Asks the scheduler of a pod why the pod has no node.
     ///
     /// # Errors
-    /// `NotFound`; `Unavailable` when the pod's scheduler has no stream to the server; and the errors that every call
-    /// has.
+    /// `NotFound`; `Unavailable` when the pod's scheduler has no stream to the server; and the errors common to all
+    /// calls.
     pub async fn explain(&self, namespace: &str, pod: &str) -> Result<Explanation, ClientError> {
         let operation = Operation::new("explain", subject(Kind::Pod, namespace, pod));
         let request = ExplainRequest { namespace: namespace.to_owned(), pod: pod.to_owned() };
@@ -641,19 +642,19 @@ impl Client {
     /// Asks a scheduler on which nodes it would place pods. The pods do not exist, and the call does not create them.
     ///
     /// # Errors
-    /// `Invalid`; `Unavailable` when the pods' scheduler has no stream to the server; and the errors that every call
-    /// has.
+    /// `Invalid`; `Unavailable` when the pods' scheduler has no stream to the server; and the errors common to all
+    /// calls.
     pub async fn fit(&self, request: FitRequest) -> Result<FitResponse, ClientError> {
         let operation = Operation::new("fit", format!("{} pods", request.pods.len()));
         let call = |channel| async { explaining_client(channel).fit(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 
-    /// Opens the stream on which a scheduler gets questions from the server in use and answers them. A scheduler needs
-    /// a stream to each server, so it uses the clients of [`Client::each`].
+    /// Opens the stream on which a scheduler receives queries from the current server and responds to them. A scheduler
+    /// needs a stream to each server, so it uses the clients of [`Client::each`].
     ///
     /// # Errors
-    /// The errors that every call has.
+    /// The errors common to all calls.
     pub async fn answer(
         &self,
         answers: impl tokio_stream::Stream<Item = SchedulerMessage> + Send + 'static,

@@ -1,5 +1,5 @@
-//! Calls about the data of claims and about backups. Every call can fail with `Unsupported` if the API server is too
-//! old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
+//! Calls for the data of PVCs and about backups. Every call can fail with `Unsupported` if the API server is too old,
+//! and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
 use std::time::Duration;
 
@@ -18,13 +18,13 @@ use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 use crate::transport::Transport;
 
-/// Time limit for a measurement. The API server waits for nodes, which walk through directories.
+/// Timeout for a measurement. The API server waits for nodes, which walk through directories.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for reading a repository, which may be at the end of a slow line.
+/// Timeout for reading a backup repository, possibly over a slow link.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
-/// Time limit for a deletion. It may rewrite files in the repositories of all namespaces.
+/// Timeout for a deletion. It may rewrite files in the repositories of all namespaces.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// Time limit for a check or a prune. Either may read terabytes at a limited rate.
+/// Timeout for a check or a prune. Either may read terabytes at a limited rate.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
 fn api(channel: Transport) -> ClaimDataClient<Transport> {
@@ -43,10 +43,10 @@ fn backup_subject(backup: &BackupName) -> String {
 }
 
 impl Client {
-    /// Asks the nodes how much data claims have. An empty `namespace` or `claim` means all.
+    /// Asks the nodes how much data PVCs have. An empty `namespace` or `claim` means all.
     ///
     /// # Errors
-    /// The errors that every call has. A node that does not answer is no error: the result lacks its claims.
+    /// The errors common to all calls. A node that does not respond is not an error: the result lacks its PVCs.
     pub async fn measure_claims(
         &self,
         namespace: &str,
@@ -58,10 +58,10 @@ impl Client {
         Ok(self.call_for(MEASURE_TIMEOUT, operation, Retry::Always, call).await?.claims)
     }
 
-    /// Lets the nodes delete the copies of a claim that were replaced or set aside. Returns these nodes.
+    /// Lets the nodes delete the copies of a PVC that were replaced or set aside. Returns these nodes.
     ///
     /// # Errors
-    /// `NotFound`, and the errors that every call has.
+    /// `NotFound`, and the errors common to all calls.
     pub async fn discard_copies(&self, namespace: &str, claim: &str) -> Result<Vec<String>, ClientError> {
         let request = DiscardCopiesRequest { namespace: namespace.to_owned(), claim: claim.to_owned() };
         let call = |channel| async { api(channel).discard(request.clone()).await };
@@ -72,7 +72,7 @@ impl Client {
     /// The backups in a repository, the oldest first.
     ///
     /// # Errors
-    /// When the destination does not exist or cannot be read, and the errors that every call has.
+    /// When the destination does not exist or cannot be read, and the errors common to all calls.
     pub async fn list_backups(&self, repository: &BackupName) -> Result<Vec<BackupSummary>, ClientError> {
         let call = |channel| async move { api(channel).list_backups(repository.clone()).await };
         let operation = Operation::new("list", backup_subject(repository));
@@ -105,7 +105,7 @@ impl Client {
     /// The password of a repository.
     ///
     /// # Errors
-    /// `NotFound`, and the errors that every call has.
+    /// `NotFound`, and the errors common to all calls.
     pub async fn backup_password(&self, repository: &BackupName) -> Result<String, ClientError> {
         let call = |channel| async move { api(channel).password(repository.clone()).await };
         let operation = Operation::new("get the password for", backup_subject(repository));
@@ -115,7 +115,7 @@ impl Client {
     /// The names of the destinations that a namespace may use. The empty namespace stands for the cluster.
     ///
     /// # Errors
-    /// The errors that every call has.
+    /// The errors common to all calls.
     pub async fn backup_destinations(&self, namespace: &str) -> Result<Vec<String>, ClientError> {
         let request = &BackupName { namespace: namespace.to_owned(), ..BackupName::default() };
         let call = |channel| async move { maintenance_api(channel).destinations(request.clone()).await };
@@ -138,7 +138,7 @@ impl Client {
     /// Checks all backups of one repository, and reads `percent` of its stored bytes.
     ///
     /// # Errors
-    /// As [`Client::list_backups`]. Damage is no error: the result has it.
+    /// As [`Client::list_backups`]. Damage is not an error: the result has it.
     pub async fn verify_backups(&self, repository: &BackupName, percent: u32) -> Result<VerifiedBackups, ClientError> {
         let request = &VerifyBackupsRequest { repository: Some(repository.clone()), percent };
         let call = |channel| async move { maintenance_api(channel).verify(request.clone()).await };

@@ -21,9 +21,9 @@ use crate::transport::{Transport, transport};
 /// Maximum size of a message that the client accepts, in bytes. In practice even a page of very large objects is much
 /// smaller.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
-/// A server that has answered within this time counts as working, so the client does not test it before a request.
+/// A server that has responded within this time counts as working, so the client does not test it before a request.
 const RECENT_RESPONSE: Duration = Duration::from_secs(4);
-/// Time limit for the answer to a probe: a small request that shows whether the server works.
+/// Timeout for the response to a probe: a small request that shows whether the server works.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Initial delay before the client tries all servers again.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ pub struct Client {
 #[derive(Debug)]
 struct Shared {
     servers: Vec<Server>,
-    /// Index of the server in use.
+    /// Index of the current server.
     current: AtomicUsize,
     options: Options,
     open_port: OnceLock<String>,
@@ -51,7 +51,7 @@ struct Server {
     channel: Transport,
     /// Replaces `channel` when a server with an `http://` address has asked for TLS.
     secure: OnceLock<Transport>,
-    /// Time of the server's last answer; `None` before the first one.
+    /// Time of the server's last response; `None` before the first one.
     last_response: Mutex<Option<Instant>>,
 }
 
@@ -121,14 +121,14 @@ impl Client {
         })
     }
 
-    /// The address of a server's port that needs neither TLS nor a login. A server with such a port names it in its
-    /// answers to lists. `None` until such an answer arrives.
+    /// The address of a server's insecure port (no TLS, no authentication). A server with such a port reports it in its
+    /// list responses. `None` until such a response arrives.
     #[must_use]
     pub fn open_port(&self) -> Option<&str> {
         self.shared.open_port.get().map(String::as_str)
     }
 
-    /// Passes the warnings in an answer's metadata to `Options::on_warning`, and records [`Client::open_port`].
+    /// Passes the warnings in a response's metadata to `Options::on_warning`, and records [`Client::open_port`].
     fn handle_warnings(&self, metadata: &MetadataMap) {
         let texts = |name: &'static str| metadata.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
         texts(WARNING).for_each(self.shared.options.on_warning);
@@ -150,7 +150,7 @@ impl Client {
         self.call(operation, retry, |channel| call(objects_client(channel), request.clone())).await
     }
 
-    /// Makes a call to the server in use. If that server cannot be reached, makes the call to the next one, as far as
+    /// Makes a call to the current server. If that server cannot be reached, makes the call to the next one, as far as
     /// `retry` allows.
     pub(crate) async fn call<A, Fut>(
         &self,
@@ -164,7 +164,7 @@ impl Client {
         self.call_for(self.request_timeout(), operation, retry, call).await
     }
 
-    /// As [`Client::call`], with `timeout` instead of the configured time limit.
+    /// Like [`Client::call`], with `timeout` instead of the configured timeout.
     pub(crate) async fn call_for<A, Fut>(
         &self,
         timeout: Duration,
@@ -191,7 +191,7 @@ impl Client {
                     self.handle_warnings(response.metadata());
                     return Ok(response.into_inner());
                 }
-                // The server demands TLS and has not carried out the request. So the client may repeat even a write,
+                // The server requires TLS and has not carried out the request. So the client may repeat even a write,
                 // with TLS.
                 Ok(Err(status)) if was_plaintext && status.metadata().contains_key(USE_TLS) => {
                     shared.servers[index].change_to_tls(&shared.options)?;
@@ -217,9 +217,9 @@ impl Client {
         }
     }
 
-    /// Chooses a server that answers a probe, if there are several servers. Without the probe, the request could go to
-    /// a server whose process is suspended: its kernel would accept the request, nobody would answer, and the client
-    /// would not know whether the request was carried out. The last remaining server is used without a probe.
+    /// Chooses a server that responds to a probe, if there are several servers. Without the probe, the request could go
+    /// to a server whose process is suspended: its kernel would accept the request, nobody would respond, and the
+    /// client would not know whether the request was carried out. The last remaining server is used without a probe.
     pub(crate) async fn choose(&self) {
         let servers = &self.shared.servers;
         for _ in 1..servers.len() {
@@ -238,31 +238,31 @@ impl Client {
             match tokio::time::timeout(PROBE_TIMEOUT, api.get(request)).await {
                 Ok(Err(status)) if is_unavailable(&status) => self.fail_over(index),
                 Err(_) => self.fail_over(index),
-                // Any answer shows that the server works, even an error.
+                // Any response shows that the server works, even an error.
                 Ok(_) => return servers[index].record_response(),
             }
         }
     }
 
-    /// As [`Client::choose`], before a streamed request, which the client cannot repeat. Such a request must not be
-    /// refused for lack of TLS, so this also switches to TLS beforehand if the server demands it.
+    /// Like [`Client::choose`], before a streamed request, which the client cannot repeat. Such a request must not be
+    /// refused for lack of TLS, so this also switches to TLS beforehand if the server requires it.
     pub(crate) async fn choose_for_stream(&self) {
         self.choose().await;
         let servers = &self.shared.servers;
         let server = &servers[self.shared.current.load(Ordering::Relaxed) % servers.len()];
         if server.is_plaintext() && (servers.len() > 1 || !server.responded_recently()) {
-            // Any ordinary call switches to TLS if the server demands it. An error is ignored here, because the
+            // Any ordinary call switches to TLS if the server requires it. An error is ignored here, because the
             // caller's own request will report it.
             let _ = tokio::time::timeout(PROBE_TIMEOUT, self.who_am_i()).await;
         }
     }
 
-    /// Time limit for an answer.
+    /// Timeout for a response.
     pub(crate) fn request_timeout(&self) -> Duration {
         self.shared.options.request_timeout
     }
 
-    /// The channel of the server in use, for a request that the client cannot repeat.
+    /// The channel of the current server, for a request that the client cannot repeat.
     pub(crate) fn channel(&self) -> Transport {
         let servers = &self.shared.servers;
         servers[self.shared.current.load(Ordering::Relaxed) % servers.len()].channel()
@@ -280,7 +280,7 @@ impl Client {
         ClientError::from_status(operation, &status)
     }
 
-    /// Switches from the server at `index`, which does not answer, to the next server.
+    /// Switches from the server at `index`, which does not respond, to the next server.
     fn fail_over(&self, index: usize) {
         let next = (index + 1) % self.shared.servers.len();
         // If several calls fail at the same time, only the first one changes the server.
@@ -288,7 +288,7 @@ impl Client {
     }
 }
 
-/// Whether the server or its store cannot be reached.
+/// Whether the server or its datastore cannot be reached.
 fn is_unavailable(status: &Status) -> bool {
     never_sent(status) || connection_broke(status) || status.code() == Code::Unavailable
 }

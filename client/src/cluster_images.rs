@@ -1,4 +1,5 @@
-//! Calls about the images that belong to the cluster. Each can fail with `Unsupported` if the API server is too old.
+//! Client calls for cluster images: loaded images that the cluster replicates across its nodes. Each can fail with
+//! `Unsupported` if the API server is too old.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::error::{ClientError, Operation};
 use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 
-/// Time limit for the restore of one image, which may have gigabytes at the end of a slow line.
+/// Timeout for restoring one image, which may be gigabytes over a slow link.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// A load that waits for its blobs. Dropping it cancels the load.
@@ -40,7 +41,7 @@ impl Client {
     /// Begins to load an archive for the cluster.
     ///
     /// # Errors
-    /// `Unsupported` if only [`Client::load_image`] can serve, and the errors that every call has.
+    /// `Unsupported` if the caller must fall back to [`Client::load_image`], and the errors common to all calls.
     pub async fn begin_image_load(&self, start: ClusterImageLoadStart) -> Result<ClusterImageLoad, ClientError> {
         let operation = Operation::new("load", "image");
         let first = ClusterImageLoadRequest { message: Some(Message::Start(start)) };
@@ -60,11 +61,11 @@ impl Client {
         }
     }
 
-    /// Brings the images without a copy back from the cluster's backups in a destination. Passes the result of each
-    /// such image to `take`.
+    /// Restores the images that have no replica from the cluster backups in a destination. Passes each image's result
+    /// to `take`.
     ///
     /// # Errors
-    /// When the destination cannot be read, and the errors that every call has.
+    /// When the destination cannot be read, and the errors common to all calls.
     pub async fn restore_images(&self, destination: &str, take: impl FnMut(RestoredImage)) -> Result<(), ClientError> {
         let request = &BackupName { destination: destination.to_owned(), ..BackupName::default() };
         let call = |channel| async move { ImageRecoveryClient::new(channel).restore_images(request.clone()).await };
@@ -76,10 +77,10 @@ impl Client {
 
 impl ClusterImageLoad {
     /// Sends the wanted blobs, and waits for the end of the load. `data` yields their bytes in the order of `wanted`,
-    /// in pieces of at most 256 KiB.
+    /// in chunks of at most 256 KiB.
     ///
     /// # Errors
-    /// `Input` when `data` fails, and the errors that every call has. The summary has the errors of single nodes.
+    /// `Input` when `data` fails, and the errors common to all calls. The summary has the errors of single nodes.
     pub async fn finish(
         self,
         mut data: BoxStream<'_, io::Result<Bytes>>,
@@ -89,14 +90,14 @@ impl ClusterImageLoad {
             while let Some(chunk) = data.next().await {
                 let message = Some(Message::Data(chunk?));
                 if requests.send(ClusterImageLoadRequest { message }).await.is_err() {
-                    // The server has ended the call, and its answer has the reason.
+                    // The server has ended the call, and its response has the reason.
                     break;
                 }
             }
             io::Result::Ok(())
         };
         let response = tokio::select! {
-            // The arm that loses is not continued. After a complete `send`, only the answer remains.
+            // The arm that loses is not continued. After a complete `send`, only the response remains.
             Err(source) = send => {
                 return Err(ClientError::Input { operation: news.operation, source: Arc::new(source) });
             }

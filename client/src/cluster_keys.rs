@@ -1,4 +1,4 @@
-//! Calls about the keys that all API servers of a cluster share.
+//! Calls for the keys that all API servers of a cluster share.
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
@@ -11,8 +11,8 @@ use crate::client::Client;
 use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 
-/// Time limit for replacing the key that encrypts Secrets. It is long, because the API server rewrites every Secret,
-/// and each member of the store rewrites its whole content.
+/// Timeout for replacing the key that encrypts Secrets. It is long, because the API server rewrites every Secret, and
+/// each member of the datastore rewrites its whole content.
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 impl Client {
@@ -20,7 +20,7 @@ impl Client {
     ///
     /// # Errors
     /// `Refused`, with advice, when one of the API servers would be unable to read the Secrets after the change; and
-    /// the errors that every call has.
+    /// the errors common to all calls.
     pub async fn rotate_key(&self, request: RotateKeyRequest) -> Result<RotateKeyResponse, ClientError> {
         let call = |channel| async move { ClusterKeysClient::new(channel).rotate(request).await };
         self.call_for(ROTATION_TIMEOUT, Operation::new("rotate", "the key for Secrets"), Retry::NeverSent, call).await
@@ -29,7 +29,7 @@ impl Client {
     /// Reads the cluster's CA and keys, for a backup.
     ///
     /// # Errors
-    /// `Denied` for everybody but administrators, and the errors that every call has.
+    /// `Denied` for everybody but administrators, and the errors common to all calls.
     pub async fn export_keys(&self) -> Result<SharedFilesResponse, ClientError> {
         let call = |channel| async move { ClusterKeysClient::new(channel).export(ExportKeysRequest {}).await };
         self.call(Operation::new("export", "the cluster's keys"), Retry::Always, call).await

@@ -1,7 +1,7 @@
-//! Finds the login (certificate or token) for an `https://` server when the caller has given only the address. Also
-//! finds minictl's configuration file, and the address of the API server on this machine.
+//! Finds the credentials (certificate or token) for an `https://` server when the caller has given only the address.
+//! Also finds minictl's configuration file, and the address of the API server on this machine.
 //!
-//! The search for a login looks in the file that `MINIPOD_KUBECONFIG` names, in the kubeconfig files of minictl's
+//! The search for credentials looks in the file that `MINIPOD_KUBECONFIG` names, in the kubeconfig files of minictl's
 //! contexts, and then in the file that an API server on this machine has written for its administrator. It never reads
 //! `KUBECONFIG` or `~/.kube/config`, which may be for a production cluster.
 
@@ -18,10 +18,11 @@ use crate::options::DEFAULT_SERVER;
 pub const KUBECONFIG_VARIABLE: &str = "MINIPOD_KUBECONFIG";
 /// The administrator's kubeconfig of an API server with the default data directory.
 pub const LOCAL_ADMIN: &str = "/var/lib/minipod/store/pki/admin.conf";
-/// Time limit for a connection within this machine.
+/// Timeout for a connection within this machine.
 const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The login of [`find_context`]. `None` also if that context has `as`, which a [`Login`] cannot hold.
+/// The credentials from [`find_context`]. Also `None` if that context uses impersonation (`as`), which a [`Login`]
+/// cannot represent.
 #[must_use]
 pub fn find(server: &str, config: Option<&Path>) -> Option<Login> {
     let found = find_context(server, config, None).ok()??;
@@ -32,8 +33,8 @@ pub fn find(server: &str, config: Option<&Path>) -> Option<Login> {
 /// `token` replaces the credentials of the file.
 ///
 /// # Errors
-/// When the context of that file cannot be used. The search does not go on then, because a later file may give more
-/// rights.
+/// When the context of that file cannot be used. The search does not continue then, because a later file may give more
+/// permissions.
 pub fn find_context(
     server: &str,
     config: Option<&Path>,
@@ -45,7 +46,8 @@ pub fn find_context(
         in_file(&path, token, |context| is_paired || names_server(context))
     };
 
-    // The login of the local API server also applies to `localhost` with the same port, whichever host its file names.
+    // The credentials of the local API server also apply to `localhost` with the same port, whichever host its file
+    // names.
     let is_local = |context: &ResolvedContext| {
         let port = context.login.server.rsplit(':').next().unwrap_or_default();
         names_server(context) || is_same_server(&format!("localhost:{port}"), server)
@@ -63,8 +65,8 @@ pub fn local_server() -> String {
     local_servers().into_iter().next().unwrap_or_else(|| DEFAULT_SERVER.to_owned())
 }
 
-/// The addresses for the cluster of this machine's API server. If a program listens at [`DEFAULT_SERVER`], which has no
-/// TLS, that is the only one. Otherwise they are those of [`LOCAL_ADMIN`], whether they answer or not. Empty if the
+/// The addresses for the cluster of this machine's API server. If a process listens at [`DEFAULT_SERVER`], which has no
+/// TLS, that is the only one. Otherwise they are those of [`LOCAL_ADMIN`], whether they respond or not. Empty if the
 /// caller cannot read that file. The function blocks while it tries to connect.
 #[must_use]
 pub fn local_servers() -> Vec<String> {

@@ -1,6 +1,8 @@
-//! The login of a daemon, such as a node agent or a scheduler: a kubeconfig file with the daemon's certificate. A new
-//! daemon *joins* the cluster: it shows a join token to an API server and gets its first certificate. Later the daemon
-//! renews the certificate by itself.
+//! The credentials of a daemon, such as a node agent or scheduler: a kubeconfig file with its client certificate.
+//! Public names call them a *login*.
+//!
+//! A new daemon *joins* the cluster by presenting a join token to an API server, which issues its first certificate.
+//! After that, the daemon renews the certificate automatically.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -24,21 +26,21 @@ use tonic::{Code, Status};
 
 use crate::servers::Servers;
 
-/// Time limit for a connection, and for an answer.
+/// Timeout for a connection, and for a response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial delay between two attempts to join.
 const INITIAL_JOIN_BACKOFF: Duration = Duration::from_millis(500);
 /// Upper limit of that delay.
 const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(30);
-/// Pause after a failed renewal of a valid certificate. Renewal begins ten days or more before the certificate expires.
+/// Delay after a failed renewal of a valid certificate. Renewal begins ten days or more before the certificate expires.
 const RENEW_RETRY_DELAY: Duration = Duration::from_secs(600);
-/// Pause after a renewal whose certificate is due at once, because this clock and the API server's differ widely.
+/// Delay after a renewal whose certificate is due immediately, because this clock and the API server's differ widely.
 const RENEW_AGAIN_DELAY: Duration = Duration::from_secs(60);
 /// How often a daemon compares the time of its renewal with the wall clock. One long sleep would miss a step of that
 /// clock, and the time in which the machine is suspended.
 const CHECK_CLOCK_EVERY: Duration = Duration::from_secs(5);
 
-/// The login of a daemon.
+/// A daemon's kubeconfig and credentials.
 #[derive(Debug, Clone)]
 pub struct DaemonLogin {
     path: PathBuf,
@@ -48,7 +50,7 @@ pub struct DaemonLogin {
     pub servers: Vec<String>,
 }
 
-/// Why a daemon has no login.
+/// Why a daemon has no credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The kubeconfig file cannot be used.
@@ -57,7 +59,7 @@ pub enum JoinError {
     /// A certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The file with the new login cannot be written.
+    /// The file with the new credentials cannot be written.
     #[error("write {}: {source}", path.display())]
     Write {
         /// The file.
@@ -71,19 +73,19 @@ pub enum JoinError {
     /// The API server refuses the daemon.
     #[error("join the cluster: {0}")]
     Refused(String),
-    /// No API server of the token answers.
+    /// No API server of the token responds.
     #[error("no API server of the token answers: {0}")]
     Unreachable(String),
 }
 
 impl DaemonLogin {
-    /// Opens the login in a kubeconfig file. With a token that it has not used yet, the daemon first joins the cluster
-    /// and writes the file. So a new token replaces a login that is revoked or expired. Returns `None` if there is
-    /// neither a file nor a token. `name`: the daemon's name in the cluster.
+    /// Opens the credentials in a kubeconfig file. With a token that it has not used yet, the daemon first joins the
+    /// cluster and writes the file. So a new token replaces credentials that are revoked or expired. Returns `None` if
+    /// there is neither a file nor a token. `name`: the daemon's name in the cluster.
     ///
     /// # Errors
-    /// When the file is invalid, or the API server refuses the daemon. Unreachable API servers are no error: the
-    /// function retries until one answers.
+    /// When the file is invalid, or the API server refuses the daemon. Unreachable API servers are not an error: the
+    /// function retries until one responds.
     pub async fn open(path: &Path, token: Option<&JoinToken>, name: &str) -> Result<Option<DaemonLogin>, JoinError> {
         if let Some(token) = token.filter(|token| !path.exists() || !was_used(path, token)) {
             match DaemonLogin::join(path, token, name).await {
@@ -105,7 +107,7 @@ impl DaemonLogin {
         Ok(Some(DaemonLogin { path: path.to_owned(), credentials: Credentials::of(&login)?, servers }))
     }
 
-    /// Joins the cluster, and writes the login into a kubeconfig file. It replaces an earlier login.
+    /// Joins the cluster and writes the credentials to a kubeconfig file, replacing any earlier ones.
     ///
     /// # Errors
     /// As [`DaemonLogin::open`].
@@ -113,7 +115,7 @@ impl DaemonLogin {
         DaemonLogin::join_as(path, token, name, this_machine()).await
     }
 
-    /// As [`DaemonLogin::join`], for a caller that knows more about the machine than [`this_machine`] does.
+    /// Like [`DaemonLogin::join`], for a caller that knows more about the machine than [`this_machine`] does.
     ///
     /// # Errors
     /// As [`DaemonLogin::open`].
@@ -134,7 +136,7 @@ impl DaemonLogin {
         self.keep_renewed_at(Vec::new).await;
     }
 
-    /// As [`DaemonLogin::keep_renewed`]. If no server of the file renews the certificate, it asks the servers that
+    /// Like [`DaemonLogin::keep_renewed`]. If no server of the file renews the certificate, it asks the servers that
     /// `more_servers` returns.
     pub async fn keep_renewed_at(&self, more_servers: impl Fn() -> Vec<String>) {
         let Some(mut certificate) = self.load() else {
@@ -215,7 +217,7 @@ impl RenewalAttempt {
     }
 }
 
-/// Waits until the certificate is due by `clock`, which it reads again after each `interval`.
+/// Waits until the certificate is due for renewal according to `clock`, which is read again after each `interval`.
 async fn wait_until_due(certificate: &Certificate, clock: impl Fn() -> SystemTime, interval: Duration) {
     while !certificate.is_due(clock()) {
         tokio::time::sleep(interval).await;
@@ -234,8 +236,8 @@ pub fn at_servers(token: &JoinToken, servers: Option<&Servers>) -> JoinToken {
 /// Fetches the keys that all API servers share, for a new API server. The token must be one for API servers. A secret
 /// id of this machine is stored in `dir`. With that id, the machine may use the same token again.
 ///
-/// `wants_member` says that the new server will also be a member of the embedded store. The second part of the result
-/// then has the URLs of the members at which it joins the store.
+/// `wants_member` says that the new server will also be a member of the embedded datastore. The second part of the
+/// result then has the URLs of the members at which it joins the datastore.
 ///
 /// # Errors
 /// As [`DaemonLogin::open`].
@@ -247,7 +249,7 @@ pub async fn cluster_keys(
     cluster_keys_as(dir, token, wants_member, this_machine()).await
 }
 
-/// As [`cluster_keys`]. The cluster also checks and reserves the member's name in `joining`.
+/// Like [`cluster_keys`]. The cluster also checks and reserves the member's name in `joining`.
 ///
 /// # Errors
 /// As [`DaemonLogin::open`].
@@ -262,11 +264,11 @@ pub async fn cluster_keys_as(
     Ok((reply.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))?, reply.store_peers))
 }
 
-/// Asks the cluster what a token is for, without using the token up. The answer has `daemon`, `no_member_reason` and
+/// Asks the cluster what a token is for, without using the token up. The response has `daemon`, `no_member_reason` and
 /// `seen_address`. Tries each API server of the token at most once.
 ///
 /// # Errors
-/// When the cluster refuses the token, or no API server answers.
+/// When the cluster refuses the token, or no API server responds.
 pub async fn examine(token: &JoinToken) -> Result<JoinResponse, JoinError> {
     dry_run(token, JoinRequest::default()).await
 }
@@ -307,23 +309,23 @@ async fn dry_run(token: &JoinToken, request: JoinRequest) -> Result<JoinResponse
     Ok(reply.response)
 }
 
-/// The URLs of a token's `servers`, without the IP addresses of another family than `answering`. A token names a server
-/// in both families, and the machine may lack one.
+/// The URLs of a token's `servers`, without IP addresses whose family differs from that of `answering`. A token lists
+/// both the IPv4 and IPv6 address of a server, and this machine may support only one.
 fn urls_like(servers: &[String], answering: &str) -> Vec<String> {
     let is_ipv4 = |server: &str| server.parse::<SocketAddr>().ok().map(|address| address.is_ipv4());
     let fits = |server: &&String| is_ipv4(server).zip(is_ipv4(answering)).is_none_or(|(own, working)| own == working);
     servers.iter().filter(fits).map(|server| format!("https://{server}")).collect()
 }
 
-/// The answer of one API server of a token.
+/// The response of one API server of a token.
 struct JoinReply {
     /// The server, `HOST:PORT`.
     server: String,
     response: JoinResponse,
 }
 
-/// Asks the API servers of the token for a certificate, and retries until one answers. Returns the certificate's
-/// private key and the answer.
+/// Asks the API servers of the token for a certificate, and retries until one responds. Returns the certificate's
+/// private key and the response.
 async fn request_certificate(
     path: &Path,
     token: &JoinToken,
@@ -354,8 +356,8 @@ async fn request_certificate(
     }
 }
 
-/// Sends a request to one API server of the token after the other, until one answers. The outer error is permanent. The
-/// inner error means that a later attempt may succeed; it has the problem of each server.
+/// Sends a request to one API server of the token after the other, until one responds. The outer error is permanent.
+/// The inner error means that a later attempt may succeed; it has the problem of each server.
 fn try_each_server<'a>(
     token: &'a JoinToken,
     request: &'a JoinRequest,
@@ -425,8 +427,8 @@ fn machine_id(path: &Path) -> Result<String, JoinError> {
 fn write(path: &Path, text: &str) -> Result<(), JoinError> {
     replace(path, &path.with_extension("new"), text.as_bytes(), ReadableBy::Owner, Fsync::Content)
         .map_err(|source| JoinError::Write { path: path.to_owned(), source })?;
-    // The cluster forgets the former key at the first login with the new one, so the rename must survive a power cut.
-    // Some file systems cannot flush a directory.
+    // The cluster forgets the former key the first time the daemon authenticates with the new one, so the rename must
+    // survive a power loss. Some file systems cannot flush a directory.
     let _ = sync_parent(path);
     Ok(())
 }

@@ -1,12 +1,12 @@
-//! Questions about the API servers themselves, by Kubernetes' HTTP API.
+//! Discovery of the API servers' version and addresses, through the Kubernetes HTTP API.
 
 use crate::{Client, ClientError, HttpRequest, Operation};
 
 impl Client {
-    /// The `gitVersion` of `/version`, which needs no login. That of minipod has `+minipod`.
+    /// The `gitVersion` of `/version`, which needs no authentication. That of minipod has `+minipod`.
     ///
     /// # Errors
-    /// When no server can be reached, or the server does not tell its version.
+    /// When no server can be reached, or the server does not report its version.
     pub async fn kubernetes_version(&self) -> Result<String, ClientError> {
         let response = self.http(Operation::new("ask for", "the version"), &HttpRequest::get("/version")).await?;
         Ok(response["gitVersion"].as_str().unwrap_or_default().to_owned())
@@ -15,7 +15,7 @@ impl Client {
     /// The `https://` addresses of all API servers of the cluster. A server of version 0.1.1 names none.
     ///
     /// # Errors
-    /// The errors that every call has.
+    /// The errors common to all calls.
     pub async fn cluster_servers(&self) -> Result<Vec<String>, ClientError> {
         let response = self.http(Operation::new("list", "the API servers"), &HttpRequest::get("/api")).await?;
         let entries = response["serverAddressByClientCIDRs"].as_array().into_iter().flatten();

@@ -14,7 +14,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// Makes an operation. `verb` is a verb for users, such as `get`. `object` has the kind and the name.
+    /// Creates an operation. `verb` is a verb for users, such as `get`. `object` has the kind and the name.
     pub fn new(verb: &'static str, object: impl Into<String>) -> Operation {
         Operation { verb, object: object.into() }
     }
@@ -75,7 +75,7 @@ pub enum ClientError {
         /// Every problem, with path, value and the expected form.
         problems: Vec<String>,
     },
-    /// The requested revision is too old: the store has dropped that part of its history (compaction). List again.
+    /// The requested revision is too old: the datastore has dropped that part of its history (compaction). List again.
     #[error("{operation}: {message}")]
     Expired {
         /// The call.
@@ -83,7 +83,7 @@ pub enum ClientError {
         /// The server's message. It names the oldest revision from which a watch can resume.
         message: String,
     },
-    /// The request or the answer exceeds a limit, or the store is full. The message says which.
+    /// The request or the response exceeds a limit, or the datastore is full. The message says which.
     #[error("{operation}: {message}")]
     TooLarge {
         /// The call.
@@ -114,10 +114,10 @@ pub enum ClientError {
         operation: Operation,
         /// The servers' addresses.
         servers: String,
-        /// The reason why the last server did not answer.
+        /// The reason why the last server did not respond.
         reason: String,
     },
-    /// The server or its store is unavailable. A write may or may not have happened.
+    /// The server or its datastore is unavailable. A write may or may not have happened.
     #[error("{operation}: {message}")]
     Unavailable {
         /// The call.
@@ -125,12 +125,12 @@ pub enum ClientError {
         /// The server's message.
         message: String,
     },
-    /// The server did not answer in time. A write may or may not have happened.
+    /// The server did not respond in time. A write may or may not have happened.
     #[error("{operation}: no answer within {seconds} s")]
     Timeout {
         /// The call.
         operation: Operation,
-        /// The time limit.
+        /// The timeout.
         seconds: u64,
     },
     /// The server does not know the call.
@@ -151,7 +151,7 @@ pub enum ClientError {
         /// The server's message.
         message: String,
     },
-    /// The answer breaks the API's contract.
+    /// The response breaks the API's contract.
     #[error("{operation}: the server's answer makes no sense: {message}")]
     Answer {
         /// The call.
@@ -223,7 +223,8 @@ impl ClientError {
         }
     }
 
-    /// As [`ClientError::from_status`], for an answer that has begun. A status that the server has sent has no source.
+    /// Like [`ClientError::from_status`], for an error in the middle of a response stream. A status sent by the server
+    /// has no source.
     pub(crate) fn of_stream(operation: Operation, status: &Status) -> ClientError {
         if status.source().is_none() {
             return ClientError::from_status(operation, status);
@@ -232,8 +233,8 @@ impl ClientError {
         ClientError::Unavailable { operation, message }
     }
 
-    /// Turns the denial of a call that the server does not know into `Unsupported`. An earlier API server answers so,
-    /// except to the group system:masters.
+    /// Turns the denial of a call that the server does not know into `Unsupported`. An earlier API server responds that
+    /// way, except to the group system:masters.
     pub(crate) fn or_unknown_call(self) -> ClientError {
         match self {
             ClientError::Denied { operation, message } if message.contains(" cannot call /") => {
@@ -261,7 +262,7 @@ impl ClientError {
         matches!(self, ClientError::AlreadyExists { .. })
     }
 
-    /// Whether the store has compacted the revision.
+    /// Whether the datastore has compacted the revision.
     #[must_use]
     pub fn is_expired(&self) -> bool {
         matches!(self, ClientError::Expired { .. })
@@ -315,7 +316,7 @@ pub(crate) fn reason(status: &Status) -> String {
     sources(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
-/// Whether the error comes from a failed connection, and not from an answer of the server.
+/// Whether the error comes from a failed connection, and not from a response of the server.
 pub(crate) fn connection_broke(status: &Status) -> bool {
     sources(status).any(|error| error.is::<tonic::transport::Error>())
 }

@@ -1,4 +1,4 @@
-//! Questions about the gateway, which serves Ingresses and Gateways.
+//! Queries about the gateway, which serves Ingresses and Gateways.
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
@@ -20,10 +20,10 @@ fn route_subject(kind: &str, namespace: &str, name: &str) -> String {
 }
 
 impl Client {
-    /// Follows a request from the nodes to the pods, or checks each rule of an Ingress or of a route.
+    /// Traces a request from the nodes to the pods, or checks each rule of an Ingress or of a route.
     ///
     /// # Errors
-    /// `NotFound`, `Invalid`, `Unsupported` from an API server without a gateway, and the errors that every call has.
+    /// `NotFound`, `Invalid`, `Unsupported` from an API server without a gateway, and the errors common to all calls.
     pub async fn explain_route(&self, request: ExplainRouteRequest) -> Result<RouteExplanation, ClientError> {
         let ExplainRouteRequest { namespace, name, url, kind } = &request;
         let object = if url.is_empty() { route_subject(kind, namespace, name) } else { "the URL".to_owned() };
@@ -35,7 +35,7 @@ impl Client {
     ///
     /// # Errors
     /// `NotFound`, `Refused` for an Ingress of another controller, `Unsupported` from an API server without a gateway,
-    /// and the errors that every call has.
+    /// and the errors common to all calls.
     pub async fn access_log(&self, request: AccessLogRequest) -> Result<AccessLogResponse, ClientError> {
         let operation =
             Operation::new("read the log of", route_subject(&request.kind, &request.namespace, &request.name));

@@ -19,7 +19,7 @@ pub struct HttpRequest {
     pub method: &'static str,
     /// The path with its query.
     pub path: String,
-    /// The media type of the body. For `GET`, it is the media type that the client accepts in the answer.
+    /// The media type of the body. For `GET`, it is the media type that the client accepts in the response.
     pub media_type: &'static str,
     /// Empty for `GET`.
     pub body: String,
@@ -33,10 +33,10 @@ impl HttpRequest {
 }
 
 impl Client {
-    /// Sends a request, and returns the JSON of the answer.
+    /// Sends a request, and returns the JSON of the response.
     ///
     /// # Errors
-    /// When no server can be reached, or the answer has an error code.
+    /// When no server can be reached, or the response has an error code.
     pub async fn http(&self, operation: Operation, request: &HttpRequest) -> Result<Json, ClientError> {
         self.choose_for_stream().await;
         let retry = if request.method == "GET" { Retry::Always } else { Retry::NeverSent };

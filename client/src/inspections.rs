@@ -1,4 +1,4 @@
-//! Calls that read the real state of the store and of the nodes, for `minictl check`. Every call can fail with
+//! Calls that read the real state of the datastore and of the nodes, for `minictl check`. Every call can fail with
 //! `Unsupported` if the API server is too old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among
 //! others; see [`ClientError`].
 
@@ -15,7 +15,7 @@ use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 use crate::transport::Transport;
 
-/// Time limit for an answer, or for the next piece of one. The API server waits up to 15 s for a node or a member.
+/// Timeout for a response, or for the next chunk of one. The API server waits up to 15 s for a node or a member.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn api(channel: Transport) -> InspectionsClient<Transport> {
@@ -23,11 +23,11 @@ fn api(channel: Transport) -> InspectionsClient<Transport> {
 }
 
 impl Client {
-    /// Reads all nodes, pods and ledgers from the store at one revision, and passes each piece to `take`. There is at
-    /// least one piece.
+    /// Reads all nodes, pods and node resource ledgers from the datastore at one revision, and passes each chunk to
+    /// `take`. There is at least one chunk.
     ///
     /// # Errors
-    /// The errors that every call has. After an error, `take` may have received only some of the pieces.
+    /// The errors common to all calls. After an error, `take` may have received only some of the chunks.
     pub async fn inspect_store(&self, take: impl FnMut(StorePiece)) -> Result<(), ClientError> {
         let operation = Operation::new("inspect", "the store");
         let call = |channel| async move { api(channel).store(InspectStoreRequest {}).await };
@@ -35,10 +35,10 @@ impl Client {
         ResponseStream { stream, operation }.read_all(TIMEOUT, take).await
     }
 
-    /// Reads the status of the store's members, and the hash of each member's content up to `revision`.
+    /// Reads the status of the datastore's members, and the hash of each member's content up to `revision`.
     ///
     /// # Errors
-    /// The errors that every call has. A member that does not answer is no error.
+    /// The errors common to all calls. A member that does not respond is not an error.
     pub async fn inspect_members(&self, revision: i64) -> Result<MembersInspection, ClientError> {
         let call = |channel| async move { api(channel).members(InspectMembersRequest { revision }).await };
         self.call_for(TIMEOUT, Operation::new("inspect", "the members of the store"), Retry::Always, call).await
@@ -47,8 +47,8 @@ impl Client {
     /// Reads what exists for pods in a node's kernel and on its disk, such as processes, cgroups and directories.
     ///
     /// # Errors
-    /// `Refused` when the node does not answer, `Unsupported` when its agent is too old, and the errors that every call
-    /// has.
+    /// `Refused` when the node does not respond, `Unsupported` when its agent is too old, and the errors common to all
+    /// calls.
     pub async fn inspect_node(&self, node: &str) -> Result<NodeInspection, ClientError> {
         let request = InspectNodeRequest { node: node.to_owned() };
         let call = |channel| async { api(channel).node(request.clone()).await };

@@ -4,7 +4,7 @@
 //! - [`Client`]: typed calls over [`minipod_proto::Resource`]. It uses one of several API servers, and changes to the
 //!   next one when that server cannot be reached. It starts no task.
 //! - [`reflector`]: the list-watch as a state machine without I/O. Its states name the next call, and it interprets the
-//!   answer.
+//!   response.
 //! - [`cache::Reflector`]: one task that drives the state machine. Only this task writes to its [`cache::Cache`]. It
 //!   sends the changes to a subscriber through a bounded channel. The task ends when the last handle of the cache and
 //!   the subscription are dropped.

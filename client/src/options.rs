@@ -17,13 +17,13 @@ pub const SERVER_VARIABLE: &str = "MINIPOD_SERVER";
 /// Settings of a client.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Addresses of API servers, in the form of [`Servers`]. The client uses the first that answers.
+    /// Addresses of API servers, in the form of [`Servers`]. The client uses the first that responds.
     pub servers: Vec<String>,
-    /// Time limit for opening a connection.
+    /// Timeout for opening a connection.
     pub connect_timeout: Duration,
-    /// Time limit for an answer.
+    /// Timeout for a response.
     pub request_timeout: Duration,
-    /// Interval between HTTP/2 pings on a connection. It is also the time limit for their answers, after which the
+    /// Interval between HTTP/2 pings on a connection. It is also the timeout for their responses, after which the
     /// client closes the connection.
     pub keep_alive: Duration,
     /// The credentials for `https://` servers. `None`: the client looks for them in the file that `MINIPOD_KUBECONFIG`
@@ -32,18 +32,18 @@ pub struct Options {
     pub credentials: Option<Credentials>,
     /// minictl's configuration file, if it is not the usual one.
     pub config: Option<PathBuf>,
-    /// A bearer token that replaces the login of the credentials. The client sends it only with TLS.
+    /// A bearer token that replaces the certificate or token in `credentials`. The client sends it only with TLS.
     pub token: Option<Secret>,
-    /// The user to act as. `None`: the user that the field `as` names, if the client finds its login by itself.
+    /// The user to impersonate. `None`: the kubeconfig's `as` field, if the client discovers its own credentials.
     pub impersonation: Option<Impersonation>,
-    /// The proxy for `https://` servers. `None`: that of `proxy-url`, if the client finds its login by itself.
+    /// The proxy for `https://` servers. `None`: that of `proxy-url`, if the client finds its credentials by itself.
     pub proxy: Option<Proxy>,
     /// The trace that the client's requests belong to, as a traceparent of W3C Trace Context. Pods that the client
     /// creates join this trace.
     pub traceparent: Option<String>,
     /// The name under which the client owns the fields that it writes. `None`: `minipod-grpc`.
     pub field_manager: Option<String>,
-    /// Is called with each warning that a server adds to an answer.
+    /// Is called with each warning that a server adds to a response.
     pub on_warning: fn(&str),
 }
 

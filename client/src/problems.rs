@@ -1,4 +1,4 @@
-//! The call for the cluster's problems.
+//! The client call that lists the cluster's problems: persistent failures, each with a cause and a suggested command.
 
 use minipod_proto::v1::problems_client::ProblemsClient;
 use minipod_proto::v1::{ListProblemsRequest, ProblemList};
@@ -8,11 +8,11 @@ use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 
 impl Client {
-    /// The problems that this login may see: those of one namespace, or all of them if `namespace` is empty.
+    /// The problems that this user may see: those of one namespace, or all of them if `namespace` is empty.
     ///
     /// # Errors
-    /// `Denied` if the login may see no problem at all, `Unsupported` from an API server of an earlier release, and the
-    /// errors that every call has.
+    /// `Denied` if the user may see no problem at all, `Unsupported` from an API server of an earlier release, and the
+    /// errors common to all calls.
     pub async fn problems(&self, namespace: &str) -> Result<ProblemList, ClientError> {
         let call = |channel| async move {
             let mut api = ProblemsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);

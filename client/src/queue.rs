@@ -52,7 +52,7 @@ enum Outcome {
 }
 
 impl<K: Clone + Eq + Hash> WorkQueue<K> {
-    /// Makes an empty queue. A key whose job fails waits for up to `first`. The wait doubles with each additional
+    /// Creates an empty queue. A key whose job fails waits for up to `first`. The wait doubles with each additional
     /// failure, up to `limit`.
     #[must_use]
     pub fn new(first: Duration, limit: Duration) -> WorkQueue<K> {
@@ -127,15 +127,15 @@ impl<K: Clone + Eq + Hash> Job<K> {
         &self.key
     }
 
-    /// Ends the job as a success. The queue forgets the key's failures.
+    /// Finishes the job as a success. The queue forgets the key's failures.
     pub fn done(self) {}
 
-    /// Ends the job without a failure, and adds the key again after `wait`.
+    /// Finishes the job without a failure, and adds the key again after `wait`.
     pub fn again_after(mut self, wait: Duration) {
         self.outcome = Outcome::Again(wait);
     }
 
-    /// Ends the job as a failure. A worker gets the key again after the key's back-off.
+    /// Finishes the job as a failure. A worker gets the key again after the key's back-off.
     pub fn failed(mut self) {
         self.outcome = Outcome::Failed;
     }
@@ -219,7 +219,7 @@ impl<K: Clone + Eq + Hash> Core<K> {
 
     fn finish(&mut self, key: &K, outcome: Outcome, now: Instant) {
         let Some(entry) = self.entries.remove(key) else { return };
-        // The back-off has left with the entry, and only a failure puts it back.
+        // The back-off was removed along with the entry. Only a failure restores it.
         match outcome {
             Outcome::Done => {}
             Outcome::Again(wait) => self.add(key.clone(), now + wait),

@@ -1,6 +1,6 @@
 //! The list-watch as a state machine, without I/O and clock. A list-watch keeps a copy of the server's objects: it
 //! lists them once and then watches for changes. Every state names the next call, and [`State::step`] interprets the
-//! answer. [`crate::cache::Reflector`] performs the calls.
+//! response. [`crate::cache::Reflector`] performs the calls.
 //!
 //! ```text
 //!   Listing ──last page──▶ Opening ──opened──▶ Watching ──┐ event
@@ -46,7 +46,7 @@ pub enum Input<T> {
     Page {
         /// The objects of the page.
         items: Vec<T>,
-        /// The revision of the store that the list shows.
+        /// The revision of the datastore that the list shows.
         revision: i64,
         /// Token of the next page; empty after the last page.
         next: String,
@@ -59,7 +59,7 @@ pub enum Input<T> {
     Ended,
     /// The call failed, or the watch broke.
     Failed {
-        /// Whether the reason is that the store has compacted the revision. Then only a new list helps.
+        /// Whether the reason is that the datastore has compacted the revision. Then only a new list helps.
         expired: bool,
     },
     /// The wait is over.
@@ -73,12 +73,12 @@ pub enum Output<T> {
     Reset {
         /// All objects.
         items: Vec<T>,
-        /// The revision of the store that the list shows.
+        /// The revision of the datastore that the list shows.
         revision: i64,
     },
     /// This object is new or changed.
     Upsert {
-        /// The present state of the object.
+        /// The current state of the object.
         object: T,
         /// The revision of the change.
         revision: i64,
@@ -120,7 +120,7 @@ impl<T> State<T> {
         }
     }
 
-    /// The next state, and the update that follows from the answer. After an input that does not belong to the state,
+    /// The next state, and the update that follows from the response. After an input that does not belong to the state,
     /// the list-watch starts again with a list. That is slow, but always correct.
     #[must_use]
     pub fn step(self, input: Input<T>) -> (State<T>, Option<Output<T>>) {

@@ -1,4 +1,4 @@
-//! Reads the answer of a call that returns a stream.
+//! Reads the messages of a server-streaming call.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use tonic::Streaming;
 
 use crate::error::{ClientError, Operation};
 
-/// The messages that the server sends in one call. Dropping it ends the stream.
+/// The messages that the server sends in one call. Dropping it closes the stream.
 #[derive(Debug)]
 pub(crate) struct ResponseStream<T> {
     pub(crate) stream: Streaming<T>,
@@ -19,7 +19,7 @@ impl<T> ResponseStream<T> {
         self.stream.message().await.map_err(|status| ClientError::of_stream(self.operation.clone(), &status))
     }
 
-    /// Passes all messages to `take`. `timeout` is the time limit for each message.
+    /// Passes all messages to `take`. `timeout` applies to each message.
     pub(crate) async fn read_all(mut self, timeout: Duration, mut take: impl FnMut(T)) -> Result<(), ClientError> {
         while let Ok(message) = tokio::time::timeout(timeout, self.next()).await {
             let Some(message) = message? else { return Ok(()) };

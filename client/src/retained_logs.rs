@@ -1,4 +1,4 @@
-//! The logs of pods that are gone.
+//! Client calls for the retained logs of deleted pods.
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
@@ -12,22 +12,23 @@ use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 
 impl Client {
-    /// Asks all nodes for the gone pods whose logs they keep. A silent node delays the answer by some seconds.
+    /// Asks all nodes for the deleted pods whose logs they keep. An unreachable node delays the response by some
+    /// seconds.
     ///
     /// # Errors
     /// `NotFound` for the namespace, `Invalid`, `Unsupported` from an API server of an earlier release, and the errors
-    /// that every call has.
+    /// common to all calls.
     pub async fn find_gone_pods(&self, request: FindGonePodsRequest) -> Result<GonePodList, ClientError> {
         let operation = Operation::new("find", format!("the gone pods of namespace {}", request.namespace));
         let call = |channel| async { KeptLogsClient::new(channel).find(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 
-    /// Reads a kept log of a pod that [`Client::find_gone_pods`] has returned. `options` selects the container, the run
-    /// and the lines. Its namespace, its pod and `follow` have no effect.
+    /// Reads a retained log of a pod that [`Client::find_gone_pods`] has returned. `options` selects the container, the
+    /// run and the lines. Its namespace, its pod and `follow` have no effect.
     ///
     /// # Errors
-    /// The errors that every call has. The first [`Logs::next`] returns `NotFound` if the node no longer keeps the log.
+    /// The errors common to all calls. The first [`Logs::next`] returns `NotFound` if the node no longer keeps the log.
     pub async fn gone_pod_logs(&self, pod: &GonePod, options: LogsRequest) -> Result<Logs, ClientError> {
         let operation = Operation::new("read the kept logs of", format!("Pod {}/{}", pod.namespace, pod.name));
         let logs = LogsRequest { namespace: pod.namespace.clone(), pod: pod.name.clone(), ..options };

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::error::ClientError;
 
-/// While no server can be reached, a call keeps trying them in turn for this long. The time is enough for the store to
-/// elect a new leader, which takes a second or two.
+/// While no server can be reached, a call keeps trying them in turn for this long. The time is enough for the datastore
+/// to elect a new leader, which takes a second or two.
 const RETRY_WINDOW: Duration = Duration::from_secs(3);
 
 /// Addresses of API servers, in the order in which the client tries them. Each is `http://HOST:PORT` or
@@ -113,7 +113,7 @@ pub(crate) enum Retry {
 pub(crate) enum RetryStep {
     /// Try the next server at once.
     NextServer,
-    /// No server could be reached. Try all of them again after a pause.
+    /// No server could be reached. Try all of them again after a delay.
     BackOff,
     /// Return the error.
     GiveUp,

@@ -1,5 +1,5 @@
-//! Calls about the store: the database in which the API servers keep all objects. A *member* is one replica of the
-//! store. Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see
+//! Calls for the datastore: the database in which the API servers keep all objects. A *member* is one replica of the
+//! datastore. Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see
 //! [`ClientError`].
 
 use std::time::Duration;
@@ -16,44 +16,44 @@ use crate::error::{ClientError, Operation};
 use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 
-/// Time limit for the start of a snapshot. A store of some gigabytes needs a while for the first piece.
+/// Timeout for the start of a snapshot. A datastore of some gigabytes needs a while for the first chunk.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit for adding or removing a member. The API server first asks all members for their status, and then waits
-/// until the store confirms the change.
+/// Timeout for adding or removing a member. The API server first asks all members for their status, and then waits
+/// until the datastore confirms the change.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A snapshot of the store that is being received. Dropping it ends the transfer.
+/// A snapshot of the datastore that is being received. Dropping it ends the transfer.
 #[derive(Debug)]
 pub struct StoreSnapshot {
     stream: ResponseStream<StoreSnapshotPiece>,
 }
 
 impl StoreSnapshot {
-    /// The next piece; `None` when the snapshot is complete. Cancel safe.
+    /// The next chunk; `None` when the snapshot is complete. Cancel safe.
     ///
     /// # Errors
-    /// When the connection breaks, or the store cannot be read any more. Then the snapshot is incomplete and cannot be
-    /// used.
+    /// When the connection breaks, or the datastore cannot be read any more. Then the snapshot is incomplete and cannot
+    /// be used.
     pub async fn next(&mut self) -> Result<Option<StoreSnapshotPiece>, ClientError> {
         self.stream.next().await
     }
 }
 
 impl Client {
-    /// Reads the status of the store that the server in use works with.
+    /// Reads the status of the datastore that the current server works with.
     ///
     /// # Errors
-    /// The errors that every call has.
+    /// The errors common to all calls.
     pub async fn store_status(&self) -> Result<StoreStatus, ClientError> {
         let operation = Operation::new("ask for the status of", "the store");
         let call = |channel| async { StoresClient::new(channel).status(StoreStatusRequest {}).await };
         self.call(operation, Retry::Always, call).await
     }
 
-    /// Begins a snapshot of the store that the server in use works with: its whole content at one revision.
+    /// Begins a snapshot of the datastore that the current server works with: its whole content at one revision.
     ///
     /// # Errors
-    /// `Unsupported` when the server is of version 0.1.0, and the errors that every call has.
+    /// `Unsupported` when the server is of version 0.1.0, and the errors common to all calls.
     pub async fn store_snapshot(&self) -> Result<StoreSnapshot, ClientError> {
         let operation = Operation::new("save a snapshot of", "the store");
         let call = |channel| async { StoreAdminClient::new(channel).snapshot(StoreSnapshotRequest {}).await };
@@ -61,11 +61,11 @@ impl Client {
         Ok(StoreSnapshot { stream: ResponseStream { stream, operation } })
     }
 
-    /// Adds a member to the store and returns all members. For an embedded store, `member` is the member's name in
-    /// `--peers` of the API servers. For an etcd, it is the member's peer address.
+    /// Adds a member to the datastore and returns all members. For an embedded datastore, `member` is the member's name
+    /// in `--peers` of the API servers. For an etcd, it is the member's peer address.
     ///
     /// # Errors
-    /// `Refused`, with advice, when the change is not possible now; and the errors that every call has.
+    /// `Refused`, with advice, when the change is not possible now; and the errors common to all calls.
     pub async fn add_store_member(&self, member: &str) -> Result<Vec<StoreMember>, ClientError> {
         let operation = Operation::new("add", format!("member {member} to the store"));
         let request = StoreAddMemberRequest { member: member.to_owned() };
@@ -73,10 +73,11 @@ impl Client {
         Ok(self.call_for(MEMBERS_TIMEOUT, operation, Retry::NeverSent, call).await?.members)
     }
 
-    /// Removes a member from the store permanently, and returns the remaining members. `member` is its name or its id.
+    /// Removes a member from the datastore permanently, and returns the remaining members. `member` is its name or its
+    /// id.
     ///
     /// # Errors
-    /// `Refused`, with advice, when the change is not possible now; and the errors that every call has.
+    /// `Refused`, with advice, when the change is not possible now; and the errors common to all calls.
     pub async fn remove_store_member(&self, member: &str) -> Result<Vec<StoreMember>, ClientError> {
         let operation = Operation::new("remove", format!("member {member} of the store"));
         let request = StoreRemoveMemberRequest { member: member.to_owned() };

@@ -15,7 +15,7 @@ use crate::cache::{Cache, Delta, Deltas, Reflector};
 use crate::fake::Fake;
 use crate::{ChangeKind, Client, ClientError, DeleteOptions, ExecOutput, Options, PortEvent, Query};
 
-/// A test that waits longer hangs.
+/// A test that waits longer than this is considered hung.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn pod(name: &str) -> Pod {
@@ -36,7 +36,7 @@ async fn fake() -> (Fake, Client) {
     (fake, client)
 }
 
-/// Waits until `look` returns `None`. After [`TIMEOUT`], fails with the problem that `look` has returned last.
+/// Waits until `check` returns `None`. After [`TIMEOUT`], fails with the last problem that it returned.
 async fn eventually(mut check: impl FnMut() -> Option<String>) {
     let late = Instant::now() + TIMEOUT;
     while let Some(complaint) = check() {
@@ -186,7 +186,7 @@ async fn a_lost_server_is_left_for_the_next_one() {
     client.create(pod("b")).await.unwrap();
     assert_eq!(client.list::<Pod>(&Query::all()).await.unwrap().items.len(), 2);
 
-    // If a server answers UNAVAILABLE, the client repeats a read at the next server, but not a write.
+    // If a server responds UNAVAILABLE, the client repeats a read at the next server, but not a write.
     fake.fail_next(&[Code::Unavailable]);
     let options = Options::servers(&format!("{},{}", fake.url(), fake.url().replace("127.0.0.1", "localhost")));
     let client = Client::new(&options).unwrap();
@@ -197,12 +197,12 @@ async fn a_lost_server_is_left_for_the_next_one() {
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error:?}");
     assert_eq!(fake.stored(Kind::Pod, "default/c"), None);
 
-    // If all servers are away for a moment, the client tries them again, even with a write.
+    // If all servers are down for a moment, the client tries them again, even with a write.
     let address = fake.address();
     let client = Client::new(&Options::servers(&format!("127.0.0.1:1,{address}"))).unwrap();
     drop(fake);
 
-    // The fake's listener closes a moment later. Until then it accepts requests and answers none.
+    // The fake's listener closes a moment later. Until then it accepts requests without responding.
     while tokio::net::TcpStream::connect(address).await.is_ok() {
         sleep(Duration::from_millis(10)).await;
     }
@@ -232,7 +232,7 @@ async fn a_lost_server_is_left_for_the_next_one() {
 
 #[tokio::test]
 async fn a_silent_server_is_given_up() {
-    // This server accepts connections and never answers.
+    // This server accepts connections and never responds.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let options = Options { request_timeout: Duration::from_millis(200), ..Options::servers(&address) };
@@ -252,7 +252,7 @@ async fn nodes_may_take_their_time_with_images() {
 
 #[tokio::test]
 async fn requests_go_to_a_server_that_answers() {
-    // This listener stands for a stopped server: the kernel accepts connections and requests, and nobody answers.
+    // This listener stands for a stopped server: the kernel accepts connections and requests, and nobody responds.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (fake, _) = fake().await;
     let client = Client::new(&Options::servers(&format!("{},{}", listener.local_addr().unwrap(), fake.url()))).unwrap();
@@ -459,7 +459,7 @@ async fn readers_who_pause_keep_no_other_from_reading() {
     assert_eq!(first.as_deref(), Some(&b"heard\n"[..]));
 }
 
-/// Many small unread messages must not end the connection. For example, a program writes short lines while the user's
+/// Many small unread messages must not end the connection. For example, a process writes short lines while the user's
 /// pager is paused.
 #[tokio::test]
 async fn many_small_pieces_wait_for_their_reader() {

@@ -1,4 +1,4 @@
-//! The connection to one API server: plain, or with TLS and a login.
+//! The connection to one API server: plaintext, or TLS with credentials.
 
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::{
@@ -48,7 +48,7 @@ impl Interceptor for Headers {
 /// Prepares the connection to an API server. It connects with the first call.
 ///
 /// # Errors
-/// When the address or the login is invalid.
+/// When the address or the credentials are invalid.
 pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, ClientError> {
     let bad = |message: String| ClientError::Address { address: address.to_owned(), message };
     let set_up = |endpoint: Endpoint| {

@@ -30,14 +30,14 @@ pub enum ChangeKind<T> {
 pub struct Change<T> {
     /// The kind of the change, with the object.
     pub kind: ChangeKind<T>,
-    /// The store's revision of the change. A new watch can continue from here.
+    /// The datastore's revision of the change. A new watch can continue from here.
     pub revision: i64,
 }
 
 /// An event about an object of a kind that is known at run time.
 pub type ObjectChange = Change<Object>;
 
-/// A running watch. Dropping it ends the stream.
+/// A running watch. Dropping it closes the stream.
 #[derive(Debug)]
 pub struct Watch<T> {
     events: ResponseStream<WatchEvent>,
@@ -49,7 +49,7 @@ impl<T> Watch<T> {
     /// waiting.
     ///
     /// # Errors
-    /// `Expired` when the store has compacted the revision. Any other error means that the stream broke.
+    /// `Expired` when the datastore has compacted the revision. Any other error means that the stream broke.
     pub async fn next(&mut self) -> Result<Option<Change<T>>, ClientError> {
         self.events.next().await?.map(|event| self.change(event)).transpose()
     }
@@ -90,19 +90,19 @@ impl Client {
     /// objects as `Added`, and a `Bookmark`.
     ///
     /// # Errors
-    /// `Expired` when the store has compacted the revision, `Invalid` for a bad selector, and the errors that every
-    /// call has.
+    /// `Expired` when the datastore has compacted the revision, `Invalid` for a bad selector, and the errors common to
+    /// all calls.
     pub async fn watch<K: Resource>(&self, query: &Query, revision: i64) -> Result<Watch<K>, ClientError> {
         self.watch_from(WatchRequest { revision, ..request(K::KIND, query) }).await
     }
 
-    /// As [`Client::watch`], with a request for the kind `K`.
+    /// Like [`Client::watch`], with a request for the kind `K`.
     pub(crate) async fn watch_from<K: Resource>(&self, request: WatchRequest) -> Result<Watch<K>, ClientError> {
         let events = self.open_watch(K::KIND, request).await?;
         Ok(Watch { events, convert: |object, operation| typed(object, || operation.clone()) })
     }
 
-    /// As [`Client::watch`], for a kind that is known at run time.
+    /// Like [`Client::watch`], for a kind that is known at run time.
     ///
     /// # Errors
     /// As [`Client::watch`].

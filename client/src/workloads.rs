@@ -1,4 +1,4 @@
-//! Calls about workloads that sleep.
+//! Client calls for sleeping workloads, which are scaled to zero or paused while idle.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ impl Client {
     /// workload without waiting for that pod. The workload's conditions name the user and the `purpose`, if any.
     ///
     /// # Errors
-    /// `NotFound`, `Invalid`, `Unsupported` from an API server of an earlier release, and the errors that every call
-    /// has.
+    /// `NotFound`, `Invalid`, `Unsupported` from an API server of an earlier release, and the errors common to all
+    /// calls.
     pub async fn wake(
         &self,
         kind: Kind,

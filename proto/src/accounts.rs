@@ -1,5 +1,5 @@
-//! The service account of a pod, and the tokens with which the pod logs in as that account. API servers and node agents
-//! both use these functions, so they agree on which tokens a pod gets.
+//! The service account of a pod, and the tokens with which the pod authenticates as that account. API servers and node
+//! agents both use these functions, so they agree on which tokens a pod gets.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 

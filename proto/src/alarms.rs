@@ -1,4 +1,5 @@
-//! The kind AlarmTarget as Rust types. `libs/kube-schema/own/alarms.proto` describes each field.
+//! Rust types for the AlarmTarget kind, which configures an alert receiver. In these names, *alarm* means alert.
+//! `libs/kube-schema/own/alarms.proto` describes each field.
 #![allow(missing_docs, reason = "alarms.proto describes the fields")]
 
 use std::ops::{Not, RangeInclusive};
@@ -93,7 +94,7 @@ pub struct Alarm {
 }
 
 impl Alarm {
-    /// Whether the receiver has yet to hear of the beginning or of the end.
+    /// Whether the receiver has yet to be notified that the alert fired or resolved.
     pub fn is_news(&self) -> bool {
         !self.announced || self.ended_at.is_some()
     }

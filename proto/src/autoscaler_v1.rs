@@ -46,7 +46,7 @@ const MOVED: [Moved; 9] = [
     Moved { sources: RESOURCES, flat: ["name"; 2], nested: "name" },
 ];
 
-/// The two places of a list of metrics.
+/// Where a list of metrics appears: in the spec or in the status.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     Spec = 0,
@@ -97,7 +97,7 @@ pub fn from_v2(object: &mut Json) {
     }
 }
 
-/// Converts an object of version 1 to version 2. As in Kubernetes, an annotation that is no JSON is dropped.
+/// Converts an object of version 1 to version 2. As in Kubernetes, an annotation that is not JSON is dropped.
 pub fn to_v2(object: &mut Json) {
     set(object, "apiVersion", "autoscaling/v2".into());
     let [metrics, behavior, current, conditions] = [METRICS, BEHAVIOR, CURRENT_METRICS, CONDITIONS].map(|name| {
@@ -207,7 +207,7 @@ fn take(object: &mut Json, path: &str) -> Json {
     .unwrap_or_default()
 }
 
-/// Sets the field at a path, unless `value` is null or a parent has a wrong type.
+/// Sets the field at a path, unless `value` is null or a parent has the wrong type.
 fn set(object: &mut Json, path: &str, value: Json) {
     if value.is_null() {
         return;

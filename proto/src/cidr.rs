@@ -23,7 +23,7 @@ pub fn parse_v4(text: &str) -> Option<Ipv4Net> {
     }
 }
 
-/// As [`parse`], but an address without a prefix is a range of one address.
+/// Like [`parse`], but an address without a prefix is a range of one address.
 #[must_use]
 pub fn parse_range_or_address(text: &str) -> Option<IpNet> {
     parse(text).or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))

@@ -1,9 +1,9 @@
-//! Keeps `storageClassName: ""` apart from an absent class. A claim with an empty class gets no new volume. It waits
-//! for a PersistentVolume with existing data.
+//! Keeps `storageClassName: ""` apart from an absent class. A PVC with an empty class gets no new volume. It waits for
+//! a PersistentVolume with existing data.
 //!
-//! In protobuf, an empty text and an absent one are the same. So the manifest parser sets the field
-//! `emptyStorageClassName`. It also gives the claim the annotation [`ANNOTATION`], which has the same meaning in
-//! Kubernetes, and which programs of earlier releases send and understand.
+//! In protobuf, an empty string and an absent one are the same. So the manifest parser sets the field
+//! `emptyStorageClassName`. It also gives the PVC the annotation [`ANNOTATION`], which has the same meaning in
+//! Kubernetes, and which components of earlier releases send and understand.
 
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::Value as Json;
@@ -17,16 +17,16 @@ use crate::{
 /// Kubernetes' older form of `spec.storageClassName`.
 pub const ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
-/// Annotation of a StatefulSet whose claims get the empty or annotated class of their templates. Earlier releases gave
-/// such claims a directory, and the StatefulSets of that time go on getting directories.
+/// Annotation of a StatefulSet whose PVCs get the empty or annotated class of their templates. Earlier releases gave
+/// such PVCs a built-in directory volume, and StatefulSets from those releases keep getting directories.
 const STATED_CLASS: &str = "minipod.dev/stated-storage-class";
 
-/// Whether the JSON form of an object is a claim that states an empty class.
+/// Whether the JSON form of an object is a PVC that states an empty class.
 pub(crate) fn is_stated_empty(kind: Kind, json: &Json) -> bool {
     kind == Kind::PersistentVolumeClaim && json["spec"]["storageClassName"] == ""
 }
 
-/// Reads the spec of an ephemeral volume's claim, and keeps an empty class.
+/// Reads the spec of an ephemeral volume's PVC, and keeps an empty class.
 pub(crate) fn template_spec<'de, D: Deserializer<'de>>(from: D) -> Result<Option<PersistentVolumeClaimSpec>, D::Error> {
     let Some(json) = Option::<Json>::deserialize(from)? else { return Ok(None) };
     let mut spec = PersistentVolumeClaimSpec::deserialize(&json).map_err(D::Error::custom)?;
@@ -34,7 +34,7 @@ pub(crate) fn template_spec<'de, D: Deserializer<'de>>(from: D) -> Result<Option
     Ok(Some(spec))
 }
 
-/// Records in a claim that its manifest states an empty class.
+/// Records in a PVC that its manifest states an empty class.
 pub(crate) fn mark_empty(object: &mut Object) {
     if let Some(object::Kind::PersistentVolumeClaim(claim)) = &mut object.kind {
         claim.metadata.get_or_insert_default().annotations.entry(ANNOTATION.to_owned()).or_default();
@@ -42,7 +42,7 @@ pub(crate) fn mark_empty(object: &mut Object) {
     }
 }
 
-/// Marks a StatefulSet for [`adjust_for_set`]. `stored` is `None` for a new one. An update keeps the stored mark.
+/// Marks a StatefulSet for [`adjust_for_set`]. `stored` is `None` for a new one. An update keeps the stored marker.
 pub fn mark_set(stored: Option<&Object>, set: &mut Object) {
     let is_marked = match stored {
         Some(stored) => stored.meta().annotations.contains_key(STATED_CLASS),
@@ -53,7 +53,7 @@ pub fn mark_set(stored: Option<&Object>, set: &mut Object) {
     }
 }
 
-/// As [`mark_set`], for a new StatefulSet whose content is parsed already.
+/// Like [`mark_set`], for a new StatefulSet whose content is parsed already.
 pub fn mark_new_set(meta: &mut ObjectMeta, content: &Json) {
     set_mark(meta, states_class(content));
 }
@@ -69,7 +69,7 @@ fn content_of_set(object: &Object) -> Json {
     set.and_then(|set| set.fields().ok()).map_or(Json::Null, Json::Object)
 }
 
-/// The class in the annotation and the class in the spec, for each claim template of a StatefulSet.
+/// The class in the annotation and the class in the spec, for each PVC template of a StatefulSet.
 fn template_classes(content: &Json) -> impl Iterator<Item = (Option<&str>, Option<&str>)> {
     let templates = content["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten();
     templates.map(|claim| {
@@ -81,7 +81,7 @@ fn states_class(content: &Json) -> bool {
     template_classes(content).any(|(annotated, stated)| annotated.is_some() || stated == Some(""))
 }
 
-/// Removes the empty or annotated class from a new claim, if its StatefulSet (`set`) is from an earlier release.
+/// Removes the empty or annotated class from a new PVC, if its StatefulSet (`set`) is from an earlier release.
 pub fn adjust_for_set(set: &ObjectMeta, claim: &mut Object) {
     if !set.annotations.contains_key(STATED_CLASS)
         && let Some(object::Kind::PersistentVolumeClaim(claim)) = &mut claim.kind
@@ -91,8 +91,8 @@ pub fn adjust_for_set(set: &ObjectMeta, claim: &mut Object) {
     }
 }
 
-/// The empty classes of a claim, or of the claim templates of a StatefulSet. They are valid, but such claims get no
-/// new volume.
+/// The empty classes of a PVC, or of the PVC templates of a StatefulSet. They are valid, but such PVCs get no new
+/// volume.
 pub fn problems(object: &Object) -> Vec<Problem> {
     let mut paths = Vec::new();
     if object.as_claim().is_some() && object.meta().annotations.get(ANNOTATION).is_some_and(String::is_empty) {

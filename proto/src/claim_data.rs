@@ -1,9 +1,10 @@
-//! The record of a claim's data: its copies on nodes, its last backup, and the settings of its class. Only the API
-//! server writes it. It is JSON in an annotation, because API servers of earlier releases would drop a status field.
+//! The data record of a PersistentVolumeClaim (PVC) of the built-in provisioner: its copies on nodes, its last backup
+//! and its StorageClass settings. Only the API server writes it. It is JSON in an annotation, because older API servers
+//! would drop a status field.
 //!
-//! Each change of the node or of the content (a move, a promotion, a restore) gives the claim a higher *epoch*. The
-//! epoch is a part of the directory's name. So a node can have the next copy ready, or keep an old one, and no pod
-//! gets it: the claim names exactly one directory on one node.
+//! A *standby copy* is an asynchronous replica on a second node, and *promotion* makes it the primary. Each move,
+//! promotion or restore raises the PVC's *epoch*, which is part of the directory name. A node can therefore stage the
+//! next copy or retain an old one without any pod mounting it: the PVC refers to exactly one directory on one node.
 
 use std::collections::BTreeMap;
 
@@ -18,48 +19,48 @@ use crate::{
 
 /// The annotation with the [`DataRecord`].
 pub const ANNOTATION: &str = "minipod.dev/data";
-/// A new claim with this annotation gets no empty directory. Its pods wait for a VolumeRestore.
+/// A new PVC with this annotation gets no empty directory. Its pods wait for a VolumeRestore.
 pub const AWAIT_RESTORE: &str = "minipod.dev/await-restore";
-/// The reason in the condition `DisruptionTarget` of a pod that ends so that its data can move or be restored.
+/// The reason in the condition `DisruptionTarget` of a pod that is evicted so that its data can move or be restored.
 pub const EVICTION_REASON: &str = "ClaimDataChange";
-/// The condition of a claim whose disk cannot get the requested size.
+/// The condition of a PVC whose disk cannot get the requested size.
 pub const RESIZE_ERROR: &str = "NodeResizeError";
 /// A node keeps a replaced or partial copy for this long.
 pub const KEEP_SECONDS: i64 = 24 * 3600;
 
-/// The record.
+/// The data record of one PVC.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DataRecord {
-    /// The claim's uid. A record that was copied from another claim has no effect.
+    /// The PVC's uid. A record that was copied from another PVC has no effect.
     pub uid: String,
-    /// The epoch of the claim's directory.
+    /// The epoch of the PVC's directory.
     pub epoch: u64,
     /// The highest epoch that any attempt has used.
     pub last_epoch: u64,
-    /// The settings of the class when the claim was created; `None` for a claim of an earlier release.
+    /// The settings of the class when the PVC was created; `None` for a PVC of an earlier release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<Policy>,
-    /// Whether the claim waits for its first content, see [`AWAIT_RESTORE`].
+    /// Whether the PVC waits for its initial content, see [`AWAIT_RESTORE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_restore: bool,
-    /// While this is set, no pod with the claim is bound or started.
+    /// A lock: while it is set, no pod that uses the PVC is bound or started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
-    /// The uid of the VolumeMove or VolumeRestore that has made the present epoch.
+    /// The uid of the VolumeMove or VolumeRestore that has made the current epoch.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub changed_by: String,
-    /// The uid of the last VolumeRestore that has replaced data. An undo takes all claims with the same one.
+    /// The uid of the last VolumeRestore that has replaced data. An undo covers all PVCs with the same one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub restored_by: String,
     /// The epoch of the spare copy with that data. Each attempt of an undo adds an epoch to which it may rename the
     /// copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub undo_epochs: Vec<u64>,
-    /// The messages about the writes that promotions have lost. Each stays until the store has its event.
+    /// Messages about writes lost in promotions that are not yet reported. Each stays until its Event is stored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub untold_losses: Vec<String>,
-    /// The size that the disk of a claim with a standby copy enforces; `None` until its node has reported it.
+    /// The size that the disk of a PVC with a standby copy enforces; `None` until its node has reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_bytes: Option<u64>,
     /// The newest complete standby copy.
@@ -69,19 +70,19 @@ pub struct DataRecord {
     /// stored again only when one of them fails or finds a change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub standby_idle: bool,
-    /// Why the last attempt to renew the standby copy has failed.
+    /// Why the last attempt to sync the standby copy has failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub standby_problem: String,
     /// Why the standby copy is not promoted automatically, although the class asks for that.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub no_failover: String,
-    /// All further copies that nodes may have.
+    /// All other copies that nodes may have: partial, replaced or unused ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub spares: Vec<Spare>,
     /// The newest complete backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<LastBackup>,
-    /// Why the last attempt has not saved the claim, or why its newest backup cannot be restored.
+    /// Why the last attempt has not saved the PVC, or why its newest backup cannot be restored.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_problem: String,
 }
@@ -90,9 +91,9 @@ pub struct DataRecord {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Policy {
-    /// Whether the claim follows its waiting pod away from a cordoned node.
+    /// Whether the volume moves off a cordoned node when its pod is pending.
     pub move_on_drain: bool,
-    /// `Some` if the claim has a standby copy and an enforced size.
+    /// `Some` if the PVC has a standby copy and an enforced size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standby: Option<StandbyPolicy>,
 }
@@ -103,27 +104,27 @@ pub struct Policy {
 pub struct StandbyPolicy {
     /// The wanted maximum age of the copy.
     pub max_age_seconds: u32,
-    /// Whether the API server promotes the copy when the claim's node is lost.
+    /// Whether the API server promotes the copy when the PVC's node is lost.
     pub is_automatic: bool,
     /// It does so only if the copy was at most this old at the node's last heartbeat.
     pub max_loss_seconds: u32,
 }
 
 impl StandbyPolicy {
-    /// A copy counts as old after three times its wanted age. One or two slow rounds are no fault.
+    /// A copy is stale after three times its target age, which tolerates one or two slow syncs.
     #[must_use]
     pub fn old_after_ms(self) -> i64 {
         i64::from(self.max_age_seconds) * 3_000
     }
 }
 
-/// The most that a claim with a standby copy and this size can hold. A fast writer gets beyond the size.
+/// The most data that a PVC of this size with a standby copy can hold. A fast writer can overshoot the size.
 #[must_use]
 pub fn ceiling(size_bytes: u64) -> u64 {
     size_bytes.saturating_mul(2)
 }
 
-/// The last step of a move, a promotion or a restore, during which no pod runs.
+/// A lock on a PVC during the last step of a move, promotion or restore. No pod can use the PVC meanwhile.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Hold {
@@ -133,7 +134,7 @@ pub struct Hold {
     pub object: String,
     /// The node that gets the data.
     pub node: String,
-    /// The claim's next epoch.
+    /// The PVC's next epoch.
     pub epoch: u64,
 }
 
@@ -143,7 +144,7 @@ pub struct Hold {
 pub struct Standby {
     /// The node.
     pub node: String,
-    /// The number of the snapshot. Claims with equal numbers are from one instant.
+    /// The number of the snapshot. PVCs with equal numbers are from one instant.
     pub snapshot: u64,
     /// The copy has every write before this time.
     pub time: MicroTime,
@@ -156,7 +157,7 @@ impl Standby {
     }
 }
 
-/// A copy that no pod gets.
+/// A copy that no pod mounts.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Spare {
@@ -166,18 +167,18 @@ pub struct Spare {
     pub epoch: u64,
     /// The origin of the copy.
     pub role: Role,
-    /// The node deletes the copy after this time. `None`: only with the claim, or when a user asks for it.
+    /// The node deletes the copy after this time. `None`: only with the PVC, or when a user asks for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Time>,
-    /// The running time of the cluster for which the copy stays. The API server counts it down, and `until` is then
-    /// only a forecast. `None` without `until`, and in a record that an earlier release has written.
+    /// The remaining retention, in seconds of cluster uptime. The API server counts it down, and `until` is then only a
+    /// forecast. `None` without `until`, and in a record that an earlier release has written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remaining_seconds: Option<i64>,
-    /// The path to which the node has renamed a copy that was the claim's directory; empty before that.
+    /// The path to which the node has renamed a copy that was the PVC's directory; empty before that.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
-    /// Whether a restore has replaced the copy, and not a move. `None` in a copy of an earlier release, which no limit
-    /// deletes.
+    /// Whether a restore has replaced the copy, and not a move. `None` in a copy of an earlier release, which no
+    /// retention limit deletes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by_restore: Option<bool>,
 }
@@ -188,17 +189,17 @@ pub enum Role {
     /// A move or a restore has begun it. A second try continues it.
     #[default]
     Partial,
-    /// It was to become the claim's directory, but the change was not committed.
+    /// It was to become the PVC's directory, but the change was not committed.
     Unused,
-    /// It was the claim's directory before a move or a restore.
+    /// It was the PVC's directory before a move or a restore.
     Replaced,
-    /// It was the claim's directory before a promotion, and may have writes that the claim lacks.
+    /// It was the PVC's directory before a promotion, and may have writes that the PVC lacks.
     SetAside,
-    /// It is a standby copy that is not complete yet, or is not renewed any more.
+    /// It is a standby copy that is not complete yet, or is not synced any more.
     Standby,
 }
 
-/// A backup of the claim.
+/// A backup of the PVC.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LastBackup {
@@ -217,7 +218,7 @@ impl Policy {
     /// Reads the parameters of a class. Ignores those that it does not know.
     ///
     /// # Errors
-    /// The first parameter with a wrong value.
+    /// The first parameter with an invalid value.
     pub fn of_parameters(parameters: &BTreeMap<String, String>) -> Result<Policy, Problem> {
         let path = |name: &str| format!("parameters[{name}]");
         let is_chosen = |name: &str, words: [&str; 2]| match parameters.get(name) {
@@ -257,17 +258,17 @@ impl Policy {
 }
 
 impl DataRecord {
-    /// The settings of the standby copy, if the claim has one.
+    /// The settings of the standby copy, if the PVC has one.
     pub fn standby_policy(&self) -> Option<StandbyPolicy> {
         self.policy?.standby
     }
 
-    /// Whether the claim's pods run with a lease, so that the standby copy can be promoted without a user.
+    /// Whether the PVC's pods run with a lease, so that the standby copy can be promoted without a user.
     pub fn fails_over(&self) -> bool {
         self.standby_policy().is_some_and(|policy| policy.is_automatic)
     }
 
-    /// Why no pod with the claim `name` may be bound or started now.
+    /// Why no pod with the PVC `name` may be bound or started now.
     pub fn why_held(&self, name: &str) -> Option<String> {
         match &self.hold {
             Some(Hold { object, node, .. }) => {
@@ -278,7 +279,7 @@ impl DataRecord {
         }
     }
 
-    /// Whether a spare copy is from a change that a restored store does not know.
+    /// Whether a spare copy is from a change that a restored datastore does not know.
     #[must_use]
     pub fn is_newer(&self, spare: &Spare) -> bool {
         // A failed undo gives old data a higher epoch.
@@ -294,18 +295,18 @@ impl DataRecord {
 }
 
 impl Spare {
-    /// Lets the copy stay for so much running time. With 0, the node deletes it at once.
+    /// Retains the copy for this many seconds of cluster uptime. With 0, the node deletes it immediately.
     pub fn keep_for(&mut self, seconds: i64, now: Time) {
         (self.until, self.remaining_seconds) = (Some(now.plus_seconds(seconds)), Some(seconds));
     }
 
-    /// Whether both entries stand for the same files. A node has only one partial copy of a claim.
+    /// Whether both entries stand for the same files. A node has only one partial copy of a PVC.
     pub fn is_same_copy(&self, other: &Spare) -> bool {
         self.node == other.node && self.role == other.role && (self.epoch == other.epoch || self.role == Role::Partial)
     }
 }
 
-/// The end of the name of a claim's directory. In epoch 0 it is the claim's uid, as in earlier releases.
+/// The suffix of the name of a PVC's directory. In epoch 0 it is the PVC's uid, as in earlier releases.
 pub fn copy_id(uid: &str, epoch: u64) -> String {
     if epoch == 0 { uid.to_owned() } else { format!("{epoch}.{uid}") }
 }
@@ -316,7 +317,7 @@ pub fn split_copy_id(id: &str) -> (&str, u64) {
 }
 
 impl PersistentVolumeClaim {
-    /// The claim's record; an empty one if it has none.
+    /// The PVC's record; an empty one if it has none.
     pub fn data(&self) -> DataRecord {
         self.data_of_any_uid().filter(|record| record.uid == self.uid()).unwrap_or_default()
     }
@@ -325,7 +326,7 @@ impl PersistentVolumeClaim {
         serde_json::from_str(self.meta().annotations.get(ANNOTATION)?).ok()
     }
 
-    /// Changes the claim's record.
+    /// Changes the PVC's record.
     pub fn change_data(&mut self, change: impl FnOnce(&mut DataRecord)) {
         let mut record = self.data();
         change(&mut record);
@@ -338,14 +339,14 @@ impl PersistentVolumeClaim {
         self.meta_mut().annotations.insert(ANNOTATION.to_owned(), text);
     }
 
-    /// Gives the record that admission has written into a new claim the claim's final uid.
+    /// Gives the record that admission has written into a new PVC the PVC's final uid.
     pub fn adopt_data(&mut self) {
         if let Some(record) = self.data_of_any_uid() {
             self.set_data(record);
         }
     }
 
-    /// The [`copy_id`] of the claim's directory.
+    /// The [`copy_id`] of the PVC's directory.
     pub fn copy_id(&self) -> String {
         copy_id(self.uid(), self.data().epoch)
     }
@@ -356,7 +357,7 @@ impl PersistentVolumeClaim {
         size.and_then(|size| u64::try_from(size.value_ceil()).ok()).unwrap_or(0)
     }
 
-    /// The size that the claim's directory has. It differs from the requested size until a disk has grown.
+    /// The size that the PVC's directory has. It differs from the requested size until a disk has grown.
     pub fn capacity_bytes(&self) -> u64 {
         self.data().disk_bytes.unwrap_or_else(|| self.size_bytes())
     }
@@ -369,14 +370,14 @@ impl PersistentVolumeClaim {
         }
     }
 
-    /// The size of a disk for a copy of the claim. A lost claim has no disk that could grow first, so it gets the
-    /// requested size, unless that size has failed already.
+    /// The size of a disk for a copy of the PVC. A lost PVC has no disk that could grow first, so it gets the requested
+    /// size, unless that size has failed already.
     pub fn new_disk_bytes(&self) -> u64 {
         let may_grow = self.is_lost() && self.resize_problem().is_none();
         self.capacity_bytes().max(if may_grow { self.size_bytes() } else { 0 })
     }
 
-    /// Why the claim cannot get the size that it requests now.
+    /// Why the PVC cannot get the size that it requests now.
     pub fn resize_problem(&self) -> Option<&str> {
         let status = self.status.as_ref()?;
         let tried = status.allocated_resources.get(claims::STORAGE).map(String::as_str);

@@ -1,6 +1,8 @@
-//! The work on claims' data that the API server gives to an agent, and the agent's reports. Each [`Work`] has a tunnel
-//! of its own. Its [`Order`]s and [`Report`]s are JSON in `claimWork` frames, and its bytes are `data` frames, which
-//! the API server passes from one node to the other.
+//! The protocol for volume data operations (move, replicate, back up, restore) between the API server and a node agent.
+//!
+//! Each operation ([`Work`]) uses its own tunnel, a gRPC stream. Commands from the API server ([`Order`]) and the
+//! agent's [`Report`]s are JSON in `claimWork` frames. Volume data travels in `data` frames, which the API server
+//! forwards between nodes. The module `claim_data` explains epochs and standby copies.
 #![allow(missing_docs, reason = "the variants describe their fields")]
 
 use std::collections::BTreeMap;
@@ -17,10 +19,10 @@ use crate::{
 /// Maximum size of a `data` frame of this work. Large frames cost less processor time.
 pub const FRAME_BYTES: usize = 256 << 10;
 
-/// The error of a backup that has exceeded its pause has these words, in every release.
+/// In every release, the error of a backup that exceeds its maximum pod freeze time contains this text.
 pub const PAUSE_EXCEEDED: &str = "the pods would be frozen for more than";
 
-/// One copy of a claim's data.
+/// One copy of a PVC's data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CopyName {
@@ -28,12 +30,12 @@ pub struct CopyName {
     pub name: String,
     pub uid: String,
     pub epoch: u64,
-    /// The enforced size of a claim with a standby copy; `None` for a plain directory.
+    /// The enforced size of a PVC with a standby copy; `None` for a plain directory.
     pub disk_bytes: Option<u64>,
 }
 
 impl CopyName {
-    /// The claim's present directory.
+    /// The PVC's current directory.
     pub fn of(claim: &PersistentVolumeClaim) -> CopyName {
         let data = claim.data();
         CopyName {
@@ -45,7 +47,7 @@ impl CopyName {
         }
     }
 
-    /// The same claim in another epoch.
+    /// The same PVC in another epoch.
     #[must_use]
     pub fn at(&self, epoch: u64) -> CopyName {
         CopyName { epoch, ..self.clone() }
@@ -68,13 +70,13 @@ impl std::fmt::Debug for Password {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Work {
-    /// Reports [`Report::Inspected`]. The agent measures each claim for at most `measure_ms`; 0 measures nothing.
+    /// Reports [`Report::Inspected`]. The agent measures each PVC for at most `measure_ms`; 0 measures nothing.
     Inspect { claims: Vec<CopyName>, measure_ms: u64 },
     /// Sends a directory, in one pass for each [`Order::Pass`]. Each ends with [`Report::Passed`].
     Send { claim: CopyName },
     /// Receives the passes into the node's partial copy. [`Order::Seal`] comes before the last pass.
     Receive { claim: CopyName },
-    /// Makes snapshots of disks at one instant, and reports [`Report::Snapshots`] with their number. Of the earlier
+    /// Creates snapshots of disks at one instant, and reports [`Report::Snapshots`] with their number. Of the earlier
     /// snapshots only the `recorded` one and the newest stay.
     Snapshot { claims: Vec<CopyName>, recorded: u64 },
     /// Sends a snapshot, as the difference to the newest of `bases` that the node has too.
@@ -84,26 +86,26 @@ pub enum Work {
     ReceiveSnapshot { claim: CopyName, snapshot: u64, recorded: u64 },
     /// Makes a snapshot of the standby copy the directory of the epoch `next_epoch`. Reports [`Report::Sealed`].
     Promote { claim: CopyName, snapshot: u64, next_epoch: u64 },
-    /// Saves claims from one instant in the repository at the other end of the tunnel. Reports [`Report::Saved`].
+    /// Saves PVCs from one instant in the repository at the other end of the tunnel. Reports [`Report::Saved`].
     Backup { claims: Vec<BackupSource>, backup: String, password: Password, max_pause_ms: u64 },
-    /// Restores the claim `source` of a snapshot into the node's partial copy. Reports [`Report::Passed`], and waits
-    /// for [`Order::Seal`].
+    /// Restores the PVC `source` of a snapshot into the node's partial copy. Reports [`Report::Passed`], and waits for
+    /// [`Order::Seal`].
     Restore { claim: CopyName, snapshot: String, source: String, password: Password },
-    /// Reports [`Report::Passed`] if a directory exists, and then serves its files as a place for backups.
+    /// Reports [`Report::Passed`] if a directory exists, and then serves its files as a backup destination.
     ServeDirectory { path: String },
-    /// Renames a directory that is no longer the claim's, and reports its new path in [`Report::Sealed`].
+    /// Renames a directory that is no longer the PVC's, and reports its new path in [`Report::Sealed`].
     Retire { claim: CopyName },
-    /// Deletes a spare copy. `present_epoch` is the claim's; `None` if the claim is deleted.
+    /// Deletes a spare copy. `present_epoch` is the PVC's; `None` if the PVC is deleted.
     Remove { claim: CopyName, role: Role, present_epoch: Option<u64> },
-    /// Lets the claim's disk grow to its `disk_bytes`.
+    /// Lets the PVC's disk grow to its `disk_bytes`.
     Grow { claim: CopyName },
     /// Finds a replaced copy, which has one of these epochs, and makes it the directory of `next_epoch`. Without
     /// `next_epoch` it renames nothing. Reports [`Report::Sealed`].
     Revive { claim: CopyName, epochs: Vec<u64>, next_epoch: Option<u64> },
     /// Finds or pulls an image as the start of a pod would. FAILED_PRECONDITION says why the pod could not get it.
     ProvideImage(WantedImage),
-    /// Syncs the claim's disk, compares the volume with its recorded snapshot, and reports [`Report::Compared`]. If
-    /// they are equal, older snapshots are deleted.
+    /// Syncs the PVC's disk, compares the volume with its recorded snapshot, and reports [`Report::Compared`]. If they
+    /// are equal, older snapshots are deleted.
     CompareSnapshot { claim: CopyName, snapshot: u64 },
     /// Reports [`Report::Standby`]. `current_at_ms` is a time at which the volume was equal to the recorded `snapshot`:
     /// the agent keeps it in memory, and deletes older snapshots. Without that time it changes nothing.
@@ -127,16 +129,16 @@ pub struct WantedImage {
 #[serde(default)]
 pub struct BackupSource {
     pub claim: CopyName,
-    /// The claim's snapshot in an earlier backup, whose unchanged files need not be read.
+    /// The PVC's snapshot in an earlier backup, whose unchanged files need not be read.
     pub parent: Option<String>,
     /// The patterns of the paths that the backup leaves out.
     pub exclude: Vec<String>,
 }
 
-/// A message from the API server during a work.
+/// A command from the API server during an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Before the last pass the agent checks that no pod uses the claim.
+    /// Before the last pass the agent checks that no pod uses the PVC.
     Pass {
         is_last: bool,
     },
@@ -151,7 +153,7 @@ pub enum Order {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
     Inspected(Inspection),
-    /// The bytes of the present pass that are done.
+    /// The bytes of the current pass that are done.
     Progress {
         bytes: u64,
     },
@@ -162,13 +164,13 @@ pub enum Report {
         path: String,
     },
     Snapshots(Vec<u64>),
-    /// The backup has every write before `time_ms`. The snapshots have the order of the work's claims.
+    /// The backup has every write before `time_ms`. The snapshots are in the order of the operation's PVCs.
     Saved {
         time_ms: i64,
         snapshots: Vec<SavedClaim>,
     },
-    /// A restore has met damage in the repository, and its error follows. `part` is the first byte of the bad pack's
-    /// id, if a pack is the cause.
+    /// A restore has found corruption in the repository, and its error follows. `part` is the first byte of the bad
+    /// pack's id, if a pack is the cause.
     Damaged {
         part: Option<u8>,
     },
@@ -181,7 +183,7 @@ pub enum Report {
     },
 }
 
-/// What a node knows about its standby copy of a claim.
+/// What a node knows about its standby copy of a PVC.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StandbyState {
@@ -194,13 +196,13 @@ pub struct StandbyState {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inspection {
-    /// The free bytes of the disk with the claims.
+    /// The free bytes of the disk with the PVCs.
     pub free_bytes: u64,
-    /// Why the node cannot have claims with a standby copy.
+    /// Why the node cannot have PVCs with a standby copy.
     pub why_no_disks: Option<String>,
-    /// In the order of the work's claims.
+    /// In the order of the operation's PVCs.
     pub claims: Vec<InspectedClaim>,
-    /// The newest complete snapshot that the node's standby copies of all these claims have.
+    /// The newest complete snapshot that the node's standby copies of all these PVCs have.
     pub newest_snapshot: Option<u64>,
 }
 
@@ -208,14 +210,14 @@ pub struct Inspection {
 #[serde(default)]
 pub struct InspectedClaim {
     pub exists: bool,
-    /// Whether a pod that has not ended has the directory.
+    /// Whether a pod that has not terminated has the directory.
     pub is_used: bool,
     /// The amount of data. Without the directory, that of the node's partial copy or standby disk.
     pub bytes: u64,
     pub files: u64,
     /// Whether the measurement has seen all files.
     pub is_complete: bool,
-    /// The size that the claim's disk enforces; `bytes` then is the amount that counts against it. An earlier agent
+    /// The size that the PVC's disk enforces; `bytes` then is the amount that counts against it. An earlier agent
     /// reports none.
     pub limit_bytes: Option<u64>,
 }
@@ -230,8 +232,8 @@ pub struct SavedClaim {
     pub disk_bytes: Option<u64>,
 }
 
-/// The size of the file that holds a claim with a standby copy. A snapshot can keep as much again as the claim has, and
-/// btrfs needs room for its own tables.
+/// The size of the file that holds a PVC with a standby copy. A snapshot can keep as much again as the PVC has, and
+/// btrfs needs space for its metadata.
 pub fn disk_file_bytes(claim_bytes: u64) -> u64 {
     claim_bytes.saturating_mul(2).saturating_add(256 << 20)
 }

@@ -1,5 +1,5 @@
-//! PersistentVolumeClaims. A claim of the built-in class is a directory that outlives pods. The directory is on the
-//! node of the first pod that uses the claim. Any other claim is bound to a PersistentVolume.
+//! Constants and accessors for PersistentVolumeClaims (PVCs). A PVC of the built-in class is backed by a directory on
+//! the node of the first pod that uses it. Any other PVC is bound to a PersistentVolume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,33 +8,33 @@ use crate::{
     v1::{PersistentVolumeClaim, Pod, TypedLocalObjectReference, TypedObjectReference, Volume},
 };
 
-/// Annotation of a claim: the name of the node that has its directory. Only the API server writes it then. In any other
-/// claim it names the node for which a provisioner makes the volume, and the provisioner may remove it.
+/// Annotation of a PVC: the name of the node that has its directory. Only the API server writes it then. In any other
+/// PVC it names the node for which a provisioner makes the volume, and the provisioner may remove it.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// Annotation of a bound claim: the state of its [`Directory`]. Only the API server writes it. It is no field of the
+/// Annotation of a bound PVC: the state of its [`Directory`]. Only the API server writes it. It is not a field of the
 /// status, because API servers of earlier versions would drop such a field.
 pub const DIRECTORY: &str = "minipod.dev/directory";
-/// Values of [`DIRECTORY`] that are no path.
+/// Values of [`DIRECTORY`] that are not paths.
 const NOT_MADE: &str = "not-made-yet";
 const MADE: &str = "made";
 const NONE: &str = "none";
-/// The phase of a claim that has no storage yet.
+/// The phase of a PVC that has no storage yet.
 pub const PENDING: &str = "Pending";
-/// The phase of a claim that has its node or its PersistentVolume.
+/// The phase of a PVC that has its node or its PersistentVolume.
 pub const BOUND: &str = "Bound";
-/// The phase of a claim whose directory, node or PersistentVolume is gone.
+/// The phase of a PVC whose directory, node or PersistentVolume is gone.
 pub const LOST: &str = "Lost";
-/// Maximum number of characters of the claim's name in the name of its directory. A file name has at most 255 bytes,
-/// and the claim's name alone may have 253.
+/// Maximum number of characters of the PVC's name in the name of its directory. A file name has at most 255 bytes, and
+/// the PVC's name alone may have 253.
 const NAME_CHARS: usize = 128;
 /// Linux's limit for a path.
 const MAX_PATH_BYTES: usize = 4096;
-/// The finalizer of each new claim. The API server removes it from a deleted claim that no pod uses. The deletion of a
-/// claim without it waits for the pods too.
+/// The finalizer of each new PVC. The API server removes it from a deleted PVC that no pod uses. The deletion of a PVC
+/// without it waits for the pods too.
 pub const PROTECTION: &str = "kubernetes.io/pvc-protection";
-/// Access mode: any number of pods may use the claim, all on one node.
+/// Access mode: any number of pods may use the PVC, all on one node.
 pub const ONE_NODE: &str = "ReadWriteOnce";
-/// Access mode: one pod of the whole cluster may use the claim. The next pod waits until that pod has ended.
+/// Access mode: one pod of the whole cluster may use the PVC. The next pod waits until that pod has terminated.
 pub const ONE_POD: &str = "ReadWriteOncePod";
 /// The access modes with which several nodes may use a volume at once.
 pub const MANY_NODES: [&str; 2] = ["ReadOnlyMany", "ReadWriteMany"];
@@ -46,39 +46,39 @@ pub const PROVISIONER: &str = "minipod.dev/local-path";
 pub const CLASS: &str = "local-path";
 /// The default volume mode, and the only one of a directory.
 pub const FILESYSTEM: &str = "Filesystem";
-/// Name of the resource that a claim requests: its size.
+/// Name of the resource that a PVC requests: its size.
 pub const STORAGE: &str = "storage";
 
-/// The recorded state of a claim's directory.
+/// The recorded state of a PVC's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Directory<'a> {
-    /// The claim has no node, or an API server of an earlier version has bound it.
+    /// The PVC has no node, or an API server of an earlier version has bound it.
     Unknown,
     /// Nothing shows yet that the node has made the directory.
     NotMade,
-    /// The claim has had a directory, or may have had one, but no node has reported its path.
+    /// The PVC has had a directory, or may have had one, but no node has reported its path.
     Made,
     /// The node has reported this path.
     At(&'a str),
 }
 
-/// The name of a claim's directory. `uid` is a [`claim_data::copy_id`]. It alone would be unique. The namespace and the
+/// The name of a PVC's directory. `uid` is a [`claim_data::copy_id`]. It alone would be unique. The namespace and the
 /// name help people to find the directory. None of them can contain an underscore.
 pub fn directory_name(namespace: &str, name: &str, uid: &str) -> String {
     format!("{namespace}_{}_{uid}", name.chars().take(NAME_CHARS).collect::<String>())
 }
 
-/// Whether `path` can be the directory of the claim with this uid.
+/// Whether `path` can be the directory of the PVC with this uid.
 pub fn is_path_for(path: &str, uid: &str) -> bool {
     path.starts_with('/') && path.ends_with(uid) && path.len() <= MAX_PATH_BYTES
 }
 
-/// Error message for a pod that has to wait because its claim is lost.
+/// Error message for a pod that has to wait because its PVC is lost.
 pub fn lost(claim: &str, node: &str) -> String {
     format!("persistentvolumeclaim {claim:?} is Lost: node {node} is gone, or no longer has the claim's directory")
 }
 
-/// The name of the claim of a volume of the type `persistentVolumeClaim` or `ephemeral`.
+/// The name of the PVC of a volume of the type `persistentVolumeClaim` or `ephemeral`.
 pub fn of_volume(pod: &Pod, volume: &Volume) -> Option<String> {
     match &volume.persistent_volume_claim {
         Some(source) => Some(source.claim_name.clone()),
@@ -86,21 +86,21 @@ pub fn of_volume(pod: &Pod, volume: &Volume) -> Option<String> {
     }
 }
 
-/// Names of all claims of a pod, with those of its ephemeral volumes.
+/// Names of all PVCs of a pod, with those of its ephemeral volumes.
 pub fn all_of_pod(pod: &Pod) -> BTreeSet<String> {
     pod.spec().volumes.iter().filter_map(|volume| of_volume(pod, volume)).collect()
 }
 
-/// Whether this is the name of the claim of one of the pod's ephemeral volumes.
+/// Whether this is the name of the PVC of one of the pod's ephemeral volumes.
 pub fn is_ephemeral(pod: &Pod, claim: &str) -> bool {
     let name = claim.strip_prefix(pod.name()).and_then(|rest| rest.strip_prefix('-'));
     pod.spec().volumes.iter().any(|volume| volume.ephemeral.is_some() && Some(volume.name.as_str()) == name)
 }
 
-/// Checks that an ephemeral volume does not get a claim that only happens to have its name.
+/// Checks that an ephemeral volume does not get a PVC that only happens to have its name.
 ///
 /// # Errors
-/// The message for users, if the pod must not use the claim.
+/// The message for users, if the pod must not use the PVC.
 pub fn check_owner(pod: &Pod, claim: &PersistentVolumeClaim) -> Result<(), String> {
     if is_ephemeral(pod, claim.name()) && claim.meta().controller().is_none_or(|owner| owner.uid != pod.uid()) {
         return Err(format!("PVC {} was not created for pod {} (pod is not owner)", claim.key(), pod.key()));
@@ -108,24 +108,24 @@ pub fn check_owner(pod: &Pod, claim: &PersistentVolumeClaim) -> Result<(), Strin
     Ok(())
 }
 
-/// Names of the claims that outlive the pod, each once. [`all_of_pod`] has the claims of ephemeral volumes too.
+/// Names of the PVCs that outlive the pod, each once. [`all_of_pod`] has the PVCs of ephemeral volumes too.
 pub fn of_pod(pod: &Pod) -> BTreeSet<&str> {
     let sources = pod.spec().volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
     sources.map(|source| source.claim_name.as_str()).collect()
 }
 
-/// The size that a claim requests.
+/// The size that a PVC requests.
 pub fn size(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.resources.as_ref()?.requests.get(STORAGE).map(String::as_str)
 }
 
-/// Error message for a pod that has to wait for a claim of the access mode [`ONE_POD`]. `pod` is the other pod, which
-/// uses the claim now.
+/// Error message for a pod that has to wait for a PVC of the access mode [`ONE_POD`]. `pod` is the other pod, which
+/// uses the PVC now.
 pub fn taken(claim: &str, pod: &str) -> String {
     format!("persistentvolumeclaim {claim:?} is used by pod {pod:?}, and its access mode {ONE_POD} allows one pod")
 }
 
-/// Fills in the defaults of a claim.
+/// Fills in the defaults of a PVC.
 pub(crate) fn set_defaults(claim: &mut PersistentVolumeClaim) {
     let spec = claim.spec.get_or_insert_default();
     if spec.volume_mode.is_empty() {
@@ -147,7 +147,7 @@ pub(crate) fn set_defaults(claim: &mut PersistentVolumeClaim) {
     }
 }
 
-/// The first field of the claim's spec that a new, empty directory would not satisfy.
+/// The first field of the PVC's spec that a new, empty directory would not satisfy.
 fn unsatisfiable_field(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let spec = claim.spec.as_ref()?;
     let has_other_class = !claim.has_own_provisioner();
@@ -164,7 +164,7 @@ fn unsatisfiable_field(claim: &PersistentVolumeClaim) -> Option<&'static str> {
 }
 
 impl PersistentVolumeClaim {
-    /// The storage class. It is empty if the claim asks for a volume without a class.
+    /// The storage class. It is empty if the PVC asks for a volume without a class.
     pub fn class(&self) -> &str {
         match &self.spec {
             Some(spec) if !spec.storage_class_name.is_empty() => &spec.storage_class_name,
@@ -173,8 +173,8 @@ impl PersistentVolumeClaim {
         }
     }
 
-    /// Gives a new claim the class of its annotation [`claim_class::ANNOTATION`], unless the spec has a class. A
-    /// stored claim's annotation has no effect, because earlier releases gave such claims a directory.
+    /// Gives a new PVC the class of its annotation [`claim_class::ANNOTATION`], unless the spec has a class. A stored
+    /// PVC's annotation has no effect, because earlier releases gave such PVCs a directory.
     pub fn take_annotated_class(&mut self) {
         let Some(class) = self.meta().annotations.get(claim_class::ANNOTATION).cloned() else { return };
         let spec = self.spec.get_or_insert_default();
@@ -184,38 +184,38 @@ impl PersistentVolumeClaim {
         }
     }
 
-    /// The name of the claim's PersistentVolume; empty if it has none.
+    /// The name of the PVC's PersistentVolume; empty if it has none.
     pub fn volume_name(&self) -> &str {
         self.spec.as_ref().map_or("", |spec| &spec.volume_name)
     }
 
-    /// The name of the PersistentVolume that stands for the claim's directory.
+    /// The name of the PersistentVolume that stands for the PVC's directory.
     pub fn own_volume_name(&self) -> String {
         format!("pvc-{}", self.uid())
     }
 
-    /// Whether the claim has a directory on a node, or gets one with its first pod.
+    /// Whether the PVC has a directory on a node, or gets one with its first pod.
     pub fn is_directory(&self) -> bool {
         self.node().is_some() || (!self.is_barred_from_directory() && unsatisfiable_field(self).is_none())
     }
 
-    /// Whether the claim's class is the built-in one, or another class with its provisioner.
+    /// Whether the PVC's class is the built-in one, or another class with its provisioner.
     fn has_own_provisioner(&self) -> bool {
         let class = self.spec.as_ref().map_or("", |spec| &spec.storage_class_name);
         matches!(class, "" | CLASS) || self.data().policy.is_some()
     }
 
-    /// Whether the claim gets no directory, whatever its spec is.
+    /// Whether the PVC gets no directory, whatever its spec is.
     pub fn is_barred_from_directory(&self) -> bool {
         self.meta().annotations.get(DIRECTORY).is_some_and(|state| state == NONE)
     }
 
-    /// Records that the claim gets no directory. Its annotation [`SELECTED_NODE`] then names no place of data.
+    /// Records that the PVC gets no directory. Its annotation [`SELECTED_NODE`] then does not indicate where data is.
     pub fn bar_from_directory(&mut self) {
         self.meta_mut().annotations.insert(DIRECTORY.to_owned(), NONE.to_owned());
     }
 
-    /// The node for which a claim that is no directory gets its PersistentVolume.
+    /// The node for which a PVC that is not a directory gets its PersistentVolume.
     pub fn selected_node(&self) -> Option<&str> {
         self.meta().annotations.get(SELECTED_NODE).map(String::as_str).filter(|_| self.is_barred_from_directory())
     }
@@ -226,7 +226,7 @@ impl PersistentVolumeClaim {
         self.meta_mut().annotations.insert(SELECTED_NODE.to_owned(), node.to_owned());
     }
 
-    /// Why an unbound claim of the built-in class gets no directory; `None` for any other claim.
+    /// Why an unbound PVC of the built-in class gets no directory; `None` for any other PVC.
     pub fn why_no_directory(&self) -> Option<String> {
         let class = self.class();
         let is_own = !class.is_empty() && self.has_own_provisioner();
@@ -240,7 +240,7 @@ impl PersistentVolumeClaim {
         ))
     }
 
-    /// Whether the claim waits for a node to grow its file system. Older resizers set only the condition.
+    /// Whether the PVC waits for a node to grow its file system. Older resizers set only the condition.
     pub fn awaits_node_expansion(&self) -> bool {
         self.status.as_ref().is_some_and(|status| match status.allocated_resource_statuses.get(STORAGE) {
             Some(state) => state == "NodeResizePending" || state == "NodeResizeInProgress",
@@ -248,7 +248,7 @@ impl PersistentVolumeClaim {
         })
     }
 
-    /// Whether several nodes may use the claim at once.
+    /// Whether several nodes may use the PVC at once.
     pub fn is_for_many_nodes(&self) -> bool {
         self.spec.iter().flat_map(|spec| &spec.access_modes).any(|mode| MANY_NODES.contains(&mode.as_str()))
     }
@@ -258,38 +258,38 @@ impl PersistentVolumeClaim {
         self.status.as_ref().is_some_and(|status| status.phase == BOUND)
     }
 
-    /// Whether only one pod at a time may use the claim.
+    /// Whether only one pod at a time may use the PVC.
     pub fn is_for_one_pod(&self) -> bool {
         self.spec.as_ref().is_some_and(|spec| spec.access_modes.iter().any(|mode| mode == ONE_POD))
     }
 
-    /// The node that has the claim's directory; `None` until a pod uses the claim, and for a claim without one.
+    /// The node that has the PVC's directory; `None` until a pod uses the PVC, and for a PVC without one.
     pub fn node(&self) -> Option<&str> {
         self.meta().annotations.get(SELECTED_NODE).map(String::as_str).filter(|_| !self.is_barred_from_directory())
     }
 
-    /// The recorded state of the claim's directory.
+    /// The recorded state of the PVC's directory.
     pub fn directory(&self) -> Directory<'_> {
         match self.meta().annotations.get(DIRECTORY).map(String::as_str) {
             Some(NOT_MADE) => Directory::NotMade,
             Some(MADE) => Directory::Made,
-            // An earlier API server keeps the annotation of an exported claim, which then names another claim's path.
+            // An earlier API server keeps the annotation of an exported PVC, which then names another PVC's path.
             Some(path) if is_path_for(path, self.uid()) => Directory::At(path),
             _ => Directory::Unknown,
         }
     }
 
-    /// Whether the claim's node is gone or lacks the claim's directory.
+    /// Whether the PVC's node is gone or lacks the PVC's directory.
     pub fn is_lost(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.phase == LOST)
     }
 
-    /// Whether the claim's node may make a new, empty directory for it.
+    /// Whether the PVC's node may make a new, empty directory for it.
     pub fn may_get_directory(&self) -> bool {
         self.is_directory() && !self.is_lost() && matches!(self.directory(), Directory::Unknown | Directory::NotMade)
     }
 
-    /// Records that a pod with this claim is bound to a node.
+    /// Records that a pod with this PVC is bound to a node.
     pub fn bind(&mut self, node: &str) {
         if self.node().is_none() {
             self.meta_mut().annotations.insert(DIRECTORY.to_owned(), NOT_MADE.to_owned());
@@ -297,27 +297,27 @@ impl PersistentVolumeClaim {
         self.place(Some(node));
     }
 
-    /// Records that the claim has had a directory.
+    /// Records that the PVC has had a directory.
     pub fn mark_made(&mut self) {
         if !matches!(self.directory(), Directory::At(_)) {
             self.meta_mut().annotations.insert(DIRECTORY.to_owned(), MADE.to_owned());
         }
     }
 
-    /// Records that the claim's node is gone or lacks the directory.
+    /// Records that the PVC's node is gone or lacks the directory.
     pub fn mark_lost(&mut self) {
         self.mark_made();
         LOST.clone_into(&mut self.status.get_or_insert_default().phase);
     }
 
-    /// Records that the claim's node has the directory at `path`.
+    /// Records that the PVC's node has the directory at `path`.
     pub fn mark_found(&mut self, path: &str) {
         self.meta_mut().annotations.insert(DIRECTORY.to_owned(), path.to_owned());
         let node = self.node().map(str::to_owned);
         self.place(node.as_deref());
     }
 
-    /// Takes the node, the directory, its record and the phase from the stored claim. No update can change them.
+    /// Copies the node, the directory, its record and the phase from the stored PVC. No update can change them.
     pub fn keep_place_of(&mut self, stored: &PersistentVolumeClaim) {
         let annotations = &mut self.meta_mut().annotations;
         for name in [DIRECTORY, claim_data::ANNOTATION] {
@@ -333,7 +333,7 @@ impl PersistentVolumeClaim {
         }
     }
 
-    /// Binds the claim to a node, or removes the binding (`None`). Sets the status to match.
+    /// Binds the PVC to a node, or removes the binding (`None`). Sets the status to match.
     pub fn place(&mut self, node: Option<&str>) {
         let annotations = &mut self.meta_mut().annotations;
         match node {

@@ -14,7 +14,7 @@ pub const OTHER_CLUSTER: &str = "OtherCluster";
 /// The annotation of a node whose pod addresses are outside of the cluster's range. Its value is that range.
 pub const OUTSIDE_OF_RANGE: &str = "minipod.dev/outside-of-range";
 
-/// The message of a node's condition Ready with the reason [`OTHER_CLUSTER`].
+/// The message of a node's condition Ready The reason [`OTHER_CLUSTER`].
 #[must_use]
 pub fn of_other_cluster(node: &str) -> String {
     format!(

@@ -1,4 +1,5 @@
-//! The id of a container's run. Collectors join the pod's status, the log and the metrics by this id.
+//! Container ids. Each run of a container has its own id, which collectors use to correlate pod status, logs and
+//! metrics.
 
 use sha2::{Digest, Sha256};
 
@@ -18,7 +19,7 @@ pub enum IdForm {
 }
 
 impl IdForm {
-    /// The id without [`SCHEME`]. For a helper, `name` is the run name of its version.
+    /// The id without [`SCHEME`]. For an injected sidecar, `name` is its versioned container name.
     pub fn id(self, pod_uid: &str, name: &str, attempt: impl std::fmt::Display) -> String {
         let path = format!("{pod_uid}/{name}/{attempt}");
         match self {

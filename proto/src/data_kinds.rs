@@ -1,4 +1,4 @@
-//! The kinds with which users move, back up and restore the data of claims, as Rust types.
+//! The kinds with which users move, back up and restore the data of PVCs, as Rust types.
 //! `libs/kube-schema/own/volumes.proto` describes each field.
 #![allow(missing_docs, reason = "volumes.proto describes the fields")]
 
@@ -15,8 +15,8 @@ use crate::{
 pub const PLAN_KINDS: [Kind; 2] = [Kind::BackupPlan, Kind::ClusterBackupPlan];
 /// The annotation of a backup plan with its [`Author`] as JSON. Only the API server writes it.
 pub const AUTHOR: &str = "minipod.dev/author";
-/// The annotation of a BackupDestination with its [`CareRecord`] as JSON. It is no status, because programs of earlier
-/// releases cannot read a destination that has one.
+/// The BackupDestination annotation with its maintenance record ([`CareRecord`]) as JSON. It is not a status, because
+/// earlier releases cannot read a destination that has one.
 pub const CARE: &str = "minipod.dev/care";
 /// The label of a VolumeMove that the API server has created. Its value is [`DRAIN`] or [`FAILOVER`].
 pub const CAUSE: &str = "minipod.dev/cause";
@@ -24,9 +24,9 @@ pub const DRAIN: &str = "drain";
 pub const FAILOVER: &str = "failover";
 /// The annotation of a successful VolumeMove or VolumeRestore with a warning about the node that has the data now.
 pub const PLACEMENT_WARNING: &str = "minipod.dev/placement-warning";
-/// The number of backups that a schedule without any such number keeps.
+/// The number of backups retained by a schedule that specifies no retention.
 pub const DEFAULT_KEEP: u32 = 7;
-/// The upper limits of a plan's numbers of backups, of its pause, and of a hook's time.
+/// Upper limits for a plan's retention counts, pod freeze time and hook timeout.
 pub const MAX_KEEP: u32 = 10_000;
 pub const MAX_PAUSE_SECONDS: u32 = 3_600;
 pub const MAX_HOOK_SECONDS: u32 = 86_400;
@@ -41,9 +41,9 @@ pub const PASSWORD_KEY: &str = "password";
 pub const NAMESPACE_PASSWORDS_KEY: &str = "namespace-passwords";
 /// The keys in the Secret of an S3 destination. The last one is optional.
 pub const S3_KEYS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "ca.crt"];
-/// A further optional key in that Secret, for temporary keys.
+/// An additional optional key in that Secret, for temporary keys.
 pub const S3_TOKEN_KEY: &str = "AWS_SESSION_TOKEN";
-/// The files of a backup: a namespace's objects as JSON, one a line, and the cluster's store, keys and passwords.
+/// The files of a backup: a namespace's objects as JSON, one a line, and the cluster's datastore, keys and passwords.
 pub const OBJECTS_FILE: &str = "objects.jsonl";
 pub const STORE_FILE: &str = "store.db";
 pub const KEYS_FILE: &str = "store.db.keys";
@@ -55,7 +55,7 @@ pub fn password_secret(destination: &str) -> String {
 }
 
 /// The destination with this name, among all of the cluster. The name `default` also stands for the only destination,
-/// because a team may not list the destinations.
+/// because a tenant may lack permission to list the destinations.
 pub fn find_destination<'a, T>(all: &'a [T], name: &str, name_of: impl Fn(&T) -> &str) -> Option<&'a T> {
     all.iter().find(|destination| name_of(destination) == name || (name == "default" && all.len() == 1))
 }
@@ -75,7 +75,7 @@ pub struct Typed<Spec, Status> {
 }
 
 impl<Spec: DeserializeOwned + Default, Status: DeserializeOwned + Default> Typed<Spec, Status> {
-    /// `None` if the object is no valid document.
+    /// `None` if the object is not a valid document.
     pub fn read(object: &Object) -> Option<Self> {
         object.as_document()?.read().ok()
     }
@@ -128,7 +128,7 @@ pub struct RestoredClaim {
 }
 
 impl RestoredClaim {
-    /// The name of the claim in the backup.
+    /// The name of the PVC in the backup.
     pub fn source(&self) -> &str {
         if self.from.is_empty() { &self.name } else { &self.from }
     }
@@ -160,9 +160,9 @@ pub enum Phase {
     #[default]
     Waiting,
     Copying,
-    /// The pods end, and the rest is copied.
+    /// The pods are stopped, and the remaining data is copied.
     Switching,
-    /// The data has its new place, and the pods start.
+    /// The data is at its new location, and the pods are starting.
     Starting,
     Succeeded,
     Failed,
@@ -198,26 +198,27 @@ impl DestinationSpec {
     }
 }
 
-/// The results of the daily care of a destination, which checks its backups and frees space.
+/// The results of a destination's daily maintenance, which verifies backups and frees space.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct CareRecord {
     /// The destination's uid. A record that was copied from another destination has no effect.
     pub uid: String,
-    /// When the last care ended.
+    /// When the last maintenance run finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cared_at: Option<Time>,
-    /// When a care last read a part of the stored bytes.
+    /// When maintenance last verified part of the stored data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Time>,
-    /// The stored files are in 256 parts, by the first byte of their hash. The next care begins with this part.
+    /// The stored files are in 256 parts, by the first byte of their hash. The next maintenance run begins with this
+    /// part.
     pub next_part: u8,
-    /// For each repository whose care has failed, the number of parts before `next_part` that are not read yet.
+    /// For each repository whose maintenance has failed, the number of parts before `next_part` that are not read yet.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unread_parts: BTreeMap<String, u16>,
-    /// The size of all repositories at the last care.
+    /// The size of all repositories at the last maintenance run.
     pub used_bytes: u64,
-    /// Why the last care has failed.
+    /// Why the last maintenance run has failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub problem: String,
     /// For each repository with damage, a sentence that names the backups. The empty key is the cluster's repository.
@@ -296,18 +297,18 @@ pub struct Exclusion {
 }
 
 impl PlanSpec {
-    /// The exclusions that concern a claim. The empty claim stands for the whole namespace.
+    /// The exclusions that concern a PVC. The empty PVC stands for the whole namespace.
     fn exclusions<'a>(&'a self, namespace: &'a str, claim: &'a str) -> impl Iterator<Item = &'a Exclusion> {
         let fits = |wanted: &str, name: &str| wanted.is_empty() || wanted == name;
         self.exclude.iter().filter(move |rule| fits(&rule.namespace, namespace) && fits(&rule.claim, claim))
     }
 
-    /// Whether the plan leaves out all data of a claim. The empty claim stands for the whole namespace.
+    /// Whether the plan leaves out all data of a PVC. The empty PVC stands for the whole namespace.
     pub fn excludes(&self, namespace: &str, claim: &str) -> bool {
         self.exclusions(namespace, claim).any(|rule| rule.path.is_empty())
     }
 
-    /// The patterns of the paths that the plan leaves out of a claim.
+    /// The patterns of the paths that the plan leaves out of a PVC.
     pub fn excluded_paths(&self, namespace: &str, claim: &str) -> Vec<String> {
         self.exclusions(namespace, claim).map(|rule| rule.path.clone()).filter(|path| !path.is_empty()).collect()
     }
@@ -360,7 +361,7 @@ pub struct PlanStatus {
     pub unknown_claims: Vec<String>,
 }
 
-/// The user whose rights a backup has: the last one who has changed the plan's spec.
+/// The user whose permissions a backup runs with: the last one to change the plan's spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Author {
@@ -380,7 +381,7 @@ impl BackupPlan {
         serde_json::from_str(self.metadata.annotations.get(AUTHOR)?).ok()
     }
 
-    /// Whether the plan's author expects this claim in its backups.
+    /// Whether the plan's author expects this PVC in its backups.
     pub fn covers(&self, claim: &ObjectMeta) -> bool {
         ["", claim.namespace.as_str()].contains(&self.metadata.namespace.as_str())
             && (self.spec.claims.is_empty() || self.spec.claims.contains(&claim.name))
@@ -425,7 +426,7 @@ impl BackupSummary {
     }
 }
 
-/// The newest copy of a claim without known damage, with its backup. `all` has the order of the API server's list.
+/// The newest copy of a PVC without known damage, with its backup. `all` has the order of the API server's list.
 pub fn newest_good_copy<'a>(
     all: &'a [BackupSummary],
     claim: &str,

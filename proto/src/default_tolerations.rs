@@ -71,8 +71,8 @@ pub fn remove(spec: &mut PodSpec) {
     }
 }
 
-/// Prepares an update: puts back the defaults that `new` lacks. A default with other seconds becomes the author's.
-/// `new` must have the additions of `old`.
+/// Prepares an update: puts back the defaults that `new` lacks. A default whose seconds were changed counts as
+/// user-specified. `new` must have the additions of `old`.
 pub(crate) fn carry_over(old: &PodSpec, new: &mut PodSpec) {
     for (key, position) in KEYS.into_iter().zip(added_positions(old)) {
         let Some(position) = position else { continue };

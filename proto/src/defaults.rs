@@ -104,7 +104,7 @@ fn apply_pod(pod: &mut Pod) {
     }
 }
 
-/// Drops options that ask for nothing. Earlier releases stored a pod without them, and its manifest must still match.
+/// Drops empty options. Earlier releases stored a pod without them, and its manifest must still match.
 fn drop_if_empty(options: &mut Option<Box<WindowsSecurityContextOptions>>) {
     options.take_if(|options| {
         let texts = [&options.gmsa_credential_spec_name, &options.gmsa_credential_spec, &options.run_as_user_name];

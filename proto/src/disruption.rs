@@ -1,5 +1,5 @@
 //! Arithmetic of PodDisruptionBudgets (policy/v1). A budget limits how many pods of an application may be unavailable
-//! at the same time because of evictions, preemptions and releases of helpers. Pure functions.
+//! at the same time because of evictions, preemptions and rollouts of injected sidecars. Pure functions.
 //!
 //! A percentage and `maxUnavailable` refer to the number of *expected* pods. For the pods of a controller such as a
 //! Deployment, the API server takes that number from the controller's replicas. Other pods count as they exist,
@@ -71,7 +71,7 @@ impl Amount {
 /// Counts of the pods that a budget selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counted {
-    /// Pods that have not ended. The API server may count a controller's replicas instead of its present pods.
+    /// Pods that have not terminated. The API server may count a controller's replicas instead of its current pods.
     pub expected: i32,
     /// Pods that are ready and not terminating.
     pub healthy: i32,
@@ -104,7 +104,7 @@ impl Counted {
     }
 }
 
-/// The present numbers of a budget: the pods that it has and needs, and the evictions that it allows.
+/// The current state of a budget: how many pods it has and needs, and how many evictions it allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Standing {
     /// Number of expected pods, as in `Counted::expected`.
@@ -164,17 +164,18 @@ impl Scope {
     }
 }
 
-/// Whether a pod counts as healthy: it is ready, is not terminating, has not ended, and is not on trial.
+/// Whether a pod counts as healthy: it is ready, is not terminating, has not terminated, and is not in the observation
+/// period of a sidecar rollout.
 pub fn is_healthy(pod: &Pod) -> bool {
     pod.condition_true("Ready") && !pod.is_terminating() && !pod.is_terminal() && !is_on_trial(pod)
 }
 
-/// Whether a release has changed a helper of the pod, and that may still make the pod unready.
+/// Whether a rollout has updated one of the pod's injected sidecars, and the update may still make the pod unready.
 pub fn is_on_trial(pod: &Pod) -> bool {
     pod.spec().current_helpers().any(|helper| helper.on_trial)
 }
 
-/// Whether a pod may be evicted whatever its budgets say: it is pending, has ended, or is terminating already.
+/// Whether a pod may be evicted whatever its budgets say: it is pending, has terminated, or is terminating already.
 pub fn goes_freely(pod: &Pod) -> bool {
     pod.is_terminal() || pod.is_terminating() || pod.phase() == crate::Phase::Pending
 }

@@ -8,8 +8,8 @@ fn amount(text: &str) -> Option<IntOrString> {
     }
 }
 
-/// Makes one pod for each letter: `r` runs and is ready, `u` runs and is not ready, `p` is pending, `t` is ready and
-/// terminating, `e` has ended.
+/// Creates one pod for each letter: `r` runs and is ready, `u` runs and is not ready, `p` is pending, `t` is ready and
+/// terminating, `e` has terminated.
 fn pods(letters: &str) -> Vec<Pod> {
     let pod = |letter: char| {
         let mut pod = Pod::default();

@@ -1,4 +1,4 @@
-//! Objects that the store keeps as JSON instead of as a protobuf message of their own, such as Roles and Leases. A
+//! Objects that the datastore keeps as JSON instead of as a protobuf message of their own, such as Roles and Leases. A
 //! [`Document`] has apiVersion, kind and metadata as fields, and the rest of the object as JSON text in `content`. A
 //! client reads a document into any type with the same JSON form, with [`Document::read`].
 
@@ -25,7 +25,7 @@ impl Document {
         document
     }
 
-    /// Makes a document from the JSON form of an object.
+    /// Creates a document from the JSON form of an object.
     ///
     /// # Errors
     /// The value is not a JSON object, or its metadata has wrong types.
@@ -42,7 +42,7 @@ impl Document {
         Ok(Document { api_version, kind, metadata, content, collection: String::new() })
     }
 
-    /// Makes a document from a type that has the JSON form of the object.
+    /// Creates a document from a type that has the JSON form of the object.
     ///
     /// # Errors
     /// The value cannot be written as JSON, see [`Document::from_json`].

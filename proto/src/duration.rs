@@ -20,7 +20,7 @@ const NANOS: u128 = 1_000_000_000;
 /// Parses a duration: `90`, `90s`, `1.5h`, `500ms`, `1h30m`.
 ///
 /// # Errors
-/// With the text, and examples of the right form.
+/// A message with the input and the expected format.
 pub fn parse(text: &str) -> Result<Duration, String> {
     let wrong = || format!("{text:?}: want a duration such as 500ms, 30s, 5m or 1h30m");
     let mut nanos = 0_u128;
@@ -48,7 +48,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     Ok(Duration::new(seconds, part))
 }
 
-/// As [`parse`], in milliseconds. Rounds up, because 0 turns some flags off.
+/// Like [`parse`], in milliseconds. Rounds up, because 0 turns some flags off.
 ///
 /// # Errors
 /// As [`parse`], and when the milliseconds do not fit into 64 bits.

@@ -1,4 +1,5 @@
-//! The facts about the encrypted network between nodes that the API server, the agent and `minictl` share.
+//! Definitions for node-to-node encryption (WireGuard), shared by the API server, the agent and `minictl`. A cluster
+//! turns encryption on in *stages*. A *relay* is a node that forwards packets between nodes without a direct path.
 
 use crate::{
     Resource, features, node_loss,
@@ -17,7 +18,8 @@ pub const MAX_PATHS: usize = 32;
 pub const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 
 impl EncryptionStage {
-    /// The stages, from plain to encrypted. The operators `<` and `>` follow this order, with `Unspecified` first.
+    /// The stages, from unencrypted to encrypted. The operators `<` and `>` follow this order, with `Unspecified`
+    /// first.
     pub const ALL: [Self; 4] = [Self::Off, Self::Prepared, Self::Sending, Self::On];
 
     /// The stage's name in messages.
@@ -32,7 +34,7 @@ impl EncryptionStage {
         }
     }
 
-    /// The neighbouring stage on the way to `goal`. `None` at the goal, and if one of the stages is `Unspecified`.
+    /// The next stage towards `goal`. `None` at the goal, and if one of the stages is `Unspecified`.
     #[must_use]
     pub fn next_towards(self, goal: Self) -> Option<Self> {
         let position = |wanted: Self| Self::ALL.iter().position(|stage| *stage == wanted);
@@ -49,7 +51,7 @@ impl EncryptionStage {
 }
 
 impl Node {
-    /// The node's part in the network between the nodes. `None` if its agent is too old to encrypt.
+    /// The node's network status. `None` if its agent is too old to encrypt.
     #[must_use]
     pub fn network(&self) -> Option<&NodeNetwork> {
         self.status().network.as_deref()
@@ -85,7 +87,7 @@ pub fn is_relay(node: &Node) -> bool {
     }
 }
 
-/// Whether a node is out of contact, so that it cannot follow a change of the stage.
+/// Whether a node is unreachable, and so cannot apply a stage change.
 #[must_use]
 pub fn is_absent(node: &Node) -> bool {
     node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some()

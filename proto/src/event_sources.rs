@@ -1,6 +1,6 @@
 //! The names under which minipod reports events.
 //!
-//! Exporters and alarms select events by the names of Kubernetes' programs, such as `kubelet`. Earlier releases had
+//! Exporters and alerts select events by the names of Kubernetes' components, such as `kubelet`. Earlier releases had
 //! four names of their own. Scripts still select by these, and stored events have them for an hour after an upgrade.
 
 use crate::{Kind, defaults, images, node_loss};
@@ -13,7 +13,7 @@ pub const KUBELET: &str = "kubelet";
 pub enum Reporter {
     /// The agent of a node.
     Agent,
-    /// A scheduler that has not said its name.
+    /// A scheduler that has not reported its name.
     Scheduler,
     /// The API server, for the events about nodes, their pods and the cluster.
     ApiServer,
@@ -34,8 +34,8 @@ impl Reporter {
         }
     }
 
-    /// The program that does this work in Kubernetes, for an event with this reason about an object of this kind. Work
-    /// that Kubernetes does not have keeps the former name.
+    /// The component that does this work in Kubernetes, for an event with this reason about an object of this kind.
+    /// Work that Kubernetes does not have keeps the former name.
     #[must_use]
     pub fn name(self, kind: Kind, reason: &str) -> &'static str {
         match (self, kind, reason) {
@@ -73,7 +73,7 @@ fn controller_of(kind: Kind) -> Option<&'static str> {
     })
 }
 
-/// Whether one name is the former name of a reporter, and the other is its present name for such an event.
+/// Whether one name is the former name of a reporter, and the other is its current name for such an event.
 pub(crate) fn are_synonyms(one: &str, other: &str, event: &crate::v1::Event) -> bool {
     let kind = || event.involved_object.as_ref().and_then(|object| Kind::from_name(&object.kind));
     let is_renamed = |former: &str, present: &str| {

@@ -1,5 +1,5 @@
-//! The first content of volumes. A pod asks for it with an annotation, and its node fills each such volume once, before
-//! a container starts.
+//! Populates volumes with initial content. A pod requests this with an annotation, and its node fills each such volume
+//! once, before any container starts.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub const ANNOTATION: &str = "minipod.dev/fill-volumes";
 /// The reason with which the containers of a pod wait for an upload.
 pub const AWAITS_UPLOAD: &str = "AwaitingUpload";
 
-/// The origin of a volume's first content.
+/// The origin of a volume's initial content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum FillSource {

@@ -1,7 +1,9 @@
-//! *Helpers* are the containers that a pod gets from [Sidecars](crate::sidecars).
+//! Injected sidecars: the containers that a pod gets from [Sidecar objects](crate::sidecars). Public names call them
+//! `helpers`.
 //!
-//! `spec.helpers` has each *version* of a helper that may run. Clients of Kubernetes do not know that list. For them
-//! [`show`] copies the current versions to `initContainers` and `volumes`, and names these copies in [`ANNOTATION`].
+//! `spec.helpers` lists every *version* of an injected sidecar that may be running. Kubernetes clients do not know that
+//! field, so [`show`] mirrors the current versions into `initContainers` and `volumes`, and lists these copies in
+//! [`ANNOTATION`].
 
 use std::collections::BTreeSet;
 
@@ -13,23 +15,23 @@ use crate::{
     v1::{Container, ContainerPort, ObjectMeta, PinnedImage, Pod, PodHelper, PodHelperStatus, PodSpec, PodStatus},
 };
 
-/// The annotation of a pod that lists its helpers, as JSON.
+/// The annotation of a pod that lists its injected sidecars, as JSON.
 pub const ANNOTATION: &str = "minipod.dev/sidecars";
 /// The reason in the status of a version whose turn to start has not come.
 pub const POD_INITIALIZING: &str = "PodInitializing";
 /// The reason of a version that the node is preparing or starting.
 pub const CREATING: &str = "ContainerCreating";
-/// The reason of a version that waits until an old one has ended.
+/// The reason of a version that waits until an old one has terminated.
 pub const HANDING_OVER: &str = "HandingOver";
 
-/// The part that a version has in its pod.
+/// The role of an injected sidecar's version during an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// The version that shall run.
     Current,
     /// Runs until the current version takes over.
     Predecessor,
-    /// Ends now.
+    /// Is being terminated.
     Leaving,
 }
 
@@ -70,24 +72,24 @@ impl PodHelper {
 }
 
 impl PinnedImage {
-    /// Whether one name stands for two different contents. One digest has an id for each architecture.
+    /// Whether both pin the same image name to different content. One digest has a different id on each architecture.
     pub fn contradicts(&self, other: &PinnedImage) -> bool {
         self.name == other.name && self.id != other.id && (self.digest.is_empty() || self.digest != other.digest)
     }
 }
 
 impl PodSpec {
-    /// The current version of each helper.
+    /// The current version of each injected sidecar.
     pub fn current_helpers(&self) -> impl Iterator<Item = &PodHelper> {
         self.helpers.iter().filter(|helper| helper.role() == Role::Current)
     }
 
-    /// The current version of the helper whose container has this name.
+    /// The current version of the injected sidecar whose container has this name.
     pub fn helper(&self, container: &str) -> Option<&PodHelper> {
         self.current_helpers().find(|helper| helper.name() == container)
     }
 
-    /// The version of a Sidecar's helper that has this role.
+    /// The version of a Sidecar's injected sidecar that has this role.
     pub fn helper_from(&self, source: &str, role: Role) -> Option<&PodHelper> {
         self.helpers.iter().find(|helper| helper.source == source && helper.role() == role)
     }
@@ -99,7 +101,8 @@ impl PodSpec {
 }
 
 impl Pod {
-    /// The ports of all containers. A helper has those of its old version for as long as only that one is ready.
+    /// The ports of all containers. An injected sidecar has those of its old version for as long as only that one is
+    /// ready.
     pub fn serving_ports(&self) -> impl Iterator<Item = &ContainerPort> {
         let spec = self.spec();
         let is_ready = move |version: &PodHelper| self.status().of_helper(version).is_some_and(|status| status.ready);
@@ -168,7 +171,7 @@ pub fn show(pod: &mut Pod) {
     pod.meta_mut().annotations.insert(ANNOTATION.to_owned(), serde_json::to_string(&listed).unwrap_or_default());
 }
 
-/// Changes `spec.helpers`, and renews the copies.
+/// Changes `spec.helpers`, and refreshes the copies.
 pub fn edit(pod: &mut Pod, change: impl FnOnce(&mut Vec<PodHelper>)) {
     hide(pod);
     change(&mut pod.spec_mut().helpers);
@@ -190,7 +193,7 @@ pub fn add_to_spec(spec: &mut PodSpec, helpers: &[PodHelper]) {
     }
 }
 
-/// The host ports that only outgoing versions have. They stay taken, so that the way back is free.
+/// The host ports that only outgoing versions have. They stay reserved, so that a rollback is possible.
 pub(crate) fn outgoing_host_ports(spec: &PodSpec) -> Vec<&ContainerPort> {
     let outgoing = spec.helpers.iter().filter(|helper| helper.role() != Role::Current);
     let mut ports: Vec<&ContainerPort> = Vec::new();
@@ -203,8 +206,8 @@ pub(crate) fn outgoing_host_ports(spec: &PodSpec) -> Vec<&ContainerPort> {
     ports
 }
 
-/// The resources that outgoing versions need beyond those of the current ones. A version that ends before the current
-/// one starts needs only the amount by which it is larger.
+/// The resources that outgoing versions need beyond those of the current ones. A version that terminates before the
+/// current one starts needs only the amount by which it is larger.
 pub(crate) fn outgoing_requests(spec: &PodSpec) -> Result<Resources, ResourceError> {
     let requests = |helper: &PodHelper| helper.container.as_ref().map_or(Ok(Resources::default()), container_requests);
     let mut sum = Resources::default();

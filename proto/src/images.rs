@@ -1,4 +1,4 @@
-//! Finds the images that objects name, and compares their references.
+//! Finds the images that objects refer to, and compares image references.
 
 use crate::{
     sidecars::{Revision, Sidecar},
@@ -9,7 +9,7 @@ use crate::{
 /// The reason of a node's event about an image that it has removed.
 pub const REMOVED: &str = "ImageRemoved";
 
-/// A text that is equal for all spellings of a reference. For a reference with a digest, it is that digest.
+/// A string that is equal for all spellings of a reference. For a reference with a digest, it is that digest.
 pub fn key(reference: &str) -> String {
     if let Some((_, digest)) = reference.split_once('@') {
         return digest.to_owned();
@@ -50,7 +50,7 @@ pub fn keys_in(object: &Object) -> Vec<String> {
     }
 
     if let Some(Sidecar { spec, status, .. }) = object.as_document().and_then(Sidecar::read) {
-        // A release that fails goes back to the stable revision.
+        // A failed rollout rolls back to the stable revision.
         let revisions = [status.find(status.revision), status.find(status.stable_revision)];
         keys.extend(revisions.into_iter().flatten().flat_map(keys_of_revision));
         keys.extend(of_parts([&spec.template.container], &spec.template.volumes).map(|(image, _)| key(image)));
@@ -59,7 +59,7 @@ pub fn keys_in(object: &Object) -> Vec<String> {
     keys
 }
 
-/// The [`key`] of each image of a pod, and of the contents that its helpers are pinned to.
+/// The [`key`] of each image of a pod, and of the contents that its injected sidecars are pinned to.
 pub fn keys_of_spec(spec: &PodSpec) -> Vec<String> {
     let mut keys: Vec<String> = of_spec(spec).map(|(image, _)| key(image)).collect();
     for pin in spec.helpers.iter().filter_map(|helper| helper.pinned_image.as_ref()) {
@@ -68,7 +68,7 @@ pub fn keys_of_spec(spec: &PodSpec) -> Vec<String> {
     keys
 }
 
-/// As [`keys_of_spec`], for a revision of a Sidecar.
+/// Like [`keys_of_spec`], for a revision of a Sidecar.
 pub fn keys_of_revision(revision: &Revision) -> Vec<String> {
     let named = of_parts([&revision.template.container], &revision.template.volumes).map(|(image, _)| key(image));
     named.chain(revision.image.iter().flat_map(keys_of_pin)).collect()

@@ -1,10 +1,11 @@
-//! The records of pods that are gone, and whose logs a node keeps. Nodes, API servers and clients share these rules.
+//! Retained logs: the records of deleted pods (`GonePod`) whose logs a node still has. Nodes, API servers and clients
+//! share these rules.
 
 use std::cmp::Reverse;
 
 use crate::v1::{FindGonePodsRequest, GoneContainer, GonePod, GonePodList, KeptRun};
 
-/// A list has at most this many pods that have failed, and as many others. So healthy pods hide no crash.
+/// A list holds at most this many failed pods and as many others, so that healthy pods cannot crowd out a crash.
 pub const LISTED_PODS: usize = 100;
 /// Largest encoded size of a [`GonePod`]. A full list of such records fits into one gRPC message.
 pub const MAX_RECORD_BYTES: usize = 20_000;
@@ -44,14 +45,15 @@ impl GonePod {
         self.containers.iter().find(|container| container.name == name)
     }
 
-    /// The end of the last container, milliseconds since 1970. If the node has not seen an end: the pod's removal.
+    /// When the last container terminated, in milliseconds since 1970. If the node did not observe that: when the pod
+    /// was removed.
     pub fn ended_ms(&self) -> i64 {
         let ends = self.containers.iter().filter_map(|container| container.last.as_ref()).map(|run| run.finished_at);
         let last = ends.map(|end| end.or(self.removed_at).unwrap_or_default().unix_ms()).max();
         last.unwrap_or_else(|| self.removed_at.unwrap_or_default().unix_ms())
     }
 
-    /// How the pod has ended, in a few words. The text comes from a node, so escape it.
+    /// How the pod has terminated, in a few words. The text comes from a node, so escape it.
     pub fn ending(&self) -> String {
         let failed = |run: &&KeptRun| run.has_failed;
         let default = self.container("");
@@ -75,7 +77,7 @@ impl GoneContainer {
 }
 
 impl KeptRun {
-    /// How the run has ended, such as `exit code 137 (OOMKilled)`.
+    /// How the run has terminated, such as `exit code 137 (OOMKilled)`.
     pub fn ending(&self) -> String {
         match (self.exit_code, self.reason.as_str()) {
             (None, _) => "exit code unknown".to_owned(),

@@ -25,7 +25,7 @@ enum Scope {
     Cluster,
 }
 
-/// The form of the objects in the store.
+/// The form of the objects in the datastore.
 #[derive(PartialEq, Eq)]
 enum Storage {
     /// A message of core.proto, for the objects that schedulers and agents handle by the thousand.

@@ -1,6 +1,6 @@
 //! The API of minipod: its objects, which have the form of Kubernetes v1 objects, and its gRPC services.
 //!
-//! The same types, [`v1`], are used for gRPC, the store and manifests. prost generates them from
+//! The same types, [`v1`], are used for gRPC, the datastore and manifests. prost generates them from
 //! `proto/minipod/v1/*.proto`. `build.rs` adds serde attributes from the same descriptors, so that JSON and YAML have
 //! exactly the Kubernetes form.
 //!
@@ -17,14 +17,19 @@
 //!   resources, and [`disruption`] with disruption budgets.
 //! - [`conditions`] merges the conditions that a node reports with those of other writers.
 //! - [`policies`] keeps the NetworkPolicies in the form that API servers send to nodes.
-//! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`helpers`] the containers that pods get from them.
+//! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`helpers`] the injected sidecars that pods get from
+//!   them.
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 //! - [`encryption`] has the stages of the encrypted network, and decides which nodes are relays.
-//! - [`kept_logs`] has the records of pods that are gone.
-//! - [`releases`] has the annotations and the verdict of guarded Deployments.
-//! - [`sleep`] has the annotations and conditions of workloads that sleep.
+//! - [`kept_logs`] has the records of deleted pods with retained logs.
+//! - [`releases`] has the annotations and the result of guarded rollouts, which observe new pods and roll back on
+//!   failure.
+//! - [`sleep`] has the annotations and conditions of workloads that sleep (scale to zero or pause while idle).
 //! - [`sleep_ignore`] has the annotations for the traffic that does not keep them awake.
+//! - `claims`, `claim_data`, `claim_work` and `data_kinds` cover PVCs, and moving, replicating and backing up their
+//!   data.
+//! - `alarms` has the kind that configures alert receivers.
 #![forbid(unsafe_code)]
 
 pub mod accounts;

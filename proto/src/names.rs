@@ -21,7 +21,7 @@ fn require(ok: bool, description: &'static str) -> Check {
     if ok { Ok(()) } else { Err(description) }
 }
 
-/// Whether a text has only letters, digits and these `signs`, and begins and ends with a letter or digit.
+/// Whether a string has only letters, digits and this `punctuation`, and begins and ends with a letter or digit.
 fn is_word(text: &str, punctuation: &[u8]) -> bool {
     let bytes = text.as_bytes();
     bytes.first().is_some_and(u8::is_ascii_alphanumeric)

@@ -1,9 +1,9 @@
 //! Decides what happens to the pods of a node that is lost or has a NoExecute taint. The API server acts on these
 //! decisions, and `minictl why` shows them. `docs/guides/lost-nodes.md` has the reasons.
 //!
-//! A node is *silent* when no heartbeat has come for the time in the API server's flag `--node-grace`. A *movable* pod
-//! then starts on another node. It must never run twice, so it has a *deadline* at which its own node ends it. Each
-//! heartbeat that an API server confirms extends the deadline.
+//! A node is *unreachable* (`silent` in names) when no heartbeat has come for the time in the API server's flag
+//! `--node-grace`. A *movable* pod then starts on another node. It must never run twice, so it has a *deadline* at
+//! which its own node terminates it. Each heartbeat that an API server confirms extends the deadline.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub const MOVE: &str = "Move";
 /// The condition that the API server gives to a new pod with the annotation. Only pods with this condition move, so the
 /// annotation has no effect on a pod that version 0.1.0 has stored.
 pub const MOVABLE: &str = "minipod.dev/Movable";
-/// Key of the NoExecute taint of a silent node.
+/// Key of the NoExecute taint of an unreachable node.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// Key of the taint by which an administrator says that a node's machine is off.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
@@ -28,7 +28,7 @@ pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 pub const DEADLINES: &str = "PodDeadlines";
 /// The reason in the conditions, container states and events of a node whose machine shuts down, and of its pods.
 pub const SHUTDOWN: &str = "NodeShutdown";
-/// The reason that the API server gives the condition Ready of a pod whose node is silent.
+/// The reason that the API server gives the condition Ready of a pod whose node is unreachable.
 pub const NODE_NOT_READY: &str = "NodeNotReady";
 
 /// The containers of a movable pod get SIGTERM this long after the node's grace period has ended. That period
@@ -50,16 +50,16 @@ pub fn wish(pod: &Pod) -> Option<&str> {
     pod.meta().annotations.get(ANNOTATION).map(String::as_str)
 }
 
-/// Gives a new pod the condition [`MOVABLE`] if it has the annotation. A pod with a volume claim does not get the
-/// condition before [`record_claims`], because the claim's data may be unable to leave the node.
+/// Gives a new pod the condition [`MOVABLE`] if it has the annotation. A pod with a PVC does not get the condition
+/// before [`record_claims`], because the PVC's data may be unable to leave the node.
 pub fn admit(pod: &mut Pod, now: Time) {
     if wish(pod) == Some(MOVE) && claims::all_of_pod(pod).is_empty() {
         pod.set_condition(MOVABLE, "True", "", "", now);
     }
 }
 
-/// Records at the binding of a pod whether it has claims that several nodes may use at once, and no others. Such claims
-/// do not keep the pod on a lost node. Their access modes never change.
+/// Records at the binding of a pod whether it has PVCs that several nodes may use at once, and no others. Such PVCs do
+/// not keep the pod on a lost node. Their access modes never change.
 pub fn record_claims(pod: &mut Pod, are_shared: bool, now: Time) {
     if are_shared != has_shared_claims(pod) {
         pod.spec_mut().additions.get_or_insert_default().shared_claims = are_shared;
@@ -69,8 +69,8 @@ pub fn record_claims(pod: &mut Pod, are_shared: bool, now: Time) {
     }
 }
 
-/// Lets a pod whose claims fail over run with a lease. Its claims still keep it on a lost node, until their standby
-/// copies are promoted.
+/// Lets a pod whose PVCs fail over run with a lease (a renewable deadline). Its PVCs still keep it on a lost node,
+/// until their standby copies are promoted.
 pub fn require_lease(pod: &mut Pod, now: Time) {
     pod.set_condition(MOVABLE, "True", "", "", now);
 }
@@ -84,35 +84,36 @@ pub fn is_movable(pod: &Pod) -> bool {
     pod.condition_true(MOVABLE)
 }
 
-/// Whether the pod's status is older than a silence of its node. It stays so for a moment after the node is back.
+/// Whether the pod's status dates from before its node became unreachable. This stays true briefly after the node
+/// returns.
 pub fn has_stale_status(pod: &Pod) -> bool {
     pod.condition("Ready").is_some_and(|ready| ready.reason == NODE_NOT_READY)
 }
 
-/// Whether at least half of the nodes send heartbeats. Only then do silent nodes count as lost: otherwise the fault is
-/// more likely in the network or in the API servers.
+/// Whether at least half of the nodes send heartbeats. Only then do unreachable nodes count as lost: otherwise the
+/// failure is more likely in the network or in the API servers.
 pub fn are_enough_heard(heard: usize, all: usize) -> bool {
     heard * 2 >= all
 }
 
-/// Whether a taint can end running pods. Version 0.1.0 stored NoExecute taints without `timeAdded`. Such taints end no
-/// pods, so that an upgrade evicts nothing.
+/// Whether a taint can evict running pods. Version 0.1.0 stored NoExecute taints without `timeAdded`. Such taints evict
+/// no pods, so that an upgrade evicts nothing.
 fn can_evict(taint: &Taint) -> bool {
     taint.effect == NO_EXECUTE && taint.time_added.is_some()
 }
 
-/// Whether an API server has marked the node as silent, by setting its Ready condition to `Unknown`.
+/// Whether an API server has marked the node as unreachable, by setting its Ready condition to `Unknown`.
 #[must_use]
 pub fn is_marked_silent(node: &Node) -> bool {
     node.condition("Ready").is_some_and(|ready| ready.status == "Unknown")
 }
 
-/// The taint with which an API server has marked the node as silent.
+/// The taint with which an API server has marked the node as unreachable.
 pub fn unreachable(node: &Node) -> Option<&Taint> {
     node.spec().taints.iter().find(|taint| taint.key == UNREACHABLE && can_evict(taint))
 }
 
-/// Gives the node the taint of a silent node, unless it has that taint.
+/// Gives the node the taint of an unreachable node, unless it has that taint.
 pub fn set_unreachable(node: &mut Node, now: Time) {
     if unreachable(node).is_none() {
         let taints = &mut node.spec_mut().taints;
@@ -123,7 +124,7 @@ pub fn set_unreachable(node: &mut Node, now: Time) {
     }
 }
 
-/// Removes the taint of a silent node.
+/// Removes the taint of an unreachable node.
 pub fn clear_unreachable(node: &mut Node) {
     node.spec_mut().taints.retain(|taint| taint.key != UNREACHABLE || !can_evict(taint));
 }
@@ -138,9 +139,9 @@ pub fn date_taints(node: &mut Node, stored: &[Taint], now: Time) {
     }
 }
 
-/// The seconds for which the pod tolerates a taint, and the two times after each of which they must pass: when the
-/// taint was added, and when the pod was scheduled. `None` if the pod tolerates the taint forever, or if the taint has
-/// no `timeAdded`. The first matching toleration counts, as in Kubernetes.
+/// How many seconds the pod tolerates a taint, and the two start times from both of which that period must elapse: when
+/// the taint was added, and when the pod was scheduled. `None` if the pod tolerates the taint forever, or if the taint
+/// has no `timeAdded`. The first matching toleration counts, as in Kubernetes.
 pub fn tolerance(pod: &Pod, taint: &Taint) -> Option<(i64, [Time; 2])> {
     let added = taint.time_added?;
     let Some(toleration) = pod.spec().effective_tolerations().find(|toleration| covers(toleration, taint)) else {
@@ -150,7 +151,7 @@ pub fn tolerance(pod: &Pod, taint: &Taint) -> Option<(i64, [Time; 2])> {
     Some((toleration.toleration_seconds?.clamp(0, i32::MAX.into()), [added, bound.unwrap_or(added)]))
 }
 
-/// The end of the [`tolerance`], if no clock was wrong.
+/// When the [`tolerance`] expires, assuming correct clocks.
 fn tolerated_until(pod: &Pod, taint: &Taint) -> Option<Time> {
     let (seconds, [added, bound]) = tolerance(pod, taint)?;
     Some(std::cmp::max_by_key(bound, added, Time::unix_ms).plus_seconds(seconds))
@@ -170,12 +171,12 @@ pub fn eviction<'a>(pod: &Pod, node: &'a Node) -> Option<(&'a Taint, Time)> {
     ends.min_by_key(|(_, at)| at.unix_ms())
 }
 
-/// Why a pod stays on its silent node.
+/// Why a pod stays on its unreachable node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stays {
-    /// The pod has ended.
+    /// The pod has terminated.
     Ended,
-    /// The pod has a volume claim that only one node may use.
+    /// The pod has a PVC that only one node may use.
     HasClaim,
     /// The pod has not asked to be moved.
     NotAsked,
@@ -212,7 +213,7 @@ pub fn replacer(pod: &Pod) -> Option<(Kind, &OwnerReference)> {
     matches!(kind, Kind::ReplicaSet | Kind::ReplicationController | Kind::Job).then_some((kind, owner))
 }
 
-/// As [`leaves_at`], for a pod with a [`replacer`]. Such a pod needs no deadline, because it may run twice.
+/// Like [`leaves_at`], for a pod with a [`replacer`]. Such a pod needs no deadline, because it may run twice.
 ///
 /// # Errors
 /// The reason why the pod waits for its node.
@@ -238,8 +239,8 @@ pub fn is_stopped_by_shutdown(status: &PodStatus) -> bool {
     status.conditions.iter().any(|one| one.r#type == "PodReadyToStartContainers" && one.reason == SHUTDOWN)
 }
 
-/// Whether the pod leaves a node that shuts down as soon as its containers have ended. `false` means that the pod
-/// tolerates the loss of its node for some time, and moves only if the node stays away for longer.
+/// Whether the pod leaves a node that shuts down as soon as its containers have terminated. `false` means that the pod
+/// tolerates the loss of its node for some time, and moves only if the node stays down for longer.
 ///
 /// # Errors
 /// The reason why the pod does not move at all.

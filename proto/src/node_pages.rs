@@ -1,9 +1,9 @@
-//! The pages of the kubelet's HTTP API that a node serves. All of them only read.
+//! The endpoints (*pages*) of the kubelet HTTP API that a node serves. All are read-only.
 
 /// The port at which clients of Kubernetes expect a kubelet.
 pub const KUBELET_PORT: u16 = 10250;
 
-/// A page of a node.
+/// An endpoint of the kubelet API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Page {
     /// The metrics of the agent and of volumes.
@@ -16,7 +16,7 @@ pub enum Page {
     Probes,
     /// The agent's health as a metric.
     Slis,
-    /// The use of the node and of its pods, as JSON.
+    /// The resource usage of the node and its pods, as JSON.
     Summary,
     /// The node's pods, as JSON.
     Pods,

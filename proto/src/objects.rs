@@ -28,7 +28,7 @@ pub trait Resource: prost::Message + Default + Clone + Into<Object> + TryFrom<Ob
     /// The metadata, created if there is none.
     fn meta_mut(&mut self) -> &mut ObjectMeta;
 
-    /// Sets apiVersion and kind, which may be absent in memory and in the store.
+    /// Sets apiVersion and kind, which may be absent in memory and in the datastore.
     fn set_type(&mut self);
 
     /// `namespace/name`, or the name alone where there is no namespace.
@@ -149,8 +149,8 @@ macro_rules! resources {
                 }
             }
 
-            /// Encodes the object in the form of the store: only the inner message, such as a Pod. The enclosing
-            /// `Object` message is left out, because the key in the store already names the kind.
+            /// Encodes the object in the form of the datastore: only the inner message, such as a Pod. The enclosing
+            /// `Object` message is left out, because the key in the datastore already names the kind.
             pub fn encode_inner(&self) -> Vec<u8> {
                 match &self.kind {
                     $(Some(object::Kind::$kind(inner)) => prost::Message::encode_to_vec(inner),)*
@@ -167,7 +167,7 @@ macro_rules! resources {
                 }
             }
 
-            /// Makes an object of this kind from its JSON form.
+            /// Creates an object of this kind from its JSON form.
             ///
             /// # Errors
             /// The value has unknown fields or wrong types. The manifest parser gives better messages.
@@ -249,7 +249,7 @@ impl Object {
         }
     }
 
-    /// The volume claim, if this object is one.
+    /// The PVC, if this object is one.
     pub fn as_claim(&self) -> Option<&PersistentVolumeClaim> {
         match &self.kind {
             Some(object::Kind::PersistentVolumeClaim(claim)) => Some(claim),
@@ -274,11 +274,11 @@ pub enum Phase {
     Pending,
     /// The pod is bound, and containers run or will run again.
     Running,
-    /// All containers have ended with success and will not start again.
+    /// All containers have terminated with success and will not start again.
     Succeeded,
-    /// All containers have ended, at least one with a failure.
+    /// All containers have terminated, at least one with a failure.
     Failed,
-    /// minipod never sets this phase. An unknown text is read as this phase.
+    /// minipod never sets this phase. An unknown string is read as this phase.
     Unknown,
 }
 
@@ -301,7 +301,7 @@ impl Phase {
 }
 
 impl From<&str> for Phase {
-    /// An empty text is Pending: the pod's node has not reported a status yet.
+    /// An empty string is Pending: the pod's node has not reported a status yet.
     fn from(text: &str) -> Phase {
         match text {
             "" | "Pending" => Phase::Pending,
@@ -319,10 +319,10 @@ impl fmt::Display for Phase {
     }
 }
 
-/// When a container that has ended starts again.
+/// When a container that has terminated starts again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum RestartPolicy {
-    /// The container starts again after every end.
+    /// The container restarts whenever it exits.
     #[default]
     Always,
     /// The container starts again only after a failure.
@@ -332,7 +332,7 @@ pub enum RestartPolicy {
 }
 
 impl RestartPolicy {
-    /// The policy of that name; `None` for any other text, including the empty text.
+    /// The policy of that name; `None` for any other string, including the empty string.
     pub fn parse(text: &str) -> Option<RestartPolicy> {
         match text {
             "Always" => Some(RestartPolicy::Always),
@@ -374,7 +374,7 @@ impl Pod {
         self.status.get_or_insert_default()
     }
 
-    /// As [`PodStatus::set_condition`], and records the pod's generation in the condition (KEP-5067). Returns whether
+    /// Like [`PodStatus::set_condition`], and records the pod's generation in the condition (KEP-5067). Returns whether
     /// anything changed.
     pub fn set_condition(&mut self, kind: &str, status: &str, reason: &str, message: &str, now: Time) -> bool {
         let generation = self.meta().generation;
@@ -434,7 +434,7 @@ impl PodSpec {
     }
 
     /// The container ports that have a hostPort. As in Kubernetes, those of init containers count only for sidecars,
-    /// because other init containers end before the pod runs.
+    /// because other init containers exit before the pod runs.
     pub fn host_ports(&self) -> impl Iterator<Item = &ContainerPort> {
         let sidecars = self.init_containers.iter().filter(|container| container.is_sidecar());
         let ports = sidecars.chain(&self.containers).flat_map(|container| &container.ports);
@@ -496,7 +496,7 @@ impl EphemeralContainer {
 }
 
 impl Container {
-    /// Whether this init container is a sidecar, which keeps running beside the app containers. The answer has a
+    /// Whether this init container is a sidecar, which keeps running beside the app containers. The result has a
     /// meaning only for `initContainers`.
     pub fn is_sidecar(&self) -> bool {
         self.restart_policy == "Always"

@@ -62,7 +62,7 @@ pub struct NamedPort {
 }
 
 impl NamedPort {
-    /// Those of a pod. While a helper changes, a name stands for its number in each version.
+    /// The named ports of a pod. While an injected sidecar is updated, a name maps to its number in each version.
     pub fn all_of(spec: &PodSpec) -> Vec<NamedPort> {
         let shown = || spec.all_containers().flat_map(|container| &container.ports);
         let of_versions = spec.helpers.iter().flat_map(crate::v1::PodHelper::ports);

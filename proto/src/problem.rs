@@ -1,4 +1,5 @@
-//! The problems of an object or a manifest.
+//! Validation errors (*problems*) in an object or a manifest. Unrelated to the cluster problems that `minictl problems`
+//! lists.
 
 use std::fmt::{self, Write as _};
 
@@ -7,7 +8,7 @@ use serde::Serialize;
 /// One problem: where it is, and what would be valid there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Line of the manifest, from 1; 0 if the object does not come from a text.
+    /// Line of the manifest, from 1; 0 if the object does not come from a string.
     pub line: u32,
     /// Path of the field, such as `spec.containers[0].image`; empty for the whole object.
     pub path: String,
@@ -38,7 +39,7 @@ impl Problem {
         Problem::with_reason(path, Reason::Required, advice)
     }
 
-    /// A field has a wrong value. `rule` begins with Kubernetes' words for the rule, if programs may look for them.
+    /// A field has an invalid value. `rule` begins with Kubernetes' words for the rule, if tools may look for them.
     pub fn invalid(path: impl Into<String>, value: impl Serialize, rule: impl fmt::Display) -> Problem {
         Problem::with_reason(path, Reason::Invalid, format!("{}: {rule}", shown(value)))
     }
@@ -66,7 +67,7 @@ impl Problem {
     }
 }
 
-/// The kinds of problems that Kubernetes tells apart. The message of a [`Problem`] begins with the reason's phrase.
+/// The kinds of problems that Kubernetes tells apart. The message of a [`Problem`] begins The reason's phrase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reason {
@@ -156,14 +157,14 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Writes a text with its control characters escaped. Paths and messages contain names from the input. Such names must
-/// not be able to begin a new line or to send commands to a terminal.
+/// Writes a string with its control characters escaped. Paths and messages contain names from the input. Such names
+/// must not be able to begin a new line or to send commands to a terminal.
 fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     text.chars().try_for_each(|c| if c.is_control() { write!(f, "{}", c.escape_default()) } else { f.write_char(c) })
 }
 
-/// Maximum number of problems that are listed for one input. Nobody reads a longer list, and the answer must fit into a
-/// gRPC status.
+/// Maximum number of problems that are listed for one input. Nobody reads a longer list, and the response must fit into
+/// a gRPC status.
 pub const MAX_PROBLEMS: usize = 50;
 
 /// The problems of one input, at most [`MAX_PROBLEMS`]. `Display` prints one problem per line.
@@ -227,7 +228,7 @@ impl fmt::Display for Problems {
 
 impl std::error::Error for Problems {}
 
-/// Puts a text in quotes. A text of more than 60 characters is truncated.
+/// Puts a string in quotes. A string of more than 60 characters is truncated.
 pub(crate) fn quoted(text: &str) -> String {
     const MAX_CHARS: usize = 60;
     match text.char_indices().nth(MAX_CHARS) {
@@ -238,7 +239,7 @@ pub(crate) fn quoted(text: &str) -> String {
 
 /// The candidate that the user probably meant. It differs only in upper and lower case, or in a few letters.
 pub fn near<'a>(text: &str, candidates: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
-    // A text this long is not a misspelled name, and comparing it with every candidate would be slow.
+    // A string this long is not a misspelled name, and comparing it with every candidate would be slow.
     if text.len() > 64 {
         return None;
     }

@@ -79,23 +79,23 @@ impl Quantity {
     /// Zero.
     pub const ZERO: Quantity = Quantity { nanos: 0, format: Format::DecimalSi };
 
-    /// Makes a quantity from whole units, in decimal format.
+    /// Creates a quantity from whole units, in decimal format.
     pub fn from_units(units: i64) -> Quantity {
         // i64::MIN is just outside of the limit and becomes -i64::MAX.
         Quantity { nanos: i128::from(units.max(-i64::MAX)) * NANOS, format: Format::DecimalSi }
     }
 
-    /// Makes a quantity from bytes, in binary format.
+    /// Creates a quantity from bytes, in binary format.
     pub fn from_bytes(bytes: i64) -> Quantity {
         Quantity { format: Format::BinarySi, ..Quantity::from_units(bytes) }
     }
 
-    /// Makes a quantity from an unsigned number of bytes. A number above i64::MAX becomes i64::MAX.
+    /// Creates a quantity from an unsigned number of bytes. A number above i64::MAX becomes i64::MAX.
     pub fn from_size(bytes: u64) -> Quantity {
         Quantity::from_bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
     }
 
-    /// Makes a quantity from thousandths, in decimal format, as for CPU.
+    /// Creates a quantity from thousandths, in decimal format, as for CPU.
     pub fn from_milli(milli: i64) -> Quantity {
         Quantity { nanos: i128::from(milli) * (NANOS / 1000), format: Format::DecimalSi }
     }
@@ -328,7 +328,7 @@ impl fmt::Display for Quantity {
     }
 }
 
-/// The canonical form of a text. If the text is not a quantity, it is returned as it is, and validation reports it.
+/// The canonical form of a string. If the text is not a quantity, it is returned as it is, and validation reports it.
 pub fn canonical(text: &str) -> String {
     text.parse::<Quantity>().map_or_else(|_| text.to_owned(), |quantity| quantity.to_string())
 }

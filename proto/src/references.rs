@@ -17,7 +17,7 @@ pub enum Reference {
 }
 
 /// All objects that the pod refers to: the ConfigMaps and Secrets of its environment variables and volumes (optional
-/// ones too), the Secrets with registry credentials, and the claims of its volumes.
+/// ones too), the Secrets with registry credentials, and the PVCs of its volumes.
 #[must_use]
 pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     let mut all = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! The values of `RefusedPort.request`: the ways in which a Service asks for a port outside of its cluster IP.
+//! The values of `RefusedPort.request`: the ways in which a Service can be exposed beyond its cluster IP.
 
 /// A `nodePort`, at all addresses of each node.
 pub const NODE_PORT: &str = "NodePort";

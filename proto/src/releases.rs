@@ -1,8 +1,9 @@
-//! The annotations and the verdict of Deployments with guarded releases. `docs/guides/releases.md` describes them
-//! for users.
+//! Annotations and results of *guarded rollouts*: Deployment updates that observe each new pod and roll back on
+//! failure. In public names, `release` means rollout and `watch` means the observation period. See
+//! `docs/guides/releases.md`.
 //!
-//! The user writes [`ReleaseSettings`] on a Deployment. Its controller writes a [`ReleaseVerdict`], in one write with
-//! the Deployment's status.
+//! The user sets [`ReleaseSettings`] on a Deployment. The controller writes a [`ReleaseVerdict`] atomically with the
+//! Deployment's status.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +15,31 @@ use crate::{
     v1::{LogsRequest, ObjectMeta},
 };
 
-/// The annotation with which a Deployment asks for guarded releases.
+/// The annotation with which a Deployment asks for guarded rollouts.
 pub const RELEASE: &str = "minipod.dev/release";
 /// The only value of [`RELEASE`].
 pub const GUARDED: &str = "Guarded";
-/// The annotation with the ConfigMaps and Secrets whose changes are no release, such as `Secret/tls,ConfigMap/flags`.
+/// The annotation with the ConfigMaps and Secrets whose changes trigger no rollout, such as
+/// `Secret/tls,ConfigMap/flags`.
 pub const IGNORES: &str = "minipod.dev/release-ignores";
-/// The annotation that lets a failed release go back although its pods have claims: `true` or `false`.
+/// The annotation that lets a failed rollout roll back although its pods have PVCs: `true` or `false`.
 pub const BACK_WITH_CLAIMS: &str = "minipod.dev/release-back-with-claims";
-/// The annotation with the shortest time for which the ready pods of a step are watched.
+/// The annotation with the minimum observation period for the ready pods of each step.
 pub const WATCH: &str = "minipod.dev/release-watch";
 /// All annotations that a user writes.
 pub const SETTINGS: [&str; 4] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH];
 
-/// The mark that gives [`RELEASE`] its effect. The API server adds it when a client writes the Deployment.
+/// The marker annotation that activates [`RELEASE`]. The API server adds it when a client writes the Deployment.
 pub const ENFORCED: &str = "minipod.dev/release-enforced";
 /// The annotation of a Deployment with its [`ReleaseVerdict`] in JSON. Only the controller can write it.
 pub const RECORD: &str = "minipod.dev/release-record";
-/// The annotation of a ReplicaSet that is not proved yet: the most ready pods that its status may show.
+/// Annotation of a ReplicaSet that is still under observation: the maximum number of ready pods that its status may
+/// show.
 pub const READY_LIMIT: &str = "minipod.dev/ready-limit";
-/// The condition of a Deployment that shows the verdict to people. Its reason is a [`ReleasePhase`].
+/// The condition of a Deployment that shows the result to people. Its reason is a [`ReleasePhase`].
 pub const CONDITION: &str = "Released";
-/// In a request for the logs of a [`FailedPod`], this name of a container asks for the lines that the API server keeps.
+/// A pseudo container name. In a log request for a [`FailedPod`], it selects the last lines that the API server has
+/// saved.
 pub const LAST_LINES: &str = "@release";
 
 /// The default of [`WATCH`].
@@ -53,7 +57,7 @@ pub struct ReleaseSettings {
 }
 
 impl ReleaseSettings {
-    /// The settings of a stored Deployment. `None` if its releases are not guarded.
+    /// The settings of a stored Deployment. `None` if its rollouts are not guarded.
     #[must_use]
     pub fn of(deployment: &ObjectMeta) -> Option<ReleaseSettings> {
         let annotations = &deployment.annotations;
@@ -63,7 +67,7 @@ impl ReleaseSettings {
         })
     }
 
-    /// The wrong values of [`RELEASE`], [`WATCH`] and [`BACK_WITH_CLAIMS`].
+    /// The invalid values of [`RELEASE`], [`WATCH`] and [`BACK_WITH_CLAIMS`].
     #[must_use]
     pub fn problems(annotations: &BTreeMap<String, String>) -> Vec<Problem> {
         let mut problems = Vec::new();
@@ -95,29 +99,29 @@ pub fn asks_for_guard(deployment: &ObjectMeta) -> bool {
     deployment.annotations.get(RELEASE).is_some_and(|text| text == GUARDED)
 }
 
-/// Whether the releases of a stored Deployment are guarded.
+/// Whether the rollouts of a stored Deployment are guarded.
 #[must_use]
 pub fn is_guarded(deployment: &ObjectMeta) -> bool {
     asks_for_guard(deployment) && deployment.annotations.contains_key(ENFORCED)
 }
 
-/// How far the release of a revision is.
+/// The phase of a revision's rollout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReleasePhase {
-    /// The pods change, and the result is open.
+    /// Pods are being replaced and observed. There is no result yet.
     #[default]
     Watching,
-    /// All pods have the revision, and have passed their watch. This stays so whatever happens to them later.
+    /// All pods run the revision and have passed their observation period. Later failures do not change this.
     Released,
-    /// The release has failed, and the pods of the last good revision return.
+    /// The rollout has failed, and is rolling back to the last good revision.
     GoingBack,
-    /// The release has failed, and the pods have returned.
+    /// The rollout has failed, and the rollback is complete.
     RolledBack,
-    /// The release has failed, and stays because its pods have claims. It goes on if they recover.
+    /// The rollout has failed, but is not rolled back because its pods have PVCs. It resumes if they recover.
     Held,
-    /// The release has failed, and has no revision to go back to. It goes on if its pods recover.
+    /// The rollout has failed, and has no revision to roll back to. It continues if its pods recover.
     Failed,
-    /// The release has failed, and no pod of the last good revision starts either.
+    /// The rollout has failed, and no pod of the last good revision starts either.
     Waiting,
 }
 
@@ -136,25 +140,25 @@ impl ReleasePhase {
         }
     }
 
-    /// Whether the release has failed.
+    /// Whether the rollout has failed.
     #[must_use]
     pub fn has_failed(self) -> bool {
         !matches!(self, ReleasePhase::Watching | ReleasePhase::Released)
     }
 }
 
-/// The pod that has made a release fail.
+/// The pod that has made a rollout fail.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FailedPod {
-    /// The pod's name. The pod is gone after a release has gone back.
+    /// The pod's name. The pod is gone after a rollout has rolled back.
     pub name: String,
-    /// The container with the fault.
+    /// The container that failed.
     pub container: String,
 }
 
 impl FailedPod {
-    /// The request for the container's last lines. It needs the right to read the pod's logs, and works also when the
+    /// The request for the container's last lines. It needs permission to read the pod's logs, and works also when the
     /// pod is gone.
     #[must_use]
     pub fn last_lines_request(&self, namespace: &str) -> LogsRequest {
@@ -165,28 +169,28 @@ impl FailedPod {
     }
 }
 
-/// The result of a Deployment's newest release. It is about the present spec when `status.observedGeneration` has
+/// The result of a Deployment's newest rollout. It is about the current spec when `status.observedGeneration` has
 /// reached the generation. The condition `SourcesSettled` says which ConfigMaps and Secrets the controller has seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ReleaseVerdict {
-    /// How far the release is.
+    /// The phase of the rollout.
     pub phase: ReleasePhase,
-    /// The name of the ReplicaSet that is released.
+    /// The name of the ReplicaSet being rolled out.
     pub set: String,
-    /// The name of the last ReplicaSet that has passed its watch. It is empty if there is none.
+    /// The name of the last ReplicaSet that has passed its observation period. It is empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stable: String,
-    /// Why the release has failed. The text has no output of a container.
+    /// Why the rollout has failed. The text has no output of a container.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
-    /// The pod of `cause`. A release that admission refuses has none.
+    /// The pod of `cause`. A rollout that admission refuses has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_pod: Option<FailedPod>,
 }
 
 impl ReleaseVerdict {
-    /// The stored verdict of a Deployment. `None` if it is not guarded, or if its controller has not seen it yet.
+    /// The stored result of a Deployment. `None` if it is not guarded, or if its controller has not seen it yet.
     #[must_use]
     pub fn of(deployment: &ObjectMeta) -> Option<ReleaseVerdict> {
         serde_json::from_str(deployment.annotations.get(RECORD).filter(|_| is_guarded(deployment))?).ok()

@@ -2,14 +2,14 @@
 //! as used by a pod during a resize. It also keeps a node's report from overwriting a decision of the API server.
 //!
 //! A container's resources are in three places. `spec` has the *desired* resources. In the container's status,
-//! `allocatedResources` has those that the API server has *granted*, and `resources` has those that are *in force* on
+//! `allocatedResources` has those that the API server has *granted*, and `resources` has those that are *in effect* on
 //! the node. The status of the pod has the same two fields for the pod as a whole. They count only for a resource that
 //! `spec.resources` names (KEP-5419).
 //!
 //! The API server grants a resize if the node has enough free capacity, and sets the condition [`PENDING`] until then.
 //! The API server decides by the node's *ledger*: the stored record of what the node has and what its pods use. The
 //! write that grants a resize sets the condition [`IN_PROGRESS`]. The node reports it until the granted resources are
-//! in force.
+//! in effect.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ pub fn container_status<'a>(status: &'a PodStatus, name: &str) -> Option<&'a Con
 }
 
 /// The resources that a bound pod uses on its node. For each container, the larger of the granted amount and the amount
-/// in force counts.
+/// in effect counts.
 ///
 /// # Errors
 /// A quantity is invalid, or a sum is too large.
@@ -71,8 +71,8 @@ pub fn scheduled_requests(pod: &Pod) -> Result<Resources, ResourceError> {
     largest_requests(pod, is_feasible(pod))
 }
 
-/// The limits that a quota counts for a pod: the larger of the desired ones and those in force. A resize that can never
-/// be granted does not count.
+/// The limits that a quota counts for a pod: the larger of the desired ones and those in effect. A resize that can
+/// never be granted does not count.
 ///
 /// # Errors
 /// A quantity is invalid, or a sum is too large.
@@ -122,7 +122,7 @@ fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceErr
     let status = pod.status();
     let all = requests_by(pod.spec(), crate::helpers::outgoing_requests(pod.spec())?, &|container: &Container| {
         let desired = container_requests(container)?;
-        // The status of a helper may be that of its outgoing version.
+        // The status of an injected sidecar may be that of its outgoing version.
         let found = differing_status(status, container).filter(|_| pod.spec().helper(&container.name).is_none());
         let Some(found) = found else { return Ok(desired) };
         let in_force = found.resources.as_ref().map(|all| &all.requests);
@@ -191,7 +191,7 @@ fn as_written(sums: Resources, pod_level: Option<&Quantities>, spec: &PodSpec) -
     all
 }
 
-/// The status of a container, if the granted requests or those in force differ from the desired ones.
+/// The status of a container, if the granted requests or those in effect differ from the desired ones.
 fn differing_status<'a>(status: &'a PodStatus, container: &Container) -> Option<&'a ContainerStatus> {
     // Without `allocatedResources`, nothing has changed since the pod was bound, so the spec counts. This rule must not
     // change: the stored ledgers were computed with this rule.
@@ -251,7 +251,7 @@ pub fn set_allocated(status: &mut PodStatus, granted: &Pod) {
             let Some(resources) = &container.resources else { continue };
             let status = status_entry(statuses, &container.name);
             status.allocated_resources.clone_from(&resources.requests);
-            // Only the node changes the resources in force. If it has not reported them yet, they are those of
+            // Only the node changes the resources in effect. If it has not reported them yet, they are those of
             // `granted`.
             status.resources.get_or_insert_with(|| resources.clone());
         }
@@ -344,8 +344,8 @@ pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
     }
 }
 
-/// Keeps the condition [`IN_PROGRESS`] if the node made its report before it knew of the granted resize. Clients take a
-/// pod without a condition as resized.
+/// Keeps the condition [`IN_PROGRESS`] if the node made its report before it knew of the granted resize. Clients treat
+/// a pod without a condition as resized.
 fn keep_progress(pod: &Pod, reported: &mut PodStatus) {
     let Some(stored) = pod.condition(IN_PROGRESS) else { return };
     let is_ending = pod.is_terminating() || crate::Phase::from(reported.phase.as_str()).is_terminal();
@@ -360,7 +360,7 @@ fn keep_progress(pod: &Pod, reported: &mut PodStatus) {
     }
 }
 
-/// Whether the pod as a whole or a running container has other resources in force than the spec names.
+/// Whether the pod as a whole or a running container has other resources in effect than the spec names.
 fn has_old_amounts(spec: &PodSpec, status: &PodStatus) -> bool {
     let differ = |names: &[&str], desired: &Quantities, in_force: &Quantities| {
         let [desired, in_force] = [desired, in_force].map(|map| Resources::from_map(map).unwrap_or_default());
@@ -384,7 +384,7 @@ fn has_old_amounts(spec: &PodSpec, status: &PodStatus) -> bool {
     of_pod || spec.all_containers().any(of_container)
 }
 
-/// The value of `spec.resources` that is granted to a pod with a pending resize: the limits in force and the allocated
+/// The value of `spec.resources` that is granted to a pod with a pending resize: the limits in effect and the allocated
 /// requests, without the overhead. `None` if the pod has no such field.
 #[must_use]
 pub fn granted_pod_level(pod: &Pod) -> Option<ResourceRequirements> {
@@ -410,8 +410,8 @@ pub fn granted_pod_level(pod: &Pod) -> Option<ResourceRequirements> {
     Some(granted)
 }
 
-/// The granted resources of a container whose pod has a pending resize: the limits in force and the allocated requests.
-/// `None` if the status does not have them.
+/// The granted resources of a container whose pod has a pending resize: the limits in effect and the allocated
+/// requests. `None` if the status does not have them.
 #[must_use]
 pub fn granted(pod: &Pod, container: &str) -> Option<ResourceRequirements> {
     let found = container_status(pod.status(), container)?;
@@ -459,7 +459,7 @@ mod tests {
 
     #[test]
     fn a_pod_counts_with_the_most_of_what_may_be_in_force() {
-        // Inputs: the CPU in the spec, the allocated CPU, the CPU in force, and the reason of `PENDING`. Results, in
+        // Inputs: the CPU in the spec, the allocated CPU, the CPU in effect, and the reason of `PENDING`. Results, in
         // thousandths: the CPU of `bound_requests` and of `scheduled_requests`.
         for (spec, allocated, actual, pending, bound, scheduled) in [
             ("1", "", "", "", 1000, 1000),

@@ -17,7 +17,7 @@ pub const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 /// Resource name of the number of pods.
 pub const PODS: &str = "pods";
 
-/// Whether a resource has a domain other than Kubernetes' own, such as `example.com/dongle`. It comes in whole pieces.
+/// Whether a resource has a domain other than Kubernetes' own, such as `example.com/dongle`. Its amounts are integers.
 pub fn is_extended(name: &str) -> bool {
     name.contains('/') && !name.contains("kubernetes.io/") && !name.starts_with("requests.")
 }
@@ -223,9 +223,9 @@ fn requests_of(resources: Option<&ResourceRequirements>) -> Result<Resources, Re
 
 /// The resources that a pod needs on a node. The field `pods` of the result is 1.
 ///
-/// For each resource, the peak over the pod's life counts. First each init container runs, together with the sidecars
-/// that started before it. Then the app containers run with all sidecars. For example, a sidecar with 1 CPU, then an
-/// init container with 5, then an app with 1 need max(1 + 5, 1 + 1) = 6.
+/// For each resource, the peak over the pod's lifetime counts. First each init container runs, together with the
+/// sidecars that started before it. Then the app containers run with all sidecars. For example, a sidecar with 1 CPU,
+/// then an init container with 5, then an app with 1 need max(1 + 5, 1 + 1) = 6.
 ///
 /// Pod-level requests (`spec.resources`) replace the result for CPU, memory and huge pages. `spec.overhead` is added
 /// last.

@@ -208,13 +208,13 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Makes a placement from a spec that has only nodeSelector, affinity.nodeAffinity and tolerations.
+    /// Creates a placement from a spec that has only nodeSelector, affinity.nodeAffinity and tolerations.
     pub fn new(spec: PodSpec) -> Placement {
         let key = spec.encode_to_vec().into_boxed_slice();
         Placement { spec, key }
     }
 
-    /// Makes a placement from the spec of any pod.
+    /// Creates a placement from the spec of any pod.
     pub fn of(spec: &PodSpec) -> Placement {
         let node_affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.clone());
         Placement::new(PodSpec {

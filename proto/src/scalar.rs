@@ -10,18 +10,18 @@ const SECONDS_PER_DAY: i64 = 86_400;
 /// 0000-01-01T00:00:00Z to 9999-12-31T23:59:59Z: the times whose year has four digits.
 const RANGE: std::ops::RangeInclusive<i64> = -62_167_219_200..=253_402_300_799;
 
-/// A text is not an RFC 3339 time.
+/// A string is not an RFC 3339 time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an RFC 3339 time such as 2026-01-31T12:00:00Z")]
 pub struct TimeError(String);
 
 impl Time {
-    /// Makes a time from seconds since 1970 and nanoseconds within the second.
+    /// Creates a time from seconds since 1970 and nanoseconds within the second.
     pub fn from_unix(seconds: i64, nanos: i32) -> Time {
         Time { seconds, nanos }
     }
 
-    /// Makes a time from milliseconds since 1970.
+    /// Creates a time from milliseconds since 1970.
     pub fn from_unix_ms(ms: i64) -> Time {
         Time { seconds: ms.div_euclid(1000), nanos: (ms.rem_euclid(1000) * 1_000_000) as i32 }
     }
@@ -38,7 +38,7 @@ impl Time {
 }
 
 impl MicroTime {
-    /// Makes a time from milliseconds since 1970.
+    /// Creates a time from milliseconds since 1970.
     pub fn from_unix_ms(ms: i64) -> MicroTime {
         Time::from_unix_ms(ms).into()
     }

@@ -1,7 +1,7 @@
 //! Matches pods with nodes: tolerations with taints, and node selectors with labels. The functions are pure, and the
 //! scheduler uses them to filter nodes.
 //!
-//! The semantics are those of Kubernetes. A requirement that validation refuses, such as an operator with the wrong
+//! The semantics are those of Kubernetes. A requirement that validation refuses, such as an operator with the invalid
 //! values, matches nothing.
 
 use std::collections::BTreeMap;

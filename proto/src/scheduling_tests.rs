@@ -1,7 +1,7 @@
 use super::*;
 
 fn toleration(text: &str) -> Toleration {
-    // Columns: key, operator, value and effect. `-` stands for an empty text.
+    // Columns: key, operator, value and effect. `-` stands for an empty string.
     let mut columns = text.split_whitespace().map(|column| if column == "-" { "" } else { column }.to_owned());
     let mut next = || columns.next().unwrap_or_default();
     Toleration { key: next(), operator: next(), value: next(), effect: next(), ..Toleration::default() }

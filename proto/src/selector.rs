@@ -23,7 +23,7 @@ pub enum SelectorError {
         /// The text that would be valid there.
         wanted: &'static str,
     },
-    /// A text in the selector cannot be the key or value of a label.
+    /// A string in the selector cannot be the key or value of a label.
     #[error("selector: {what} {value:?}: {wanted}")]
     Label {
         /// `key` or `value`.
@@ -208,7 +208,7 @@ pub struct LabelSelector {
 }
 
 impl LabelSelector {
-    /// Parses text such as `a=b,c!=d,e in (x,y),f notin (z),g,!h,i>1,j<2`. Empty text selects everything.
+    /// Parses text such as `a=b,c!=d,e in (x,y),f notin (z),g,!h,i>1,j<2`. Empty string selects everything.
     ///
     /// # Errors
     /// A syntax error, or a key or value that no label can have.
@@ -492,7 +492,7 @@ fn content_field(object: &Object, path: &str) -> String {
     }
 }
 
-/// As [`content_field`], for a number that is absent if it is 0.
+/// Like [`content_field`], for a number that is absent if it is 0.
 fn count_field(object: &Object, path: &str) -> Cow<'static, str> {
     let text = content_field(object, path);
     if text.is_empty() { "0".into() } else { text.into() }
@@ -508,7 +508,7 @@ fn event_source(event: &v1::Event) -> &str {
     if component.is_empty() { &event.reporting_component } else { component }
 }
 
-/// Whether the field names the reporter of an event, and the two values are its former and its present name.
+/// Whether the field names the reporter of an event, and the two values are its former and its current name.
 fn names_same_reporter(object: &Object, field: &str, found: &str, wanted: &str) -> bool {
     let Some(object::Kind::Event(event)) = &object.kind else { return false };
     matches!(field, "source" | "reportingComponent") && event_sources::are_synonyms(found, wanted, event)
@@ -516,7 +516,7 @@ fn names_same_reporter(object: &Object, field: &str, found: &str, wanted: &str) 
 
 impl FieldSelector {
     /// Parses text such as `spec.nodeName=node-a,status.phase!=Running`. In a value, a backslash must escape each ',',
-    /// '=' and '\'. Empty text selects everything.
+    /// '=' and '\'. Empty string selects everything.
     ///
     /// # Errors
     /// A syntax error, or a field that this kind cannot be selected by.

@@ -3,7 +3,7 @@
 use crate::v1::{Container, Object, Pod, PodSpec, PodStatus, object};
 
 impl Object {
-    /// As [`Pod::shrink_to_fit`]. Other kinds stay as they are.
+    /// Like [`Pod::shrink_to_fit`]. Other kinds stay as they are.
     pub fn shrink_to_fit(&mut self) {
         if let Some(object::Kind::Pod(pod)) = &mut self.kind {
             pod.shrink_to_fit();

@@ -1,5 +1,5 @@
-//! The kinds Sidecar and ClusterSidecar as Rust types. Such an object gives a [helper](crate::helpers) to the pods that
-//! it selects. `libs/kube-schema/own/sidecar.proto` describes each field.
+//! The kinds Sidecar and ClusterSidecar as Rust types. Such an object [injects a sidecar](crate::helpers) into the pods
+//! that it selects. `libs/kube-schema/own/sidecar.proto` describes each field.
 #![allow(missing_docs, reason = "sidecar.proto describes the fields")]
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// The kinds, in the order in which their objects get a container name that several want.
+/// The kinds, in order of precedence when several objects want the same container name.
 pub const KINDS: [Kind; 2] = [Kind::ClusterSidecar, Kind::Sidecar];
 
 /// A Sidecar or a ClusterSidecar.
@@ -33,7 +33,7 @@ impl Sidecar {
         document.read().ok()
     }
 
-    /// The name by which helpers refer to this object, such as `Sidecar/logs`.
+    /// The name by which injected sidecars refer to this object, such as `Sidecar/logs`.
     pub fn source(&self) -> String {
         format!("{}/{}", self.kind, self.metadata.name)
     }
@@ -52,7 +52,7 @@ pub struct Spec {
     pub paused: bool,
 }
 
-/// The fields of the spec whose change begins a release.
+/// The fields of the spec whose change begins a rollout.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Template {
@@ -144,21 +144,21 @@ impl Status {
     }
 }
 
-/// The state of the newest release.
+/// The state of the newest rollout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     #[default]
     Progressing,
     Paused,
     Complete,
-    /// The release has failed, and some pods have not gone back yet.
+    /// The rollout has failed, and some pods have not rolled back yet.
     RollingBack,
     RolledBack,
-    /// The release has failed, and `autoRollback` is off.
+    /// The rollout has failed, and `autoRollback` is off.
     Failed,
 }
 
-/// Why a selected pod lacks a ready helper of the wanted revision.
+/// Why a selected pod lacks a ready injected sidecar of the wanted revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PodProblem {
@@ -175,7 +175,7 @@ pub struct Revision {
     pub created_at: Option<Time>,
     pub change_cause: String,
     pub image: Option<PinnedImage>,
-    /// Whether pods have proved it.
+    /// Whether its rollout has succeeded on real pods.
     pub released: bool,
     pub failure: String,
     pub template: Template,

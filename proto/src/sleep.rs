@@ -1,5 +1,5 @@
-//! The annotations and conditions of workloads that sleep while nobody uses them. `docs/guides/sleep.md` describes them
-//! for users.
+//! The annotations and conditions of workloads that sleep (scale to zero or pause) while they are idle.
+//! `docs/guides/sleep.md` describes them for users.
 //!
 //! The user writes [`Settings`] on a workload. Its controller gives each pod a [`PodSleep`]. The node reports
 //! [`POD_CONDITION`], and the controller turns these reports into the workload's [`State`].
@@ -16,7 +16,7 @@ use crate::{
     v1::{ObjectMeta, Pod, Time},
 };
 
-/// The annotation of a workload with the time without use after which it sleeps.
+/// Workload annotation: the idle time after which it sleeps.
 pub const AFTER: &str = "minipod.dev/sleep-after";
 /// The annotation of a workload with its [`Depth`].
 pub const DEPTH: &str = "minipod.dev/sleep-depth";
@@ -30,7 +30,7 @@ pub const OF_POD: &str = "minipod.dev/sleep";
 pub const CONDITION: &str = "Sleeping";
 /// The condition of a pod. While it is true, its reason is [`Depth::pod_reason`].
 pub const POD_CONDITION: &str = "minipod.dev/Sleeping";
-/// The reason of [`POD_CONDITION`] and of an event, if the node cannot let the pod rest.
+/// The reason of [`POD_CONDITION`] and of an event, if the node cannot put the idle pod to sleep.
 pub const FAILED: &str = "SleepFailed";
 /// The start of a message that says who has woken a pod or a workload.
 pub const WOKEN_BY: &str = "woken by ";
@@ -61,7 +61,7 @@ impl Depth {
         }
     }
 
-    /// Whether the pod's node reports that the pod rests at this depth.
+    /// Whether the pod's node reports that the pod is idle at this depth.
     #[must_use]
     pub fn is_reached_by(self, pod: &Pod) -> bool {
         pod.condition(POD_CONDITION).is_some_and(|it| it.status == "True" && it.reason == self.pod_reason())
@@ -83,7 +83,7 @@ impl Settings {
     /// `None` without [`AFTER`].
     ///
     /// # Errors
-    /// The first annotation with a wrong value.
+    /// The first annotation with an invalid value.
     pub fn read(annotations: &BTreeMap<String, String>) -> Result<Option<Settings>, Problem> {
         let after_s = seconds(annotations, AFTER, 1..=MAX_AFTER_S, "from 1s to 7d, such as 10m")?;
         let timeout_s = seconds(annotations, WAKE_TIMEOUT, 1..=MAX_WAKE_TIMEOUT_S, "from 1s to 2m, such as 30s")?;
@@ -121,11 +121,11 @@ fn path_of(annotation: &str) -> String {
     format!("metadata.annotations[{annotation}]")
 }
 
-/// The part of a node in the sleep of one pod.
+/// The sleep settings that a node applies to one pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodSleep {
-    /// The seconds without use after which the pod rests. `None` during a rollout.
+    /// Seconds without activity after which the pod counts as idle. `None` during a rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after_seconds: Option<u32>,
     /// With [`Depth::Stop`] the node only reports that the pod is unused.
@@ -133,7 +133,7 @@ pub struct PodSleep {
     /// A new pod is ready only when it accepts connections at these ports, because clients may already wait for it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,
-    /// The traffic that is no use of the pod.
+    /// Traffic that does not count as activity.
     #[serde(skip_serializing_if = "Ignored::is_empty")]
     pub ignored: Ignored,
 }
@@ -156,7 +156,7 @@ impl PodSleep {
 /// The reason of a workload's [`CONDITION`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// The workload cannot sleep as it asks.
+    /// The workload cannot sleep with its settings.
     Refused,
     /// The workload stays awake until its rollout is done.
     RollingOut,
@@ -164,13 +164,13 @@ pub enum State {
     Awake,
     /// All pods are frozen.
     Frozen,
-    /// All pods are unused, and are no endpoints any more. They are deleted if that stays so.
+    /// All pods are idle and have been removed from the endpoints. They are deleted if they stay idle.
     FallingAsleep,
     /// The pods are deleted.
     Stopped,
     /// A connection waits for the first pod.
     Waking,
-    /// No pod was ready within [`WAKE_TIMEOUT`]. The pods go on starting.
+    /// No pod was ready within [`WAKE_TIMEOUT`]. The pods continue starting.
     WakeFailed,
     /// The workload is awake again.
     Woken,
@@ -256,7 +256,7 @@ impl Sleeping {
 }
 
 impl CannotWake {
-    /// As [`CannotWake::of`], but `None` for a workload that still has its pods.
+    /// Like [`CannotWake::of`], but `None` for a workload that still has its pods.
     #[must_use]
     pub fn while_down(status: &serde_json::Value) -> Option<CannotWake> {
         CannotWake::of(status).filter(|_| Sleeping::of(status).is_some_and(|it| it.state.is_down()))

@@ -1,4 +1,5 @@
-//! The annotations that name the traffic which is no use of a workload, such as a scrape or an uptime check.
+//! Annotations for traffic that should not keep a workload from sleeping (scaling to zero or pausing), such as metrics
+//! scrapes and uptime checks.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,7 @@ pub const PORTS: &str = "minipod.dev/sleep-ignore-ports";
 pub const PATHS: &str = "minipod.dev/sleep-ignore-paths";
 /// The annotation of a workload with [`Client`]s.
 pub const CLIENTS: &str = "minipod.dev/sleep-ignore-clients";
-/// Gives these annotations their effect. The API server adds it when a client writes them.
+/// The marker that activates these annotations. The API server adds it when a client writes them.
 pub const ENFORCED: &str = "minipod.dev/sleep-ignore-enforced";
 /// The annotation of an EndpointSlice with its [`ServiceSleep`].
 pub const OF_SLICE: &str = "minipod.dev/sleep-ignored";
@@ -53,7 +54,7 @@ pub struct Ignored {
 }
 
 impl Ignored {
-    /// The entries that have an effect on a workload. An annotation with a wrong entry has none.
+    /// The entries that have an effect on a workload. An annotation with an invalid entry has none.
     #[must_use]
     pub fn of(workload: &ObjectMeta) -> Ignored {
         if !workload.annotations.contains_key(ENFORCED) {
@@ -63,19 +64,20 @@ impl Ignored {
         Ignored { ports, paths, clients }
     }
 
-    /// The first wrong entry of each annotation.
+    /// The first invalid entry of each annotation.
     #[must_use]
     pub fn problems(annotations: &BTreeMap<String, String>) -> Vec<Problem> {
         read(annotations).into_iter().filter_map(Result::err).collect()
     }
 
-    /// Whether all traffic is use.
+    /// Whether nothing is ignored, so that all traffic counts as activity.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ports.is_empty() && self.paths.is_empty() && self.clients.is_empty()
     }
 
-    /// The numbers of the ports in this pod, with all versions of its helpers. A name that the pod lacks has none.
+    /// The numbers of the ports in this pod, with all versions of its injected sidecars. A name that the pod lacks has
+    /// none.
     #[must_use]
     pub fn ports_of(&self, pod: &Pod) -> Vec<u16> {
         let helpers = pod.spec().helpers.iter().filter_map(|helper| helper.container.as_ref());
@@ -96,14 +98,14 @@ pub enum Client {
 }
 
 impl Client {
-    /// `None` for a wrong entry.
+    /// `None` for an invalid entry.
     #[must_use]
     pub fn parse(text: &str) -> Option<Client> {
         if let Some(range) = cidr::parse_range_or_address(text) {
             return Some(Client::Range(range.addr(), range.prefix_len()));
         }
 
-        // A wrong range fails here too, because an address is no DNS label.
+        // An invalid range fails here too, because an address is not a DNS label.
         let (namespace, selector) = text.split_once('/')?;
         names::dns_label(namespace).ok()?;
         let mut labels = LabelSelector::default();
@@ -124,22 +126,22 @@ impl Client {
     }
 }
 
-/// The facts that the gateway needs about the workloads of a Service.
+/// What the gateway needs to know about the sleep settings and state of a Service's workloads.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ServiceSleep {
-    /// The Service's own ports that lead to ignored ports.
+    /// The Service's own ports that target ignored ports.
     pub ports: Vec<u16>,
     /// The ignored paths.
     pub paths: Vec<String>,
     /// The ignored ranges of clients.
     pub ranges: Vec<String>,
-    /// Whether no pod answers only because of sleep, and a visitor would wake one.
+    /// Whether sleep is the only reason that no pod is serving, so that a request would wake one.
     pub is_asleep: bool,
 }
 
 impl ServiceSleep {
-    /// Reads the annotation of an EndpointSlice. A team can write any text there, so the size has a limit.
+    /// Reads the annotation of an EndpointSlice. A tenant can write any text there, so the size has a limit.
     #[must_use]
     pub fn of(slice: &ObjectMeta) -> Option<ServiceSleep> {
         serde_json::from_str(slice.annotations.get(OF_SLICE).filter(|text| text.len() <= 8 * MAX_BYTES)?).ok()
@@ -170,7 +172,7 @@ fn read(annotations: &BTreeMap<String, String>) -> [Result<Vec<String>, Problem>
     ]
 }
 
-/// The gateway removes empty segments and dots from a request's path, so an entry with them would never fit.
+/// The gateway removes empty segments and dots from a request's path, so an entry with them would never match.
 fn is_path(text: &str) -> bool {
     let path = text.strip_suffix('*').filter(|start| start.ends_with('/')).unwrap_or(text);
     path.starts_with('/')

@@ -1,7 +1,8 @@
 //! Reads the pod templates of workloads.
 //!
-//! A *stand-in* is a pod that a workload would make. It has no uid, and its controller is the workload itself. A
-//! stopped workload counts as running, so its [`stand_ins`] use images and claims as real pods do.
+//! A *placeholder pod* is a pod that a workload would create. It has no uid, and its controller is the workload itself.
+//! A workload that sleep has scaled to zero (*stopped*) still counts as running, so its placeholders ([`stand_ins`])
+//! keep images and PVCs in use as real pods do.
 
 use std::collections::HashSet;
 
@@ -31,7 +32,7 @@ pub const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 /// The label with the number of a StatefulSet's pod.
 pub const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
 
-/// The most stand-ins of one StatefulSet. No quota limits the replicas of a set that has no pods.
+/// Maximum number of placeholder pods of one StatefulSet. No quota limits the replicas of a set that has no pods.
 const MAX_PLACEHOLDERS: u32 = 500;
 
 #[derive(Deserialize)]
@@ -81,7 +82,7 @@ pub fn pod_of(workload: &Object) -> Option<Pod> {
     read(workload).map(|(pod, _)| pod)
 }
 
-/// As [`pod_of`], if such a pod would use this claim. The pod of a StatefulSet gets the claims of that ordinal.
+/// Like [`pod_of`], if such a pod would use this PVC. The pod of a StatefulSet gets the PVCs of that ordinal.
 pub fn pod_with_claim(workload: &Object, claim: &str) -> Option<Pod> {
     let (mut pod, spec) = read(workload)?;
     if workload.kind_of() == Some(Kind::StatefulSet) {
@@ -91,8 +92,8 @@ pub fn pod_with_claim(workload: &Object, claim: &str) -> Option<Pod> {
     uses_claim.then_some(pod)
 }
 
-/// The stand-ins of a workload in any state, without helpers: one for each ordinal of a StatefulSet, and else one. A
-/// workload without replicas has one too.
+/// The placeholder pods of a workload in any state, without injected sidecars: one for each ordinal of a StatefulSet,
+/// and else one. A workload without replicas has one too.
 pub fn pods_of(workload: &Object) -> Vec<Pod> {
     first_pods(workload, MAX_PLACEHOLDERS)
 }
@@ -102,13 +103,13 @@ pub fn first_pod_of(workload: &Object) -> Option<Pod> {
     first_pods(workload, 1).pop()
 }
 
-/// The kind and the name of a stand-in's workload. `None` for any other pod.
+/// The kind and the name of a placeholder pod's workload. `None` for any other pod.
 pub fn workload_of(pod: &Pod) -> Option<(Kind, &str)> {
     let owner = pod.meta().controller().filter(|_| pod.uid().is_empty())?;
     Some((Kind::from_name(&owner.kind)?, owner.name.as_str()))
 }
 
-/// Whether a workload's template says what its next pods will be. A Job without a pod has usually ended, and the
+/// Whether a workload's template says what its next pods will be. A Job without a pod has usually terminated, and the
 /// ReplicaSets of a Deployment have its former templates too.
 pub fn is_current(workload: &Object) -> bool {
     match workload.kind_of() {
@@ -129,7 +130,7 @@ pub fn may_stop(workload: &Object) -> bool {
     state_with_stop(workload).is_some()
 }
 
-/// The pods that stopped and waking workloads lack, without helpers. `pods` has the real pods.
+/// The pods that stopped and waking workloads lack, without injected sidecars. `pods` has the real pods.
 pub fn stand_ins<'a>(workloads: impl IntoIterator<Item = &'a Object>, pods: &[&Pod]) -> Vec<Pod> {
     // A StatefulSet is `Woken` with its first pod, and makes the others after that.
     let may_lack_pods = |workload: &&Object| {
@@ -146,7 +147,7 @@ pub fn stand_ins<'a>(workloads: impl IntoIterator<Item = &'a Object>, pods: &[&P
     all
 }
 
-/// A text that is equal for a stand-in and the real pods that replace it.
+/// A string that is equal for a placeholder pod and the real pods that replace it.
 fn replica_key(pod: &Pod) -> Option<String> {
     let owner = pod.meta().controller()?;
     let (kind, name) = match Kind::from_name(&owner.kind)? {
@@ -191,7 +192,7 @@ fn first_pods(workload: &Object, limit: u32) -> Vec<Pod> {
     (0..spec.replicas.unwrap_or(1).clamp(1, limit)).map(numbered).collect()
 }
 
-/// Gives the template of a StatefulSet the name, the labels and the claims of one of its pods.
+/// Gives the template of a StatefulSet the name, the labels and the PVCs of one of its pods.
 fn give_ordinal(pod: &mut Pod, spec: &WorkloadSpec, ordinal: u32) {
     let meta = pod.meta_mut();
     meta.name = format!("{}-{ordinal}", meta.name);

@@ -61,7 +61,7 @@ fn is_usual_mount(mount: &VolumeMount, name: &str) -> bool {
     mount.name == name && mount.mount_path == TOKEN_PATH
 }
 
-/// Whether the container's other mounts leave a place for the volume of this name.
+/// Whether the container's other mounts allow the volume of this name to be mounted.
 fn can_mount(container: &Container, volumes: &[Volume], name: &str) -> bool {
     let is_read_only = |volume: &Volume| {
         let is_generated = volume.config_map.is_some()
@@ -84,8 +84,9 @@ fn can_mount(container: &Container, volumes: &[Volume], name: &str) -> bool {
     })
 }
 
-/// Gives a new pod the volume, and mounts it in each of the pod's own containers that has a place for it. The copy of
-/// another pod keeps the volume that it has. A second call mounts the volume in containers that were added since.
+/// Gives a new pod the volume, and mounts it in each of the pod's own containers where no other mount conflicts. The
+/// copy of another pod keeps the volume that it has. A second call mounts the volume in containers that were added
+/// since.
 pub fn add(spec: &mut PodSpec) {
     let source = source();
     let is_usable = |volume: &&Volume| volume.name.starts_with(PREFIX) && volume.projected.as_ref() == Some(&source);
@@ -101,7 +102,7 @@ pub fn add(spec: &mut PodSpec) {
     let PodSpec { init_containers, containers, volumes, helpers, .. } = spec;
     let mut is_mounted = false;
     for container in init_containers.iter_mut().chain(containers) {
-        // The Sidecar decides whether its helper gets the token.
+        // The Sidecar decides whether its injected sidecar gets the token.
         if helpers.iter().any(|helper| helper.name() == container.name) {
             continue;
         }
@@ -120,7 +121,7 @@ pub fn add(spec: &mut PodSpec) {
         if !is_mounted {
             return;
         }
-        // The volumes of helpers are always the last ones.
+        // The volumes of injected sidecars are always the last ones.
         let is_of_helper = |name: &str| helpers.iter().flat_map(|it| &it.volumes).any(|it| it.name == name);
         let position = volumes.iter().position(|volume| is_of_helper(&volume.name)).unwrap_or(volumes.len());
         volumes.insert(position, Volume { name: name.clone(), projected: Some(source), ..Volume::default() });
@@ -151,7 +152,7 @@ pub fn remove(spec: &mut PodSpec) -> Option<usize> {
     is_used.then_some(position)
 }
 
-/// Adds or removes the volume, as the pod's account and `automountServiceAccountToken` demand.
+/// Adds or removes the volume, as the pod's account and `automountServiceAccountToken` require.
 pub fn settle(spec: &mut PodSpec) {
     if mounts_token(spec) {
         add(spec);

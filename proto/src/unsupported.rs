@@ -2,7 +2,7 @@
 //! the error names the field and the reason.
 //!
 //! There are two tables of fields. [`REFUSED`] has the fields of core.proto that minipod does not support yet. A change
-//! that adds support deletes the row. `FOREIGN` has the fields that core.proto lacks. [`markdown`] prints [`REFUSED`]
+//! that adds support deletes the row. `NOT_IN_SCHEMA` has those that core.proto lacks. [`markdown`] prints [`REFUSED`]
 //! for docs/reference/kubernetes-differences.md.
 
 use crate::{
@@ -45,7 +45,7 @@ fn is_nothing(value: &Node) -> bool {
 /// fields is set.
 fn is_unset(value: &Node) -> bool {
     match &value.tree {
-        // A switch that is off asks for nothing.
+        // A flag that is false counts as unset.
         Tree::Map(map) => map.iter().all(|(_, value)| is_unset(value) || value.tree == Tree::Bool(false)),
         _ => is_nothing(value),
     }
@@ -150,7 +150,7 @@ const NOT_IN_SCHEMA: &[(&str, &[&str], &str)] = &[
     ("NodeSystemInfo", &["swap"], STATUS_ONLY),
 ];
 
-/// The reason why core.proto lacks a field of Kubernetes; `None` if `FOREIGN` does not list the field.
+/// The reason why core.proto lacks a field of Kubernetes; `None` if `NOT_IN_SCHEMA` does not list the field.
 pub(crate) fn why_not_in_schema(message: &str, field: &str) -> Option<&'static str> {
     let rows = NOT_IN_SCHEMA.iter();
     rows.filter(|(of, ..)| *of == message).find(|(_, fields, _)| fields.contains(&field)).map(|(.., why)| *why)

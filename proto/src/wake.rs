@@ -1,15 +1,16 @@
-//! The conditions that a workload can have beside `Sleeping`. Each exists only while it is true.
+//! The conditions about waking that a sleeping (scaled to zero or paused) workload can have besides `Sleeping`. Each
+//! exists only while it is true.
 
 use serde_json::Value as Json;
 
 use crate::v1::Time;
 
-/// The usual length of a [`Hold`].
+/// The default duration of a keep-awake request ([`Hold`]).
 pub const DEFAULT_HOLD_S: u32 = 60;
 /// The length of the longest [`Hold`].
 pub const MAX_HOLD_S: u32 = 86_400;
 
-/// A request that keeps a workload awake, also without use.
+/// A request that keeps a workload awake even without traffic.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Hold {
     /// The time of the request, or of the first ready pod after it. In whole seconds.
@@ -34,7 +35,7 @@ impl Hold {
         Some(Hold { since, seconds: seconds.min(MAX_HOLD_S), by })
     }
 
-    /// The end. It has one more second, because `since` is rounded down.
+    /// The expiry time. One second is added, because `since` is rounded down.
     #[must_use]
     pub fn until(&self) -> Time {
         self.since.plus_seconds(i64::from(self.seconds) + 1)
@@ -53,16 +54,16 @@ impl Hold {
     }
 }
 
-/// The kind of thing that keeps new pods from running.
+/// What prevents new pods from running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// A claim is missing, lost or being deleted.
+    /// A PVC is missing, lost or being deleted.
     Claim,
     /// A ConfigMap, a Secret or one of their keys is missing.
     Config,
     /// No node can take the pod.
     Node,
-    /// No node has an image that cannot be pulled.
+    /// The image cannot be pulled, and no node has it.
     Image,
     /// The API server refuses the pod, for example because of a quota.
     Admission,
@@ -88,7 +89,7 @@ impl Obstacle {
     }
 }
 
-/// The reason for which a workload gets no ready pod after a stop.
+/// Why a workload that was scaled to zero cannot get a ready pod.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CannotWake {
     /// The kind of the reason.

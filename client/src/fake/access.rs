@@ -43,7 +43,7 @@ grpc_service! {
 }
 
 impl Shared {
-    /// Sends the log that the test has set, in pieces of seven bytes.
+    /// Sends the log that the test has set, in chunks of seven bytes.
     async fn logs(&self, request: Request<LogsRequest>) -> RpcResult<LogsStream> {
         let request = request.into_inner();
         let mut state = self.call("logs")?;
@@ -101,7 +101,7 @@ impl Shared {
             return Ok(Response::new(Box::pin(stream::iter(frames))));
         }
 
-        // Answers before the files arrive, like a real server, which only passes the files on to a node.
+        // Responds before the files arrive, like a real server, which only passes the files on to a node.
         let (sender, receiver) = mpsc::channel(EXEC_QUEUE);
         let shared = self.clone();
         tokio::spawn(async move {

@@ -1,4 +1,5 @@
-//! The fake's service `Alarms`. It answers as an older server until a test sets a result.
+//! The fake API server's `Alarms` service (alerts). It behaves like an older server without the service until a test
+//! sets a result.
 
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::alarms_server::Alarms;
@@ -14,12 +15,12 @@ pub(super) struct AlarmTests {
 }
 
 impl Fake {
-    /// Sets the result of all further tests of alarm targets.
+    /// Sets the result of all further tests of alert targets.
     pub fn answer_alarm_tests(&self, result: AlarmTestResult) {
         self.shared.lock().alarm_tests.result = Some(result);
     }
 
-    /// The tests of alarm targets that clients have asked for.
+    /// The tests of alert targets that clients have asked for.
     #[must_use]
     pub fn alarm_tests(&self) -> Vec<AlarmTestRequest> {
         self.shared.lock().alarm_tests.requests.clone()

@@ -1,4 +1,5 @@
-//! The fake's services `ClaimData` and `BackupCare`. All destinations have the same backups, and no node has data.
+//! The fake API server's services `ClaimData` (volume data and backups) and `BackupCare` (backup maintenance). All
+//! destinations have the same backups, and no node has data.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The fake's services `ClusterImages` and `ImageRecovery`. They answer as an older server until a test turns them on.
+//! The fake API server's services `ClusterImages` and `ImageRecovery`. They behave like an older server without them
+//! until a test enables them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use super::{Fake, RpcResult, Shared};
 
 #[derive(Debug, Default)]
 pub(super) struct ClusterImageState {
-    /// The answer to each load.
+    /// The response to each load.
     summary: Option<ClusterImageLoadSummary>,
     digests: BTreeSet<String>,
     loads: Vec<(ClusterImageLoadStart, Vec<u8>)>,
@@ -29,7 +30,7 @@ pub(super) struct ClusterImageState {
 pub(super) struct FakeClusterImages(pub Shared);
 
 impl Fake {
-    /// Lets loads for the cluster succeed with this summary. They want only the blobs that no earlier load has sent.
+    /// Makes cluster image loads succeed with this summary. They request only the blobs that no earlier load has sent.
     pub fn keep_images(&self, summary: ClusterImageLoadSummary) {
         self.shared.lock().kept_images.summary = Some(summary);
     }
@@ -40,7 +41,7 @@ impl Fake {
         self.shared.lock().kept_images.loads.clone()
     }
 
-    /// Sets the answer to each restore of images.
+    /// Sets the response to each restore of images.
     pub fn put_restored_images(&self, restored: Vec<RestoredImage>) {
         self.shared.lock().kept_images.restored = Some(restored);
     }

@@ -1,5 +1,5 @@
-//! An API server in memory, for tests of clients. It keeps objects, revisions and a history, and fails calls if the
-//! test wants that.
+//! An API server in memory, for tests of clients. It keeps objects, revisions and a history, and supports fault
+//! injection.
 //!
 //! It is meant for tests of connections, so it does almost no validation of objects.
 
@@ -110,7 +110,7 @@ impl Fake {
         Fake::start_on(SocketAddr::from(([127, 0, 0, 1], 0))).await
     }
 
-    /// Starts a server on this address, for example to replace a server that has ended.
+    /// Starts a server on this address, for example to replace a server that has stopped.
     ///
     /// # Errors
     /// When the address is in use.
@@ -156,7 +156,7 @@ impl Fake {
         format!("http://{}", self.address)
     }
 
-    /// A client of this server, with a time limit of ten seconds for each call.
+    /// A client of this server, with a timeout of ten seconds for each call.
     ///
     /// # Errors
     /// Never, because the server's address is valid.
@@ -198,7 +198,7 @@ impl Fake {
         self.shared.changed();
     }
 
-    /// Forgets the history. After that, a watch can continue only from the present revision.
+    /// Forgets the history. After that, a watch can continue only from the current revision.
     pub fn compact(&self) {
         let mut state = self.shared.lock();
         state.compacted = state.revision;
@@ -211,14 +211,14 @@ impl Fake {
         self.shared.lock().failures.extend(codes);
     }
 
-    /// Ends all failures and delays that the test has set.
+    /// Clears all injected failures and delays.
     pub fn heal(&self) {
         let mut state = self.shared.lock();
         state.failures.clear();
         state.lag = Duration::ZERO;
     }
 
-    /// Delays each event of a watch by this time, and each answer of `prune_images`.
+    /// Delays each event of a watch by this time, and each response of `prune_images`.
     pub fn lag(&self, lag: Duration) {
         self.shared.lock().lag = lag;
     }
@@ -240,7 +240,7 @@ impl Fake {
         self.shared.lock().paths.clone()
     }
 
-    /// Denies each get, list and watch outside of this namespace, as for the login of a team.
+    /// Denies each get, list and watch outside of this namespace, as for namespace-scoped credentials.
     pub fn allow_only(&self, namespace: &str) {
         self.shared.lock().own_namespace = Some(namespace.to_owned());
     }

@@ -1,4 +1,5 @@
-//! The fake's service `Problems`. It answers as an older server until a test sets a list.
+//! The fake API server's `Problems` service. It behaves like an older server without the service until a test sets a
+//! list.
 
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::problems_server::Problems;

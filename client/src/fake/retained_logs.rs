@@ -1,4 +1,4 @@
-//! The service KeptLogs of the fake API server.
+//! The fake API server's `KeptLogs` service, which serves the retained logs of deleted pods.
 
 use futures_util::{stream, stream::BoxStream};
 use minipod_component_base::grpc_service;
@@ -43,7 +43,7 @@ impl FakeKeptLogs {
 }
 
 impl Fake {
-    /// Sets the gone pods of all namespaces. [`Fake::log`] sets their logs, by `namespace/uid/container`.
+    /// Sets the deleted pods of all namespaces. [`Fake::log`] sets their logs, by `namespace/uid/container`.
     pub fn gone_pods(&self, list: GonePodList) {
         self.shared.lock().gone_pods = list;
     }

@@ -1,5 +1,7 @@
-//! Says which types are generated, and where they depart from the .proto files. A message has the last three parts of
-//! its name, as in `facts.txt`, or the name of its Rust type. A field has the name of its Rust type before it.
+//! Configuration of the type generator: which types are generated, and where they deviate from the .proto files.
+//!
+//! A message is identified by the last three parts of its name, as in minipod-kube-schema's table of field metadata
+//! (`facts.txt`), or by its Rust type name. A field is written as `RustType.field`.
 
 /// The kinds that get a type. So do all messages that they contain.
 pub const KINDS: &str = "admissionregistration.v1.MutatingAdmissionPolicy \
@@ -15,7 +17,7 @@ pub const KINDS: &str = "admissionregistration.v1.MutatingAdmissionPolicy \
     resource.v1.ResourceClaimTemplate resource.v1.ResourceSlice storage.v1.CSIDriver storage.v1.CSINode \
     storage.v1.CSIStorageCapacity storage.v1.StorageClass storage.v1.VolumeAttachment storage.v1.VolumeAttributesClass";
 
-/// Messages whose name another message has too, or whose name says too little without its API group.
+/// Rust names for messages whose own name is ambiguous, or unclear without the API group.
 pub const TYPE_NAMES: [(&str, &str); 10] = [
     ("admissionregistration.v1.MutatingWebhook", "AdmissionWebhook"),
     ("admissionregistration.v1.NamedRuleWithOperations", "AdmissionRule"),
@@ -29,7 +31,7 @@ pub const TYPE_NAMES: [(&str, &str); 10] = [
     ("storage.v1.TokenRequest", "CSITokenRequest"),
 ];
 
-/// The first message of each pair has the type of the second, which has all fields that minipod reads of it.
+/// The first message of each pair reuses the type of the second, which covers all the fields that minipod reads.
 pub const SAME_TYPE: [(&str, &str); 4] = [
     ("admissionregistration.v1.RuleWithOperations", "admissionregistration.v1.NamedRuleWithOperations"),
     ("admissionregistration.v1.ValidatingWebhook", "admissionregistration.v1.MutatingWebhook"),
@@ -37,7 +39,7 @@ pub const SAME_TYPE: [(&str, &str); 4] = [
     ("resource.v1.DeviceSubRequest", "resource.v1.ExactDeviceRequest"),
 ];
 
-/// Messages that have a type in `minipod_proto::v1` already. They have no `other_fields`: an unknown field is a fault.
+/// Messages that have a type in `minipod_proto::v1` already. They have no `other_fields`: an unknown field is an error.
 pub const OF_PROTO: [(&str, &str); 7] = [
     ("core.v1.HostPathVolumeSource", "HostPathVolumeSource"),
     ("core.v1.LocalObjectReference", "LocalObjectReference"),
@@ -78,7 +80,8 @@ pub const REQUIRED: &str = "Deployment.spec DeploymentSpec.replicas HorizontalPo
     HorizontalPodAutoscalerSpec.maxReplicas ReplicaSet.spec ReplicaSetSpec.replicas ReplicationController.spec \
     ReplicationControllerSpec.replicas StatefulSet.spec StatefulSetSpec.replicas";
 
-/// The name of each enum, its fields, and its words if `facts.txt` lacks them. Other fields with words are strings.
+/// For each enum: its name, the fields that use it, and its values if `facts.txt` lacks them. Other enum-like fields
+/// are plain strings.
 pub const ENUMS: [(&str, &str, &str); 39] = [
     ("AddressType", "EndpointSlice.addressType", ""),
     (

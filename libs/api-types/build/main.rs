@@ -1,4 +1,5 @@
-//! Generates the types of the kinds in `choices.rs`, from the same .proto files and facts as minipod-kube-schema.
+//! Build script: generates Rust types for the kinds listed in `choices.rs`, from the same .proto files and field
+//! metadata that minipod-kube-schema uses.
 
 mod choices;
 #[path = "../../kube-schema/build/definitions.rs"]

@@ -35,7 +35,7 @@ pub struct Member {
 #[derive(PartialEq)]
 pub struct Enum {
     pub words: Vec<String>,
-    /// The word for an absent field; empty if there is none.
+    /// The default value for an absent field; empty if there is none.
     pub default: String,
 }
 

@@ -1,15 +1,15 @@
-//! The meaning of the fields of a CertificateSigningRequest.
+//! Accessors that interpret the fields of a CertificateSigningRequest.
 
 use crate::{CertificateSigningRequest, ParsedContent};
 
 /// The only signer for which minipod issues certificates.
 pub const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
-/// The other signers that are built into Kubernetes. No other program answers their requests.
+/// The other signers that are built into Kubernetes. No external signer handles their requests.
 const KUBELET_SIGNERS: [&str; 2] = ["kubernetes.io/kube-apiserver-client-kubelet", "kubernetes.io/kubelet-serving"];
 
 impl ParsedContent<CertificateSigningRequest> {
-    /// Whether the request is approved for a signer of Kubernetes, and has no answer yet. A request with a value of a
-    /// wrong type has no approval.
+    /// Whether the request is approved for a built-in Kubernetes signer and has not been handled yet. A request with a
+    /// type error counts as not approved.
     #[must_use]
     pub fn awaits_built_in_signer(&self) -> bool {
         let signer = self.value.spec.signer_name.as_str();

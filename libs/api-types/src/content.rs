@@ -1,4 +1,4 @@
-//! The content of a document in the type of its kind.
+//! Parses the content of a `Document` (a JSON-encoded object) into the Rust type of its kind.
 
 use minipod_proto::{
     Kind,
@@ -35,16 +35,16 @@ pub trait SpecAndStatus: KindContent {
     fn status(&self) -> &Self::Status;
 }
 
-/// The content of an object, and its values that have a wrong type.
+/// The parsed content of an object, with the type errors found while parsing.
 #[derive(Debug, Default)]
 pub struct ParsedContent<T> {
-    /// The content. A wrong value is its type's default in it.
+    /// The content. Values of the wrong type are replaced by their type's default.
     pub value: T,
-    /// The wrong values.
+    /// The values that had the wrong type.
     pub type_errors: Vec<ValueTypeError>,
 }
 
-/// An object has a value of a wrong type.
+/// An object has a value of the wrong type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read {kind} {name}: {type_error}")]
 pub struct UnreadableObjectError {
@@ -54,7 +54,7 @@ pub struct UnreadableObjectError {
 }
 
 impl<T: KindContent> ParsedContent<T> {
-    /// Parses an object. One that is no document has a fault.
+    /// Parses an object. An object that is not JSON-encoded yields a type error.
     #[must_use]
     pub fn of(object: &Object) -> ParsedContent<T> {
         object.as_document().map_or_else(|| ParsedContent::of_json(Json::Null), ParsedContent::of_document)
@@ -77,10 +77,10 @@ impl<T: KindContent> ParsedContent<T> {
         parsed
     }
 
-    /// The content, if it has no wrong value. `meta` is the object's metadata.
+    /// The content, if it has no mistyped value. `meta` is the object's metadata.
     ///
     /// # Errors
-    /// With the first wrong value.
+    /// The first type error.
     pub fn checked(&self, meta: &ObjectMeta) -> Result<&T, UnreadableObjectError> {
         match self.type_errors.first() {
             None => Ok(&self.value),
@@ -90,10 +90,10 @@ impl<T: KindContent> ParsedContent<T> {
         }
     }
 
-    /// As [`ParsedContent::checked`], and takes the content out.
+    /// Like [`ParsedContent::checked`], and takes the content out.
     ///
     /// # Errors
-    /// With the first wrong value.
+    /// The first type error.
     pub fn into_checked(self, meta: &ObjectMeta) -> Result<T, UnreadableObjectError> {
         self.checked(meta)?;
         Ok(self.value)

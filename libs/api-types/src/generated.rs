@@ -1,4 +1,4 @@
-//! The code of the build script, and the macros that it uses.
+//! Includes the types that the build script generates, and defines the macros that they use.
 #![allow(missing_docs, clippy::upper_case_acronyms, reason = "the names are those of Kubernetes")]
 
 use std::{collections::BTreeMap, fmt, sync::LazyLock};
@@ -27,7 +27,7 @@ macro_rules! words {
         json_form!($name);
 
         impl $name {
-            /// The word in JSON.
+            /// The string value in JSON.
             pub fn as_str(&self) -> &str {
                 match self {
                     $($name::$variant => $word,)*
@@ -74,14 +74,14 @@ macro_rules! kind {
         }
 
         impl $name {
-            /// Parses an object, which need not be valid or have its defaults. A value of a wrong type reads as 0,
-            /// false or empty. [`ParsedContent`] tells of such values.
+            /// Parses an object, which need not be valid or have its defaults. A value of the wrong type reads as 0,
+            /// false or empty. [`ParsedContent`] reports such values.
             #[must_use]
             pub fn of(object: &v1::Object) -> $name {
                 ParsedContent::of(object).value
             }
 
-            /// As [`Self::of`], for a document.
+            /// Like [`Self::of`], for a document.
             #[must_use]
             pub fn of_document(document: &v1::Document) -> $name {
                 ParsedContent::of_document(document).value

@@ -1,8 +1,10 @@
-//! Tells whether a stored object is *dormant*: an earlier release has stored it, or a part of it, without effect.
+//! Detects inactive legacy objects: those that an earlier minipod version stored, wholly or in part, without acting on
+//! them.
 //!
-//! An upgrade must not begin to deny requests, issue logins, block deletions, or end pods. So such an object takes
-//! effect only with a *mark*: an annotation that the API server adds when a client writes the object. The mark is
-//! [`ENFORCED`], except for ResourceQuotas and for the [traffic of Services](crate::service_traffic).
+//! An upgrade must not suddenly deny requests, issue credentials, block deletions or terminate pods. Such an object
+//! therefore takes effect only once it has a *marker*, an annotation that the API server adds when a client writes the
+//! object. The marker is [`ENFORCED`], except for ResourceQuotas and for [Service traffic
+//! rules](crate::service_traffic).
 
 use minipod_proto::{
     Kind, Resource,
@@ -14,20 +16,20 @@ use crate::{
     PersistentVolume, QuotaScope, ReclaimPolicy, ResourceQuota, ResourceQuotaSpec, StorageClass, service_traffic,
 };
 
-/// The annotation that gives an object its effect.
+/// The marker annotation that activates an object.
 pub const ENFORCED: &str = "minipod.dev/enforced";
-/// The annotation that gives a quota with the scope `CrossNamespacePodAffinity` its effect.
+/// The marker that activates a quota with the scope `CrossNamespacePodAffinity`.
 pub const QUOTA_SCOPE_MARKER: &str = "minipod.dev/enforced-scope";
-/// The annotation that gives a quota's counts of custom resources their effect.
+/// The marker that activates a quota's object counts for custom resources.
 pub const CUSTOM_COUNTS_MARKER: &str = "minipod.dev/counts-custom-resources";
-/// The name of the ServiceCIDR that shows the cluster's `--service-cidr`. It needs no mark.
+/// The name of the ServiceCIDR that shows the cluster's `--service-cidr`. It needs no marker.
 pub const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
 /// The type of the Secrets that get the token of a service account.
 pub const TOKEN_SECRET: &str = "kubernetes.io/service-account-token";
 /// This finalizer stands for the objects in a namespace. A deletion waits for them with or without it.
 pub const NAMESPACE_CONTENTS: &str = "kubernetes";
 
-/// Gives an object its effect.
+/// Activates an object by adding the marker.
 pub fn enforce(meta: &mut ObjectMeta) {
     meta.annotations.insert(ENFORCED.to_owned(), "true".to_owned());
 }
@@ -38,20 +40,19 @@ pub fn is_enforced(meta: &ObjectMeta) -> bool {
     meta.annotations.contains_key(ENFORCED)
 }
 
-/// The effect that an object lacks until a client writes it again, in words for users.
+/// Describes, for users, what an inactive object does not do until a client writes it again.
 #[derive(Debug)]
 pub struct InactiveFeature {
     /// The rest of a sentence that begins with the object, such as `gets no token`.
     pub lack: String,
-    /// The facts that a user should know before the write, without the last full stop. It may be empty.
+    /// What the user should know before writing the object, without a final period. May be empty.
     pub advice: &'static str,
     /// The patch that keeps the data, if any other write could delete it.
     pub patch: Option<&'static str>,
 }
 
 impl InactiveFeature {
-    /// `None` if the object has all the effect that it asks for. The annotations of Ingresses and of sleep have their
-    /// rules in the crates that read them.
+    /// `None` if the object is fully active. Ingress and sleep annotations are handled by the crates that read them.
     #[must_use]
     pub fn of(object: &Object) -> Option<InactiveFeature> {
         let meta = object.meta();
@@ -120,7 +121,8 @@ fn is_token_secret(object: &Object) -> bool {
     matches!(&object.kind, Some(object::Kind::Secret(secret)) if secret.r#type == TOKEN_SECRET)
 }
 
-/// Whether an autoscaler has a custom workload, a metric of an adapter, or a tolerance.
+/// Whether an autoscaler uses a feature that needs the marker: a custom workload kind, a metrics adapter or a
+/// tolerance.
 #[must_use]
 pub fn uses_opt_in_features(spec: &HorizontalPodAutoscalerSpec) -> bool {
     const OF_ADAPTERS: [MetricSourceType; 3] =
@@ -139,7 +141,7 @@ fn is_namespace_with_finalizers(object: &Object) -> bool {
     matches!(&object.kind, Some(object::Kind::Namespace(namespace)) if has_finalizers(namespace))
 }
 
-/// Gives the `spec.finalizers` of a namespace their effect.
+/// Activates the `spec.finalizers` of a namespace.
 pub fn enforce_finalizers(namespace: &mut Namespace) {
     if has_finalizers(namespace) {
         enforce(namespace.meta_mut());
@@ -174,7 +176,7 @@ fn has_custom_count(spec: &ResourceQuotaSpec) -> bool {
     spec.hard.keys().any(|name| custom_count(name).is_some())
 }
 
-/// The annotations that give all parts of a quota their effect.
+/// The markers that activate all parts of a quota.
 #[must_use]
 pub fn quota_markers(spec: &ResourceQuotaSpec) -> Vec<(String, String)> {
     let scope = has_cross_namespace_scope(spec).then_some((QUOTA_SCOPE_MARKER, "CrossNamespacePodAffinity"));
@@ -188,7 +190,7 @@ pub fn counts_custom(meta: &ObjectMeta) -> bool {
     meta.annotations.contains_key(CUSTOM_COUNTS_MARKER)
 }
 
-/// Whether a quota limits nothing, because nobody has written it since its scope has an effect.
+/// Whether a quota is inactive because it was last written before its scope was enforced.
 #[must_use]
 pub fn limits_nothing(meta: &ObjectMeta, spec: &ResourceQuotaSpec) -> bool {
     !meta.annotations.contains_key(QUOTA_SCOPE_MARKER) && has_cross_namespace_scope(spec)

@@ -1,6 +1,6 @@
-//! Rust types for the *documents* that minipod acts on or validates, and the [`ClusterView`] through which decisions
-//! read objects. A document is an object whose content is stored as JSON text. Other objects, such as pods, are
-//! protobuf messages.
+//! Rust types for the *documents* that minipod acts on or validates, and the [`ClusterView`] through which controllers
+//! and admission logic read objects. A document is an object whose content is stored as JSON text. Other objects, such
+//! as pods, are protobuf messages.
 //!
 //! The build script generates the types from Kubernetes' .proto files, and `cargo doc` shows them. `build/choices.rs`
 //! lists the kinds and the enums, and says where a type departs from these rules:
@@ -8,12 +8,12 @@
 //! - A type has all fields of its kind. A field that may be absent is an `Option`, unless 0, false or an empty value
 //!   means the same. A method with the field's name gives such a value for an absent field.
 //! - Pod templates stay JSON, so that no hash of a template changes.
-//! - An enum has the variant `Unknown` for a word that it lacks, and a struct has `other_fields`. So a write keeps what
+//! - An enum has the variant `Unknown` for unrecognized values, and a struct has `other_fields`. So a write keeps what
 //!   a later release has stored.
-//! - A value of a wrong type reads as its type's default, and leaves a [`ValueTypeError`]. The API server refuses such
-//!   values, so only a direct write to the store makes one. The controller of such a workload warns and changes
-//!   nothing. Such a NetworkPolicy, quota or LimitRange denies. Readers of other kinds go on with the other fields, so
-//!   that nodes keep routing to a Service, for example.
+//! - A value of the wrong type reads as its type's default, and leaves a [`ValueTypeError`]. The API server refuses
+//!   such values, so only a direct write to the datastore makes one. The controller of such a workload warns and
+//!   changes nothing. Such a NetworkPolicy, quota or LimitRange fails closed. Readers of other kinds continue with the
+//!   other fields, so that nodes keep routing to a Service, for example.
 //!
 //! Some kinds have a type that is written by hand, and no generated one. A test in the API server's crate `kinds`
 //! compares the fields of these types with the .proto files.
@@ -24,6 +24,15 @@
 //!   field would grant too much.
 //!
 //! A [`SharedObject`] parses its content once, and keeps it as long as the cache keeps the object decoded.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `generated`, `value`, `content` | the generated types and their JSON conversion |
+//! | `shared`, `view` | cached objects and read access to them |
+//! | `network`, `storage`, `workload`, `template` | accessors that interpret fields |
+//! | `inactive` | legacy objects that an earlier version stored without acting on them |
+//! | `service_cidr`, `service_traffic` | address ranges and traffic rules of Services |
+//! | `rollout_sources` | per-revision copies of a Deployment's ConfigMaps and Secrets |
 #![forbid(unsafe_code)]
 
 mod certificate_request;

@@ -1,4 +1,4 @@
-//! The meaning of the fields of Services, EndpointSlices, Ingresses and NetworkPolicies.
+//! Accessors that interpret the fields of Services, EndpointSlices, Ingresses and NetworkPolicies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use crate::{
 };
 
 impl ParsedContent<Service> {
-    /// The selector of the pods behind the Service. `None` for an alias, and if the selector is empty or invalid.
+    /// The selector of the pods behind the Service. `None` for an ExternalName Service, and if the selector is empty or
+    /// invalid.
     #[must_use]
     pub fn pod_selector(&self) -> Option<selector::LabelSelector> {
         let labels = self.value.spec.selected_labels()?;
@@ -24,25 +25,26 @@ impl ParsedContent<Service> {
 }
 
 impl ServiceSpec {
-    /// The labels of the pods behind the Service. `None` for an alias, and for a Service without a selector.
+    /// The labels of the pods behind the Service. `None` for an ExternalName Service, and for a Service without a
+    /// selector.
     #[must_use]
     pub fn selected_labels(&self) -> Option<&BTreeMap<String, String>> {
         Some(&self.selector).filter(|labels| !labels.is_empty() && self.r#type != ServiceType::ExternalName)
     }
 
-    /// Whether the Service asks for no cluster IP.
+    /// Whether the Service is headless (has no cluster IP).
     #[must_use]
     pub fn is_headless(&self) -> bool {
         self.cluster_ip == "None"
     }
 
-    /// Whether the Service may ask for its ports at other addresses than its cluster IP.
+    /// Whether the Service may be exposed on addresses other than its cluster IP.
     #[must_use]
     pub fn may_have_external_addresses(&self) -> bool {
         self.r#type == ServiceType::LoadBalancer || !self.external_ips.is_empty()
     }
 
-    /// The numbers of all ports that the Service may ask for outside of its cluster IP.
+    /// All port numbers that the Service may expose on addresses other than its cluster IP.
     #[must_use]
     pub fn external_ports(&self) -> BTreeSet<u64> {
         let own = self.ports.iter().map(|port| port.port).filter(|_| self.may_have_external_addresses());
@@ -82,7 +84,7 @@ impl IngressSpec {
     /// The annotation that names the class of an Ingress, from the time before `ingressClassName`.
     pub const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
-    /// The class that the Ingress names. The field counts before the annotation.
+    /// The class of the Ingress. The field takes precedence over the annotation.
     #[must_use]
     pub fn class<'a>(&'a self, meta: &'a ObjectMeta) -> Option<&'a str> {
         self.ingress_class_name.as_ref().or(meta.annotations.get(Self::CLASS_ANNOTATION)).map(String::as_str)

@@ -1,7 +1,8 @@
-//! The records of a guarded Deployment about its *sources*: the ConfigMaps and Secrets that its template names.
+//! Annotations that track the *sources* of a Deployment with guarded rollouts (rollouts that observe new pods and roll
+//! back on failure). Its sources are the ConfigMaps and Secrets that its pod template refers to.
 //!
-//! Each revision has immutable *copies* of them. No record is derived from the content of a source, because more users
-//! may read pods and ReplicaSets than Secrets.
+//! Each revision gets immutable *copies* of its sources. No annotation is derived from a source's content, because more
+//! users can read pods and ReplicaSets than Secrets.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -12,7 +13,7 @@ use minipod_proto::{
 
 /// The annotation of a Deployment that lists the sources which get no copies, such as `Secret/tls,ConfigMap/flags`.
 pub const IGNORES: &str = "minipod.dev/release-ignores";
-/// The annotation of a ReplicaSet with the [`SourceTable`] of the suffixes of its copies' names.
+/// ReplicaSet annotation: a [`SourceTable`] with the name suffix of each copy.
 pub const COPIES: &str = "minipod.dev/sources";
 /// The annotation of a ReplicaSet with its [`pinned_images`].
 pub const PINNED_IMAGES: &str = "minipod.dev/images";
@@ -26,7 +27,7 @@ pub const ABSENT: &str = "absent-at-release";
 /// controller has seen. The status is `False` while the controller waits for further changes.
 pub const CONDITION: &str = "SourcesSettled";
 
-/// A ConfigMap or a Secret in the namespace of its user. It prints as `Secret/db`.
+/// A ConfigMap or a Secret in the namespace of the Deployment. It prints as `Secret/db`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SourceName {
     /// `ConfigMap` or `Secret`.
@@ -65,12 +66,12 @@ impl fmt::Display for SourceName {
     }
 }
 
-/// One word for each source. It prints as `ConfigMap/app=WORD,Secret/db=WORD`.
+/// Maps each source to a short value. Printed as `ConfigMap/app=VALUE,Secret/db=VALUE`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourceTable(pub BTreeMap<SourceName, String>);
 
 impl SourceTable {
-    /// Reads a text up to its first blank, and skips wrong entries.
+    /// Parses a string up to its first space, skipping invalid entries.
     #[must_use]
     pub fn parse(text: &str) -> SourceTable {
         let entries = pairs(text.split(' ').next().unwrap_or_default());
@@ -91,14 +92,14 @@ impl fmt::Display for SourceTable {
     }
 }
 
-/// The entries of a Deployment's annotation [`IGNORES`]. A wrong entry is an `Err`.
+/// The entries of a Deployment's annotation [`IGNORES`]. An invalid entry is an `Err`.
 pub fn ignored(deployment: &ObjectMeta) -> impl Iterator<Item = Result<SourceName, &str>> {
     let entries = deployment.annotations.get(IGNORES).into_iter().flat_map(|text| text.split(','));
     entries.map(str::trim).filter(|entry| !entry.is_empty()).map(|entry| SourceName::parse(entry).ok_or(entry))
 }
 
-/// The loaded images of a ReplicaSet: the reference in its template, and the id of the version that its pods get. The
-/// annotation has the form `app:v1=sha256:ID,tool=sha256:ID`.
+/// The cluster images (from `minictl image load`) of a ReplicaSet: the reference in its template, and the id of the
+/// version that its pods get. The annotation has the form `app:v1=sha256:ID,tool=sha256:ID`.
 pub fn pinned_images(set: &ObjectMeta) -> impl Iterator<Item = (&str, &str)> {
     set.annotations.get(PINNED_IMAGES).into_iter().flat_map(|text| pairs(text))
 }

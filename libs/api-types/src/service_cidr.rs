@@ -1,4 +1,4 @@
-//! Tells which ServiceCIDRs give addresses to Services.
+//! Determines which ServiceCIDRs cluster IPs may be allocated from.
 
 use std::net::Ipv4Addr;
 
@@ -20,17 +20,17 @@ const SPECIAL: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4),
 ];
 
-/// Whether a ServiceCIDR is a *further range*: it is not dormant, and it is not [`DEFAULT_SERVICE_CIDR`], which only
-/// shows the cluster's setting.
+/// Whether a ServiceCIDR is an *additional range*: it is active, and is not [`DEFAULT_SERVICE_CIDR`], which only
+/// mirrors the cluster's setting.
 #[must_use]
 pub fn is_additional(meta: &ObjectMeta) -> bool {
     meta.name != DEFAULT_SERVICE_CIDR && inactive::is_enforced(meta)
 }
 
-/// The IPv4 network of a further range. `pods` is the cluster's range of pods.
+/// The IPv4 network of an additional range. `pods` is the cluster's pod CIDR.
 ///
 /// # Errors
-/// With the reason why Services get no address from the ServiceCIDR.
+/// The reason why Services get no address from the ServiceCIDR.
 pub fn usable_network(range: &ServiceCIDR, pods: Ipv4Net) -> Result<Ipv4Net, String> {
     let Some(network) = range.spec.cidrs.iter().find_map(|text| cidr::parse_v4(text)).map(|found| found.trunc()) else {
         return Err("spec.cidrs: want a range of IPv4, because this cluster has no IPv6".to_owned());

@@ -7,11 +7,12 @@ use minipod_proto::{cidr, v1::ObjectMeta};
 
 use crate::{ParsedContent, Service, ServiceSpec, ServiceType, SessionAffinity, TrafficDistribution, TrafficPolicy};
 
-/// The field of the spec with the port at which the nodes tell a balancer whether they have a pod of the Service.
+/// The spec field with the port on which nodes report to a load balancer whether they run a pod of the Service.
 pub const HEALTH_PORT: &str = "healthCheckNodePort";
-/// The mark. It is not [`crate::dormant::ENFORCED`], because stored Services that share an address have that already.
+/// The marker that activates these rules. It differs from [`crate::inactive::ENFORCED`], because stored Services that
+/// share an address already have that one.
 pub const TRAFFIC_MARKER: &str = "minipod.dev/enforced-traffic";
-/// The older form of `loadBalancerSourceRanges`: ranges with commas between them. The field comes first.
+/// The older form of `loadBalancerSourceRanges`: ranges with commas between them. The field takes precedence.
 pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 /// The label of the EndpointSlices and the Endpoints of a headless Service.
 pub const HEADLESS: &str = "service.kubernetes.io/headless";
@@ -32,7 +33,7 @@ pub fn has_traffic_marker(service: &ObjectMeta) -> bool {
     service.annotations.contains_key(TRAFFIC_MARKER)
 }
 
-/// The names of all that a Service asks for and gets only with the mark.
+/// The names of the Service's settings that take effect only with the marker.
 #[must_use]
 pub fn rules_needing_marker(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<&'static str> {
     let spec = &content.value.spec;
@@ -64,14 +65,14 @@ pub fn needs_health_port(spec: &ServiceSpec) -> bool {
     spec.r#type == ServiceType::LoadBalancer && spec.external_traffic_policy == TrafficPolicy::Local
 }
 
-/// The label by which the nodes leave a Service to another proxy, if it has an effect.
+/// The label that delegates a Service to another proxy, if it is active.
 #[must_use]
 pub fn other_proxy(service: &ObjectMeta) -> Option<&'static str> {
     other_proxy_label(service).filter(|_| has_traffic_marker(service))
 }
 
-/// Whether the nodes send no connections for a Service's addresses to the endpoints of this EndpointSlice. As with a
-/// Service, the label [`HEADLESS`] needs the mark.
+/// Whether nodes skip this EndpointSlice when they proxy its Service. As on a Service, the label [`HEADLESS`] needs the
+/// marker.
 #[must_use]
 pub fn is_slice_unproxied(slice: &ObjectMeta) -> bool {
     slice.labels.contains_key(HEADLESS) && has_traffic_marker(slice)
@@ -81,19 +82,19 @@ fn other_proxy_label(service: &ObjectMeta) -> Option<&'static str> {
     OTHER_PROXY_LABELS.into_iter().find(|label| service.labels.contains_key(*label))
 }
 
-/// The entries of the annotation [`SOURCE_RANGES`], also the wrong ones.
+/// The entries of the annotation [`SOURCE_RANGES`], also the invalid ones.
 #[must_use]
 pub fn annotated_ranges(service: &ObjectMeta) -> Vec<&str> {
     let list = service.annotations.get(SOURCE_RANGES).filter(|list| !list.trim().is_empty());
     list.into_iter().flat_map(|list| list.split(',')).map(str::trim).collect()
 }
 
-/// The ranges of the clients that a LoadBalancer accepts, also the wrong ones. `None`: it accepts all clients.
+/// The ranges of the clients that a LoadBalancer accepts, also the invalid ones. `None`: it accepts all clients.
 #[must_use]
 pub fn source_ranges<'a>(service: &'a ObjectMeta, content: &'a ParsedContent<Service>) -> Option<Vec<&'a str>> {
     let spec = &content.value.spec;
     let ranges = match spec.load_balancer_source_ranges.as_slice() {
-        // A field that is no list counts as one wrong range.
+        // A field that is not a list counts as one invalid range.
         [] if content.type_errors.iter().any(|type_error| type_error.is_within("spec.loadBalancerSourceRanges")) => {
             vec![""]
         }
@@ -103,13 +104,13 @@ pub fn source_ranges<'a>(service: &'a ObjectMeta, content: &'a ParsedContent<Ser
     (spec.r#type == ServiceType::LoadBalancer && !ranges.is_empty() && !ranges.contains(&"0.0.0.0/0")).then_some(ranges)
 }
 
-/// Whether a text is a range of IPv4 or IPv6 addresses, such as `192.0.2.0/24`.
+/// Whether a string is a range of IPv4 or IPv6 addresses, such as `192.0.2.0/24`.
 #[must_use]
 pub fn is_range(text: &str) -> bool {
     cidr::parse(text).is_some() && !text.contains('+')
 }
 
-/// The warnings for the writer of a Service that does not get what the writer may expect.
+/// Warnings for the client about Service settings that may not work as expected.
 #[must_use]
 pub fn warnings(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<String> {
     let spec = &content.value.spec;

@@ -47,7 +47,7 @@ impl DecodedObject {
         self.content.get_or_init(|| Box::new(ParsedContent::<T>::of(&self.object))).downcast_ref()
     }
 
-    /// As [`DecodedObject::parsed`], for a reader that may take a wrong value for 0, false or empty.
+    /// Like [`DecodedObject::parsed`], for callers that accept 0, false or empty in place of a mistyped value.
     #[must_use]
     pub fn content<T: KindContent>(&self) -> Option<&T> {
         self.parsed().map(|parsed| &parsed.value)
@@ -104,7 +104,7 @@ impl From<Object> for SharedObject {
     }
 }
 
-/// A shared object whose kind is known. It dereferences to the content, in which a wrong value is 0, false or empty.
+/// A shared object whose kind is known. It dereferences to the content, in which a mistyped value is 0, false or empty.
 pub struct TypedObject<T> {
     object: SharedObject,
     kind: PhantomData<T>,
@@ -135,16 +135,16 @@ impl<T: KindContent> TypedObject<T> {
         &self.meta().name
     }
 
-    /// The content with its wrong values.
+    /// The content with its mistyped values.
     #[must_use]
     pub fn parsed(&self) -> &ParsedContent<T> {
         self.object.decoded().parsed().expect("`TypedObject::of` has checked the kind")
     }
 
-    /// The content, if it has no wrong value.
+    /// The content, if it has no mistyped value.
     ///
     /// # Errors
-    /// With the first wrong value.
+    /// The first type error.
     pub fn checked(&self) -> Result<&T, UnreadableObjectError> {
         self.parsed().checked(self.meta())
     }

@@ -1,4 +1,4 @@
-//! The meaning of the fields of PersistentVolumes, StorageClasses and CSIDrivers.
+//! Accessors that interpret the fields of PersistentVolumes, StorageClasses and CSIDrivers.
 
 use std::collections::BTreeMap;
 
@@ -27,14 +27,14 @@ impl PersistentVolumeSpec {
 }
 
 impl StorageClass {
-    /// Whether a claim gets its volume only when its first pod has a node.
+    /// Whether a PVC gets its volume only when its first pod has a node.
     #[must_use]
     pub fn waits_for_pod(&self) -> bool {
         self.volume_binding_mode == VolumeBindingMode::WaitForFirstConsumer
     }
 
-    /// Whether the class takes claims that would otherwise get a directory: it is another default class, or it has the
-    /// name of the built-in class and another provisioner.
+    /// Whether the class captures PVCs that would otherwise get a built-in local directory: it is another default
+    /// class, or it has the built-in class's name with a different provisioner.
     #[must_use]
     pub fn displaces_built_in(&self, meta: &ObjectMeta) -> bool {
         if meta.name == claims::CLASS {
@@ -44,7 +44,7 @@ impl StorageClass {
         }
     }
 
-    /// The program that makes PersistentVolumes for the class, unless that is nobody or minipod.
+    /// The class's provisioner, unless it has none or uses minipod's own.
     #[must_use]
     pub fn external_provisioner(&self) -> Option<&str> {
         Some(self.provisioner.as_str()).filter(|name| !["", NO_PROVISIONER, claims::PROVISIONER].contains(name))

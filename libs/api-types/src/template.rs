@@ -1,4 +1,4 @@
-//! Reads single fields of a template of pods or claims, which stays JSON.
+//! Reads single fields of a template of pods or PVCs, which stays JSON.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub fn restarts_on_failure(template: &Json) -> bool {
     template["spec"]["restartPolicy"] == "OnFailure"
 }
 
-/// Whether a volume of the pods names this claim.
+/// Whether a volume of the pods names this PVC.
 #[must_use]
 pub fn references_claim(template: &Json, claim: &str) -> bool {
     let mut volumes = template["spec"]["volumes"].as_array().into_iter().flatten();

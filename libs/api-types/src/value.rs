@@ -1,5 +1,5 @@
-//! Reads and writes the values of fields. One wrong value does not hide the others: it reads as its type's default, and
-//! leaves a [`ValueTypeError`].
+//! JSON conversion for the fields of the generated types. A mistyped value does not fail the whole object: it is read
+//! as its type's default and recorded as a [`ValueTypeError`].
 
 use std::{collections::BTreeMap, fmt};
 
@@ -36,7 +36,7 @@ impl fmt::Display for ValueTypeError {
 
 /// The type of a field.
 pub trait JsonField {
-    /// Fills in an empty value.
+    /// Parses `json` into `self`, which must be empty.
     fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>);
 
     /// The JSON form; null for an absent value.
@@ -47,7 +47,7 @@ fn add_type_error(wanted: &'static str, type_errors: &mut Vec<ValueTypeError>) {
     type_errors.push(ValueTypeError { path: String::new(), wanted });
 }
 
-/// Reads a part of a value, and puts `step` before the paths of the part's faults.
+/// Reads a nested value, and prefixes the paths of its type errors with `step`.
 fn read_part(part: &mut dyn JsonField, json: Json, step: fmt::Arguments, type_errors: &mut Vec<ValueTypeError>) {
     let known = type_errors.len();
     part.read(json, type_errors);
@@ -162,7 +162,7 @@ impl JsonField for Json {
     }
 }
 
-/// A malformed time counts as absent and is no fault, so that a controller can replace it.
+/// A malformed time counts as absent and is not an error, so that a controller can replace it.
 impl JsonField for Option<v1::Time> {
     fn read(&mut self, json: Json, _: &mut Vec<ValueTypeError>) {
         *self = json.as_str().and_then(|text| text.parse().ok());
@@ -183,7 +183,7 @@ impl<T: JsonField + Default> JsonField for Option<T> {
     }
 }
 
-/// A wrong item keeps its place, because an empty list often means "all".
+/// A mistyped item stays in the list, because an empty list often means "all".
 impl<T: JsonField + Default> JsonField for Vec<T> {
     fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
         let Json::Array(items) = json else { return add_type_error("a list", type_errors) };
@@ -217,7 +217,7 @@ impl<T: JsonField + Default> JsonField for BTreeMap<String, T> {
     }
 }
 
-/// A number, or a text such as the name of a port or `25%`.
+/// A number, or a string such as the name of a port or `25%`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IntOrString {
     /// The number.

@@ -1,4 +1,4 @@
-//! The objects of a cluster, as decisions read them.
+//! Read-only access to the cluster's objects, for controllers and other decision logic in the API server.
 
 use minipod_proto::{
     Kind,
@@ -42,7 +42,7 @@ pub trait ClusterView {
         pods
     }
 
-    /// The Services that have this number among their [outer ports](crate::ServiceSpec::outer_ports).
+    /// The Services that have this number among their [external ports](crate::ServiceSpec::outer_ports).
     fn services_with_port(&self, number: u64) -> Vec<SharedObject> {
         let mut services = self.list(Kind::Service, "");
         services.retain(|object| {
@@ -51,7 +51,7 @@ pub trait ClusterView {
         services
     }
 
-    /// The Services that [may have outer addresses](crate::ServiceSpec::may_have_outer_addresses).
+    /// The Services that [may have external addresses](crate::ServiceSpec::may_have_outer_addresses).
     fn exposed_services(&self) -> Vec<SharedObject> {
         let mut services = self.list(Kind::Service, "");
         services.retain(|object| {
@@ -60,7 +60,8 @@ pub trait ClusterView {
         services
     }
 
-    /// The objects of a kind in a namespace that ask for sleep with the annotation [`minipod_proto::sleep::AFTER`].
+    /// The objects of a kind in a namespace that enable sleep (scale to zero or pause) with the annotation
+    /// [`minipod_proto::sleep::AFTER`].
     fn with_sleep_enabled(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
         let mut objects = self.list(kind, namespace);
         objects.retain(|object| object.meta().annotations.contains_key(minipod_proto::sleep::AFTER));
@@ -87,13 +88,13 @@ pub trait ClusterView {
 }
 
 impl dyn ClusterView + '_ {
-    /// As [`ClusterView::get`], with the content in its type.
+    /// Like [`ClusterView::get`], with the content in its type.
     #[must_use]
     pub fn get_typed<T: KindContent>(&self, key: &str) -> Option<TypedObject<T>> {
         self.get(T::KIND, key).and_then(TypedObject::of)
     }
 
-    /// As [`ClusterView::list`], with the contents in their type.
+    /// Like [`ClusterView::list`], with the contents in their type.
     #[must_use]
     pub fn list_typed<T: KindContent>(&self, namespace: &str) -> Vec<TypedObject<T>> {
         self.list(T::KIND, namespace).into_iter().filter_map(TypedObject::of).collect()

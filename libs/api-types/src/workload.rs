@@ -24,7 +24,7 @@ pub struct WorkloadFields<'a> {
     pub status_replicas: i64,
     /// How long a pod must be ready to count as available.
     pub min_ready_seconds: i64,
-    /// The values of the workload that have a wrong type.
+    /// The values of the workload that have the wrong type.
     pub type_errors: &'a [ValueTypeError],
     selector: StoredSelector<'a>,
 }
@@ -76,7 +76,7 @@ impl WorkloadFields<'_> {
 }
 
 impl DecodedObject {
-    /// The common fields; `None` if the object is no workload.
+    /// The common fields; `None` if the object is not a workload.
     #[must_use]
     pub fn workload(&self) -> Option<WorkloadFields<'_>> {
         macro_rules! replicated {

@@ -1,5 +1,7 @@
-//! The wall clock. All of minipod reads it here, so that a test can show a program a wrong time without setting the
-//! machine's clock. `docs/design/time.md` has the rules for times that are stored or signed.
+//! The wall clock. All of minipod reads it through this crate, so that tests can skew a process's time without setting
+//! the host's clock. `docs/design/time.md` has the rules for stored and signed timestamps.
+//!
+//! The module `timers` has timers that tolerate clock jumps, and `shifts` applies the test offsets.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "shifts")]
@@ -10,10 +12,10 @@ use std::time::SystemTime;
 
 pub use timers::Timers;
 
-/// The environment variable that names a file of shifts. Only a build of the tests reads it.
+/// The environment variable that points to a file of clock offsets. Only a build of the tests reads it.
 ///
 /// Each line is `SECONDS` or `SECONDS TEXT`, such as `-86400 minipod-scheduler`. A process takes the first line whose
-/// text is part of its command line. It reads the file at each look at the clock, so replace the file by renaming.
+/// text is part of its command line. It reads the file whenever it reads the clock, so replace the file by renaming.
 pub const SHIFTS_VARIABLE: &str = "MINIPOD_CLOCK_SHIFTS";
 
 /// The time by the wall clock. It may be wrong by years, and it may jump in both directions.

@@ -1,4 +1,4 @@
-//! Shifts the clock of this process by what the file of [`SHIFTS_VARIABLE`] says.
+//! Test support: offsets this process's wall clock as specified in the file that [`SHIFTS_VARIABLE`] points to.
 
 use std::ffi::OsString;
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! Timers whose start is a stored time. A jump of the clock neither ends them at once nor stops them.
+//! Timers that start at a stored timestamp. A clock jump neither expires them early nor stalls them.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Instant, UNIX_EPOCH};
@@ -7,14 +7,14 @@ use std::time::{Instant, UNIX_EPOCH};
 const JUMP_MS: u64 = 5_000;
 /// Timers wait for a start that is at most this far in the future, so that a small step of the clock repeats no work.
 const TOLERANCE_MS: i64 = 300_000;
-/// A clock that has run for this long without a jump counts as right. Without this limit, long timers would never end
-/// on a machine that is off each night.
+/// A clock that has run for this long without a jump is trusted. Without this limit, long timers would never expire on
+/// a machine that is off each night.
 const TRUSTED_AFTER_MS: i64 = 6 * 3_600_000;
 
-/// A reading of the wall clock that can tell when timers end. Times are milliseconds since 1970.
+/// A wall clock reading from which timer expiry can be computed. Times are milliseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timers {
-    /// The present.
+    /// The current time.
     pub now_ms: i64,
     /// The process has run since this time, and the clock has not jumped since.
     pub steady_since_ms: i64,
@@ -54,7 +54,7 @@ impl Timers {
         event_ms > self.now_ms + TOLERANCE_MS
     }
 
-    /// The end of a timer of `seconds`, whose start is the stored time of a past event.
+    /// The expiry time of a timer of `seconds` that started at a stored timestamp.
     #[must_use]
     pub fn end_ms(self, start_ms: i64, seconds: i64) -> i64 {
         let length_ms = seconds.saturating_mul(1_000);
@@ -67,7 +67,7 @@ impl Timers {
         }
     }
 
-    /// Whether the [end](Self::end_ms) of a timer has come.
+    /// Whether a timer has [expired](Self::end_ms).
     #[must_use]
     pub fn has_ended(self, start_ms: i64, seconds: i64) -> bool {
         self.end_ms(start_ms, seconds) <= self.now_ms

@@ -1,13 +1,14 @@
-//! The types of images that belong to the cluster, without I/O. docs/design/images.md has the reasons.
+//! Types for *cluster images*: images from `minictl image load`, which the cluster replicates across its nodes instead
+//! of pulling them from a registry. This crate does no I/O. See docs/design/images.md.
 //!
-//! A *blob* is a file of an image's archive, named by its digest: a layer or a config. A *keeper* is a node that holds
-//! all blobs of a version of an image, whatever its disk says.
+//! A *blob* is a layer or config file, addressed by its digest. A *replica holder* is a node that retains all blobs of
+//! an image version, even under disk pressure.
 //!
-//! | file | has |
+//! | file | contents |
 //! |---|---|
-//! | `object.rs` | the kind ClusterImage: the versions of one name, and their keepers |
-//! | `table.rs` | all these images, as the session of a node brings them, and the search for a pod's image |
-//! | `work.rs` | the orders that the API server gives to a node, and the answers |
+//! | `object.rs` | the ClusterImage kind: the versions of one name, and their replica holders |
+//! | `table.rs` | a node's table of all cluster images, and the lookup of a pod's image |
+//! | `work.rs` | the API server's requests to a node, and the responses |
 #![forbid(unsafe_code)]
 
 mod object;

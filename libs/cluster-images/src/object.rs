@@ -1,4 +1,5 @@
-//! The kind ClusterImage as Rust types. `libs/kube-schema/own/images.proto` describes each field.
+//! Rust types for the ClusterImage kind, which records the versions of a loaded image and the nodes that hold replicas
+//! of them. `libs/kube-schema/own/images.proto` describes each field.
 #![allow(missing_docs, reason = "images.proto describes the fields")]
 
 use minipod_proto::{
@@ -10,14 +11,14 @@ use sha2::{Digest as _, Sha256};
 
 /// The number of nodes that keep each version.
 pub const WANTED_COPIES: usize = 2;
-/// The condition that is false while a version has no copy on a node that answers.
+/// The condition that is false while a version has no copy on a reachable node.
 pub const AVAILABLE: &str = "Available";
 /// The condition that is false while a version has fewer than [`WANTED_COPIES`] such copies.
 pub const REDUNDANT: &str = "Redundant";
 /// The readable part of an object's name is cut at this length, because a name has at most 253 bytes.
 const READABLE_NAME_BYTES: usize = 200;
 
-/// Whether a node's agent knows the images of the cluster.
+/// Whether a node's agent supports cluster images.
 #[must_use]
 pub fn can_hold_replicas(node: &Node) -> bool {
     node.declares(features::CLUSTER_IMAGES)
@@ -91,7 +92,7 @@ impl ClusterImage {
         ClusterImage { metadata, spec: ClusterImageSpec { image: image.to_owned() }, ..ClusterImage::default() }
     }
 
-    /// `None` if the object is no valid document.
+    /// `None` if the object is not a valid document.
     pub fn read(object: &Object) -> Option<ClusterImage> {
         object.as_document()?.read().ok()
     }
@@ -145,7 +146,7 @@ impl ImageLayer {
     }
 }
 
-/// Whether a text is `sha256:` with 64 lower-case hex digits.
+/// Whether a string is `sha256:` with 64 lower-case hex digits.
 pub fn is_digest(text: &str) -> bool {
     let is_hex = |digits: &str| digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     text.strip_prefix("sha256:").is_some_and(|digits| digits.len() == 64 && is_hex(digits))
@@ -161,7 +162,7 @@ pub fn object_name(image: &str) -> String {
 }
 
 /// The version that fits a node best. A version for another architecture is the last choice: some builders write their
-/// own architecture into an image, and a kernel may run foreign programs.
+/// own architecture into an image, and a kernel may run binaries of other architectures.
 pub fn version_for<'a>(
     versions: impl IntoIterator<Item = &'a ImageVersion>,
     architecture: &str,

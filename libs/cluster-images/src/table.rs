@@ -1,4 +1,5 @@
-//! All images of the cluster, as the session of a node brings them.
+//! The table of all cluster images (loaded images that the cluster replicates), which the API server streams to each
+//! node agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,7 @@ impl ImageRow {
     }
 }
 
-/// The images of the cluster.
+/// Cluster images.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageTable {
     /// By the name of the ClusterImage.
@@ -38,8 +39,8 @@ pub struct ImageTable {
 }
 
 impl ImageTable {
-    /// Takes one message of a session. The table is whole after a message without `has_more`. A row that cannot be read
-    /// keeps its former content.
+    /// Applies one message from the API server. The table is complete after a message without `has_more`. A row that
+    /// cannot be parsed keeps its previous content.
     pub fn apply(&mut self, changes: &ClusterImageChanges) {
         if changes.is_complete {
             self.rows.clear();

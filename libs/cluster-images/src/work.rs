@@ -1,4 +1,5 @@
-//! The orders about images that the API server gives to an agent, and the answers. Each order has a tunnel of its own.
+//! Cluster image requests from the API server to a node agent, and the responses. Each request uses its own tunnel (a
+//! gRPC stream that the agent opens to the API server).
 
 use bytes::Bytes;
 use minipod_proto::v1::{open_stream::Request, tunnel_frame::Frame};
@@ -10,22 +11,23 @@ use crate::object::{ImageBlob, ImageVersion};
 /// Maximum size of a frame or message with the bytes of blobs.
 pub const BLOB_FRAME_BYTES: usize = 256 << 10;
 
-/// An order of the API server to an agent. `Missing`, `Receive` and `Describe` reserve the blobs that they find or
-/// store. The reservation lasts an hour, or until a new table makes the node their keeper. The API server records the
-/// copy in that time.
+/// A request from the API server to an agent. `Missing`, `Receive` and `Describe` reserve the blobs that they find or
+/// store. The reservation lasts an hour, or until a new table makes the node their replica holder. The API server
+/// records the copy in that time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImageWork {
-    /// Asks which of these blobs the node lacks. The answer is [`ImageWorkResponse::Missing`].
+    /// Asks which of these blobs the node lacks. The response is [`ImageWorkResponse::Missing`].
     Missing(Vec<ImageBlob>),
     /// The API server sends the bytes of these blobs as `data` frames, one blob after the other. A frame may cross the
-    /// border of two blobs. The agent checks each digest, and ends the tunnel when all blobs would survive a power cut.
-    /// It keeps the complete blobs of a broken tunnel. RESOURCE_EXHAUSTED: its disk is full.
+    /// border of two blobs. The agent checks each digest, and closes the tunnel when all blobs are durable. It keeps
+    /// the complete blobs of a broken tunnel. RESOURCE_EXHAUSTED: its disk is full.
     Receive(Vec<ImageBlob>),
     /// The agent sends the bytes of these blobs in the same way. NOT_FOUND, before any data: it lacks one. DATA_LOSS: a
     /// blob did not match its digest, and the agent has deleted it.
     Send(Vec<ImageBlob>),
     /// Reads an archive whose files the node has as blobs, and checks that the node can unpack its layers. The node's
-    /// images keep their names. The answer is [`ImageWorkResponse::Described`]. The node then has each blob of the answer.
+    /// images keep their names. The response is [`ImageWorkResponse::Described`]. The node then has each blob of the
+    /// response.
     Describe {
         /// A single file with an empty path is the whole archive, perhaps compressed.
         files: Vec<ArchiveFile>,
@@ -34,7 +36,7 @@ pub enum ImageWork {
         /// As in `ImageLoadStart`.
         entrypoint: Vec<String>,
     },
-    /// Fetches and unpacks a version, which the node's table may not have yet. The answer is the frame `imageLoaded`.
+    /// Fetches and unpacks a version, which the node's table may not have yet. The response is the frame `imageLoaded`.
     Provide {
         /// The normalised name. If the version is current, the name then stands for it on this node, as after a load.
         image: String,
@@ -52,12 +54,12 @@ pub struct ArchiveFile {
     pub blob: ImageBlob,
 }
 
-/// The answer to an order, in the frame `imageAnswer`.
+/// The response to a request, sent in the frame `imageAnswer`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImageWorkResponse {
     /// See [`ImageWork::Missing`].
     Missing {
-        /// The part of the order that the node lacks.
+        /// The requested blobs that the node lacks.
         blobs: Vec<ImageBlob>,
         /// The bytes that the node can store before its disk is too full for pods.
         room_bytes: u64,
@@ -76,7 +78,7 @@ pub struct DescribedImage {
 }
 
 impl ImageWork {
-    /// The order as the request of a tunnel.
+    /// Encodes this as a tunnel request.
     pub fn to_request(&self) -> Request {
         Request::ImageWork(encode(self))
     }
@@ -84,19 +86,19 @@ impl ImageWork {
     /// Reads the content of `OpenStream.imageWork`.
     ///
     /// # Errors
-    /// UNIMPLEMENTED for an order of a later release.
+    /// UNIMPLEMENTED for a request from a later release.
     pub fn decode(json: &[u8]) -> Result<ImageWork, Status> {
         decode(json)
     }
 }
 
 impl ImageWorkResponse {
-    /// The answer as the frame of a tunnel.
+    /// The response as the frame of a tunnel.
     pub fn to_frame(&self) -> Frame {
         Frame::ImageAnswer(encode(self))
     }
 
-    /// The answer in a frame, if it has one.
+    /// The response in a frame, if it has one.
     pub fn in_frame(frame: Frame) -> Option<ImageWorkResponse> {
         if let Frame::ImageAnswer(json) = frame { decode(&json).ok() } else { None }
     }

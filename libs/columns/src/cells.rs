@@ -1,4 +1,4 @@
-//! Computes single cells from the JSON form of a document.
+//! Computes single cells of `get` tables for JSON-encoded objects.
 //!
 //! Some kinds stay JSON here. Roles, ComponentStatuses and the status of a ResourceClaim have no generated type. The
 //! types of minipod's own kinds would show a phase for an object that has none yet.
@@ -25,7 +25,7 @@ fn is_deleted(object: &Json) -> bool {
     !object["metadata"]["deletionTimestamp"].is_null()
 }
 
-/// Joins the texts that are not empty.
+/// Joins the strings that are not empty.
 fn join<'a>(texts: impl IntoIterator<Item = &'a String>, between: &str) -> String {
     texts.into_iter().filter(|text| !text.is_empty()).map(String::as_str).collect::<Vec<_>>().join(between)
 }
@@ -35,7 +35,7 @@ pub(super) fn plan_status(plan: &Json) -> String {
     or_none(if is_suspended { "Suspended" } else { plan["status"]["phase"].as_str().unwrap_or_default() })
 }
 
-/// The phase of a Sidecar. A release is also complete if no pod was there to prove its revision.
+/// The phase of a Sidecar. A rollout also counts as complete if there was no pod to verify its revision.
 pub(super) fn rollout_status(sidecar: &Json) -> String {
     let status = &sidecar["status"];
     let is_proof = |revision: &Json| revision["number"] == status["revision"] && revision["released"] == true;
@@ -237,7 +237,7 @@ pub(super) fn api_backend(api: &Json) -> String {
     if service.is_null() { "Local".to_owned() } else { jsonpath::join(&[&service["namespace"], &service["name"]], "/") }
 }
 
-/// Whether an APIService answers, and why not: `False (MissingEndpoints)`.
+/// Whether an APIService responds, and why not: `False (MissingEndpoints)`.
 pub(super) fn availability(api: &Json) -> String {
     let condition = elements(&api["status"]["conditions"]).find(|condition| condition["type"] == "Available");
     let field = |name: &str| condition.and_then(|condition| condition[name].as_str()).filter(|text| !text.is_empty());

@@ -20,7 +20,7 @@ use crate::{
 enum Cell {
     /// The values that the path finds, separated by commas.
     Text(&'static str),
-    /// As `Text`, with `<none>` for no value.
+    /// Like `Text`, but shows `<none>` if there is no value.
     TextOrNone(&'static str),
     /// A number, which is 0 if it is absent.
     Count(&'static str),
@@ -28,17 +28,17 @@ enum Cell {
     Length(&'static str),
     /// Two numbers: `2/3`.
     Ratio(&'static str, &'static str),
-    /// The ready and the wanted replicas, such as `2/3`, and the sleep of the workload.
+    /// Ready and desired replicas, such as `2/3`, followed by the workload's sleep state.
     ReadyReplicas,
     /// The time since a timestamp, such as `3m20s`, or `<none>`.
     Since(&'static str),
     /// A label selector, or a map of labels.
     Selector(&'static str),
-    /// As `Selector`, with `<all>` for an empty selector.
+    /// Like `Selector`, with `<all>` for an empty selector.
     SelectorOrAll(&'static str),
     /// A function computes the cell from the object.
     Computed(fn(&Json) -> String),
-    /// A function computes the cell from the record of a BackupDestination's daily care, and the present time.
+    /// Computed from a BackupDestination's maintenance record and the current time.
     Maintenance(fn(&CareRecord, Time) -> Option<String>),
 }
 use Cell::{Computed, Count, Length, Ratio, Selector, SelectorOrAll, Since, Text, TextOrNone};
@@ -309,7 +309,8 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
     }
 }
 
-/// The time since the daily care has read stored bytes, and a bad result: `3h (damage)`. `None` if there is neither.
+/// The time since maintenance last verified backup data, plus any bad result: `3h (damage)`. `None` if there is
+/// neither.
 #[must_use]
 pub fn last_check(care: &CareRecord, now: Time) -> Option<String> {
     let age = care.verified_at.map(|time| age::since(Some(time), now));

@@ -83,7 +83,7 @@ impl Template {
             return Ok(Self(vec![Part::Value(Path::parse(text)?)]));
         }
 
-        // Each open range has its path, and the parts that stand before the range.
+        // Each open range has its path, and the parts that precede the range.
         let mut open: Vec<(Path, Vec<Part>)> = Vec::new();
         let mut parts = Vec::new();
         let mut rest = text;
@@ -260,7 +260,7 @@ impl Operand {
 /// The rest of a template that is not parsed yet.
 struct Reader<'a> {
     text: &'a str,
-    /// Number of filters around the present position.
+    /// Number of filters around the current position.
     depth: usize,
 }
 
@@ -441,7 +441,7 @@ impl Reader<'_> {
         Ok(Operand::Value(value))
     }
 
-    /// Parses a text in single or double quotes, with escapes such as `\n` and `\t`.
+    /// Parses a string in single or double quotes, with escapes such as `\n` and `\t`.
     fn quoted(&mut self) -> Result<String, String> {
         let mut rest = self.text.chars();
         let quote =

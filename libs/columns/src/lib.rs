@@ -1,5 +1,13 @@
 //! The columns and cells of the table for each kind of object. `minictl get` prints these tables, and the API server
 //! sends them to kubectl.
+//!
+//! | module | contents |
+//! |---|---|
+//! | this file | columns of the protobuf kinds, such as pods and nodes |
+//! | `documents`, `cells` | columns of the JSON-encoded kinds |
+//! | `pod_status` | READY, STATUS and RESTARTS of a pod |
+//! | `age`, `sleep` | durations, and the state of sleeping workloads |
+//! | `jsonpath` | kubectl's JSONPath templates |
 #![forbid(unsafe_code)]
 
 pub mod age;
@@ -234,7 +242,7 @@ fn pod_cells(pod: &Pod, now: Time) -> [String; 4] {
     ]
 }
 
-/// `Ready`, `NotReady` (also if the node no longer answers), or `Unknown` if the node has never reported its state. A
+/// `Ready`, `NotReady` (also if the node no longer responds), or `Unknown` if the node has never reported its state. A
 /// cordoned node gets a suffix, as in `Ready,SchedulingDisabled`.
 #[must_use]
 pub fn node_status(node: &Node) -> String {
@@ -303,7 +311,7 @@ fn event_cells(event: &Event, now: Time) -> [String; 5] {
     ]
 }
 
-/// `Pending`, `Bound`, or `Terminating` while pods still use the claim or its data is being removed.
+/// `Pending`, `Bound`, or `Terminating` while pods still use the PVC or its data is being removed.
 #[must_use]
 pub fn claim_status(claim: &PersistentVolumeClaim) -> String {
     if claim.meta().deletion_timestamp.is_some() {

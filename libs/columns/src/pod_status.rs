@@ -20,7 +20,7 @@ pub struct Summary {
     pub status: String,
     /// Number of restarts of the containers.
     pub restarts: i64,
-    /// The last time at which a container ended and was restarted.
+    /// The last time at which a container terminated and was restarted.
     pub last_restart: Option<Time>,
 }
 
@@ -69,7 +69,7 @@ pub fn summary(pod: &Pod) -> Summary {
         summary.status = node_loss::NODE_NOT_READY.to_owned();
     }
 
-    // For the user, the eviction is more important than how the containers ended.
+    // For the user, the eviction is more important than how the containers terminated.
     if status.reason == "Evicted" {
         summary.status.clone_from(&status.reason);
     }
@@ -92,7 +92,7 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
     let mut sidecar_restarts = 0;
     let mut word = None;
     for (index, status) in pod.status().init_container_statuses.iter().enumerate() {
-        // The status of a helper that has left the spec stays until the node's next report.
+        // The status of an injected sidecar that has left the spec stays until the node's next report.
         let Some(container) = spec.init_containers.iter().find(|container| container.name == status.name) else {
             continue;
         };
@@ -133,7 +133,7 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
     true
 }
 
-/// Whether the app containers wait until this helper has started.
+/// Whether the app containers wait until this injected sidecar has started.
 fn delays_app(pod: &Pod, helper: &PodHelper) -> bool {
     helper.required && !helper.starts_with_app && !pod.condition_true("Initialized")
 }
@@ -203,10 +203,11 @@ mod tests {
     /// Each line has a pod and the columns that minictl shows for it. These words describe the pod:
     ///
     /// - `phase=P`, `reason=R`: fields of its status.
-    /// - `deleted`: it is terminating. `gated`: it has a scheduling gate. `silent`: its node is silent.
+    /// - `deleted`: it is terminating. `gated`: it has a scheduling gate. `silent`: its node is unreachable.
     /// - `Initialized`, `Ready`: conditions that are true.
     /// - `init:STATE`, `~init:STATE`, `app:STATE`: an init container, a sidecar, an app container.
-    /// - `required`, `optional`, `with-app`: the sidecar before this word is such a helper. `left`: the spec lacks it.
+    /// - `required`, `optional`, `with-app`: the sidecar before this word is such an injected sidecar. `left`: the spec
+    ///   lacks it.
     ///
     /// STATE is `wait[=reason]`, `run` (not ready), `ready` or `end=code[/reason][*signal]`. After it, `!` means that a
     /// sidecar has started, and `^N` that the container was restarted N times.

@@ -1,4 +1,4 @@
-//! The sleep of a workload in a few words.
+//! Formats a workload's sleep state (scaled to zero or paused while idle) for a table cell.
 
 use minipod_proto::{
     sleep::{Sleeping, State},

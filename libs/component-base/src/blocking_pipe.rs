@@ -5,8 +5,8 @@ use std::io::{self, Read, Write};
 use bytes::{Buf, Bytes};
 use tokio::sync::mpsc;
 
-/// Reads the pieces from a channel. An empty piece marks the end. A channel that closes before it is an error, so that
-/// nobody takes a broken stream for a whole one.
+/// Reads chunks from a channel. An empty chunk marks EOF. If the channel closes before that, the read fails, so that a
+/// truncated stream is never mistaken for a complete one.
 #[derive(Debug)]
 pub struct Reader {
     chunks: mpsc::Receiver<Bytes>,
@@ -14,14 +14,14 @@ pub struct Reader {
     has_ended: bool,
 }
 
-/// Sends each write to a channel, in pieces of a limited size.
+/// Sends each write to a channel, in chunks of a limited size.
 #[derive(Debug)]
 pub struct Writer<T> {
     /// The channel.
     pub messages: mpsc::Sender<T>,
-    /// Makes the message for a piece.
+    /// Makes the message for a chunk.
     pub wrap: fn(Bytes) -> T,
-    /// The maximum size of a piece.
+    /// The maximum size of a chunk.
     pub chunk_bytes: usize,
 }
 
@@ -32,7 +32,7 @@ pub fn closed() -> io::Error {
 }
 
 impl Reader {
-    /// Reads from `pieces`.
+    /// Reads from `chunks`.
     #[must_use]
     pub fn new(chunks: mpsc::Receiver<Bytes>) -> Reader {
         Reader { chunks, rest: Bytes::new(), has_ended: false }

@@ -1,8 +1,8 @@
-//! A wrapper for a server's HTTP/2 connections. It sends all answers that are ready with one write.
+//! A wrapper for a server's HTTP/2 connections. It sends all responses that are ready with one write.
 //!
-//! Without the wrapper, each answer would cost a write. The first answer wakes the connection's task, which then writes
-//! that answer before the second one is ready. On the loopback interface a write costs as much as all the rest of a
-//! small call. With the wrapper, a flush first lets all other ready tasks run once. Then it writes everything that
+//! Without the wrapper, each response would cost a write. The first response wakes the connection's task, which then
+//! writes that response before the second one is ready. On the loopback interface a write costs as much as all the rest
+//! of a small call. With the wrapper, a flush first lets all other ready tasks run once. Then it writes everything that
 //! these tasks have added.
 
 use std::io;
@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
 /// Maximum size of the buffer, in bytes. A full buffer is written without waiting for a flush. The buffer can hold a
-/// few dozen small answers, or four frames of a large answer.
+/// few dozen small responses, or four frames of a large response.
 const FULL_BYTES: usize = 64 << 10;
 /// Size to which an empty buffer shrinks, in bytes. It saves memory, because most connections are idle.
 const KEEP_BYTES: usize = 16 << 10;
@@ -92,7 +92,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalesced<T> {
         if !self.buffer.is_empty() {
             if !self.has_yielded {
                 self.has_yielded = true;
-                // A task that wakes itself goes to the end of the runtime's queue, behind the answers that are ready.
+                // A task that wakes itself goes to the end of the runtime's queue, behind the responses that are ready.
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }

@@ -1,7 +1,7 @@
-//! Keeps a daemon from beginning anew while the disk with its data is not mounted.
+//! Prevents a daemon from starting with empty state while its data disk is not mounted.
 //!
-//! A *data mark* is a file on another disk, such as `/etc/minipod/apiserver.data`. It says that the daemon has had data
-//! on this machine. Its content is the path of a file or directory that this data always has.
+//! A *data marker* is a file on another disk, such as `/etc/minipod/apiserver.data`. It records that the daemon has had
+//! data on this machine, and contains the path of a file or directory that always exists in that data.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -12,12 +12,12 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The message is repeated, so that it is among the last lines of the log.
 const LOG_EVERY: Duration = Duration::from_secs(20);
 
-/// The path of a data mark, which need not exist.
+/// The path of a data marker, which need not exist.
 #[derive(Debug)]
 pub struct DataMarker(pub PathBuf);
 
 impl DataMarker {
-    /// Waits as long as the mark exists and `has_data` is false. `data` is the path for the message.
+    /// Waits as long as the marker exists and `has_data` is false. `data` is the path for the message.
     pub async fn wait(&self, data: &Path, has_data: impl Fn() -> bool) {
         let mut logged: Option<Instant> = None;
         while self.0.exists() && !has_data() {
@@ -29,7 +29,7 @@ impl DataMarker {
         }
     }
 
-    /// Records that `data` exists. A failure is only logged, because the mark's directory may be read-only.
+    /// Records that `data` exists. A failure is only logged, because the marker's directory may be read-only.
     pub fn set(&self, data: &Path) {
         if data.exists()
             && self.read().as_deref() != Some(data)
@@ -39,7 +39,7 @@ impl DataMarker {
         }
     }
 
-    /// The path in the mark, if that path does not exist now.
+    /// The path in the marker, if that path does not exist now.
     #[must_use]
     pub fn missing(&self) -> Option<PathBuf> {
         self.read().filter(|data| matches!(data.try_exists(), Ok(false)))

@@ -3,7 +3,7 @@
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
-/// A page of metrics.
+/// The text of a metrics response.
 #[derive(Debug, Default)]
 pub struct Exposition(String);
 
@@ -33,14 +33,14 @@ pub trait SampleValue {
 #[derive(Debug)]
 pub struct TimedSample<V>(pub V, pub u64);
 
-/// Makes labels from names and values.
+/// Creates labels from names and values.
 #[must_use]
 pub fn labels(pairs: &[(&str, &str)]) -> SeriesLabels {
     SeriesLabels::default().and(pairs)
 }
 
 impl SeriesLabels {
-    /// These labels and further ones.
+    /// These labels and additional ones.
     #[must_use]
     pub fn and(&self, pairs: &[(&str, &str)]) -> SeriesLabels {
         let mut text = self.0.clone();
@@ -62,7 +62,7 @@ impl SeriesLabels {
 }
 
 impl Exposition {
-    /// An empty page with room for so many bytes.
+    /// An empty buffer with this capacity in bytes.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Exposition {
         Exposition(String::with_capacity(bytes))
@@ -96,7 +96,7 @@ impl Exposition {
 }
 
 impl MetricFamily<'_> {
-    /// Prints the help and the type at once, so that the metric appears without samples too.
+    /// Prints the help and the type immediately, so that the metric appears without samples too.
     #[must_use]
     pub fn always_shown(mut self) -> Self {
         self.text.extend(self.header.take());

@@ -1,4 +1,4 @@
-//! Serves `/healthz`, `/readyz` and `/metrics` over HTTP/1.1, with one answer for each connection. That is so little
+//! Serves `/healthz`, `/readyz` and `/metrics` over HTTP/1.1, with one response for each connection. That is so little
 //! that it needs no HTTP library.
 
 use crate::metrics::Registry;
@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 /// Maximum length of a request's head, in bytes.
 const MAX_HEAD: usize = 8 * 1024;
-/// Time limit for a request and its answer.
+/// Timeout for a request and its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of connections that are served at the same time. Additional connections wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 16;
@@ -44,7 +44,7 @@ pub async fn serve(
     serve_checks(address, metrics, Checks { health, ready }, shutdown).await
 }
 
-/// As [`serve`], for a daemon that can be healthy and not ready.
+/// Like [`serve`], for a daemon that can be healthy and not ready.
 ///
 /// # Errors
 /// When the daemon cannot listen on the address.
@@ -70,7 +70,7 @@ pub async fn serve_checks(
             let checks = checks.clone();
             match connection {
                 Ok((connection, _)) => drop(tokio::spawn(async move {
-                    // A client that disconnects or is too slow gets no answer. That is not an error of the daemon, so
+                    // A client that disconnects or is too slow gets no response. That is not an error of the daemon, so
                     // it is not logged.
                     let _ =
                         tokio::time::timeout(REQUEST_TIMEOUT, serve_connection(connection, &metrics, &checks)).await;

@@ -1,4 +1,4 @@
-//! This machine's IP addresses, and ports that take both IPv4 and IPv6.
+//! Finds this machine's IP addresses, and opens dual-stack (IPv4 and IPv6) listeners.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -24,7 +24,7 @@ pub fn any_address() -> IpAddr {
     if is_own(Ipv6Addr::UNSPECIFIED.into()) { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
-/// Listens at an address. With `takes_both_families`, `::` takes IPv4 too, whatever `net.ipv6.bindv6only` says. The
+/// Listens at an address. With `takes_both_families`, `::` accepts IPv4 too, whatever `net.ipv6.bindv6only` says. The
 /// address of an IPv4 client then has the form `::ffff:A.B.C.D`, which [`IpAddr::to_canonical`] undoes.
 ///
 /// # Errors
@@ -51,7 +51,7 @@ pub fn routes_to_this_host(address: IpAddr) -> bool {
     address.is_loopback() || address_towards(address) == Some(address)
 }
 
-/// Whether other machines can call an address of this kind.
+/// Whether other machines can connect to an address of this kind.
 #[must_use]
 pub fn is_routable(address: IpAddr) -> bool {
     !address.is_loopback() && !address.is_unspecified() && !address.is_multicast()
@@ -103,7 +103,7 @@ pub fn address_towards(target: IpAddr) -> Option<IpAddr> {
     }
 }
 
-/// A temporary address (RFC 8981) ends after some days, so the lasting address of the same /64 takes its place.
+/// A temporary address (RFC 8981) expires after some days, so the stable address of the same /64 is used instead.
 /// `listed` is the content of [`IPV6_ADDRESSES`].
 fn stable_address(source: Ipv6Addr, listed: &str) -> Ipv6Addr {
     let addresses: Vec<(Ipv6Addr, u32)> = listed.lines().filter_map(address_with_flags).collect();

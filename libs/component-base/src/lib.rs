@@ -1,11 +1,18 @@
-//! Code that all of minipod's daemons share: logging and traces (`telemetry`, `log_line`, `trace`), the shutdown
-//! (`shutdown`), `/healthz` and `/metrics` (`http`, `metrics`), delays between retries (`backoff`), connections for
-//! many small calls (`coalesce`, `window`), the limit of open files (`open_file_limit`), the allocator
-//! (`memory`), the machine's clocks (`clock`), panics (`panics`), the texts of errors (`report`), byte streams for
-//! blocking code (`blocking_pipe`), the traits of gRPC services (`grpc`), and the program's version (`version`).
-//! `data_marker` lets a daemon wait for a missing disk. `exposition` prints Prometheus' text format.
-//! `ip` finds the machine's addresses, and listens at IPv4 and IPv6.
-//! `unverified_tls` connects to pods whose certificates nobody can check. [`lock`] ignores a mutex's poison.
+//! Infrastructure that all minipod daemons share.
+//!
+//! | modules | purpose |
+//! |---|---|
+//! | `telemetry`, `log_line`, `trace` | logging and tracing |
+//! | `http`, `metrics`, `exposition` | `/healthz`, `/metrics` and the Prometheus text format |
+//! | `shutdown`, `panics` | graceful shutdown, and aborting on a panic |
+//! | `backoff`, `report` | retry delays and error formatting |
+//! | `grpc`, `coalesce`, `window` | gRPC service traits and HTTP/2 tuning |
+//! | `ip`, `unverified_tls` | host addresses, dual-stack listeners, and TLS to pods without verification |
+//! | `memory`, `open_file_limit`, `clock`, `version` | allocator, file descriptor limit, clocks and build version |
+//! | `blocking_pipe` | async byte streams for blocking code |
+//! | `data_marker` | waiting for a data disk that is not mounted |
+//!
+//! [`lock`] locks a mutex and ignores poisoning.
 #![deny(unsafe_code)]
 
 pub mod backoff;

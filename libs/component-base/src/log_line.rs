@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::io;
 
-/// Writes line breaks, other control characters and the marks that reorder text as JSON's escapes. So JSON stays valid.
+/// Replaces line breaks, other control characters and bidi controls with JSON escapes, so JSON output stays valid.
 #[must_use]
 pub fn escape(text: &str) -> String {
     let mut line = String::with_capacity(text.len() + 1);

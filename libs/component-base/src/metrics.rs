@@ -1,4 +1,4 @@
-//! Counters, gauges and histograms of a process, for its page `/metrics`.
+//! Counters, gauges and histograms for a process's `/metrics` endpoint.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::exposition::{self, Exposition, MetricFamily, SeriesLabels};
 
-/// The usual upper bounds of buckets, in seconds. The smallest suits a write to a fast disk, and the largest suits
-/// a call that almost reaches its time limit.
+/// The usual upper bounds of buckets, in seconds. The smallest suits a write to a fast disk, and the largest suits a
+/// call that almost reaches its timeout.
 const BOUNDS_S: [f64; 16] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
@@ -27,7 +27,7 @@ impl Counter {
         self.0.fetch_add(n, Ordering::Relaxed);
     }
 
-    /// The present value.
+    /// The current value.
     #[must_use]
     pub fn value(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -49,7 +49,7 @@ impl Gauge {
         self.0.fetch_add(n, Ordering::Relaxed);
     }
 
-    /// The present value.
+    /// The current value.
     #[must_use]
     pub fn value(&self) -> i64 {
         self.0.load(Ordering::Relaxed)
@@ -113,7 +113,7 @@ struct Family {
     metrics: BTreeMap<SeriesLabels, Metric>,
 }
 
-/// A function that sets gauges to their present values, or returns more lines.
+/// A function that sets gauges to their current values, or returns more lines.
 type Collector = Box<dyn Fn() -> String + Send + Sync>;
 
 /// All metrics of a process. Asking twice for the same name and labels returns the same metric.
@@ -134,8 +134,8 @@ impl Registry {
     pub fn counter(&self, name: &'static str, labels: &[(&str, &str)], help: &'static str) -> Arc<Counter> {
         match self.metric(name, labels, help, || Metric::Counter(Arc::default())) {
             Metric::Counter(counter) => counter,
-            // A metric of another type has the same name and labels, which is a mistake in the program. The new counter
-            // works, but `/metrics` does not show it.
+            // A metric of another type has the same name and labels, which is a bug. The new counter works, but
+            // `/metrics` does not show it.
             _ => Arc::default(),
         }
     }
@@ -153,7 +153,7 @@ impl Registry {
         self.histogram_with_bounds(name, labels, help, &BOUNDS_S)
     }
 
-    /// As [`Registry::histogram`], with these upper bounds of the buckets, in rising order.
+    /// Like [`Registry::histogram`], with these upper bounds of the buckets, in rising order.
     pub fn histogram_with_bounds(
         &self,
         name: &'static str,
@@ -188,12 +188,12 @@ impl Registry {
         });
     }
 
-    /// Registers a function whose lines end each rendering, for metrics whose labels come and go.
+    /// Registers a function whose lines are appended to the output, for metrics whose labels come and go.
     pub fn append(&self, collect: impl Fn() -> String + Send + Sync + 'static) {
         self.collectors.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(collect));
     }
 
-    /// The text of `/metrics`, with the present values.
+    /// The text of `/metrics`, with the current values.
     #[must_use]
     pub fn render(&self) -> String {
         let appended: String =

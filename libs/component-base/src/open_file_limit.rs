@@ -1,4 +1,4 @@
-//! The limit of open files.
+//! Raises the process's limit on open files (`RLIMIT_NOFILE`).
 
 use nix::errno::Errno;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -10,7 +10,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 /// `select`, and a daemon with a connection for each of a thousand pods needs more files. Programs that the daemon
 /// starts for users should get the old limits back.
 ///
-/// A refusal of the kernel is only logged, because the present limit may be enough.
+/// A refusal of the kernel is only logged, because the current limit may be enough.
 pub fn raise_open_files() -> Option<(u64, u64)> {
     let warn = |errno: Errno| tracing::warn!(error = errno.desc(), "raise the number of open files");
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).inspect_err(|errno| warn(*errno)).ok()?;

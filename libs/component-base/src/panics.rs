@@ -1,7 +1,7 @@
-//! Ends the process after a panic. A daemon must be restarted then, and must not continue without the task that has
+//! Aborts the process after a panic. A daemon must be restarted then, and must not continue without the task that has
 //! panicked.
 //!
-//! Release builds abort at a panic anyway. Debug builds unwind, so that tests and programs can share compiled crates.
+//! Release builds abort at a panic anyway. Debug builds unwind, so that tests and binaries can share compiled crates.
 //! So debug builds need the hook in this file.
 
 use std::backtrace::{Backtrace, BacktraceStatus};

@@ -8,7 +8,7 @@ use std::error::Error;
 const MAX_BYTES: usize = 2048;
 
 /// An error and its sources, with `: ` between them. Leaves out a source if the text so far already ends with it. Cuts
-/// a text that is too long.
+/// a string that is too long.
 #[must_use]
 pub fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();

@@ -1,4 +1,4 @@
-//! The orderly shutdown. The first SIGTERM or SIGINT starts it, and a second signal ends the process at once.
+//! Graceful shutdown. The first SIGTERM or SIGINT starts it, and a second signal exits the process immediately.
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -45,7 +45,7 @@ impl Shutdown {
         Ok(shutdown)
     }
 
-    /// Waits for the start of the shutdown. Returns at once if it has started.
+    /// Waits for the start of the shutdown. Returns immediately if it has started.
     pub async fn requested(&self) {
         let mut receiver = self.0.clone();
         // An error means that the trigger was dropped, which also starts the shutdown.

@@ -1,9 +1,9 @@
 //! Logging to stderr, and traces to an OpenTelemetry collector.
 //!
-//! `RUST_LOG` filters the log, and `MINIPOD_LOG_FORMAT` sets its format. If the variables of the OpenTelemetry
-//! specification name a collector, the daemon also sends traces to it, as OTLP over gRPC. An example is
+//! `RUST_LOG` filters the log, and `MINIPOD_LOG_FORMAT` sets its format. If the standard OpenTelemetry environment
+//! variables specify a collector, the daemon also sends traces to it, as OTLP over gRPC. An example is
 //! `OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:4317`. The traces have the spans of [`crate::trace`], whatever
-//! `RUST_LOG` says. A wrong value of these variables is only a warning, because a daemon also works without a
+//! `RUST_LOG` says. An invalid value of these variables is only a warning, because a daemon also works without a
 //! collector. docs/guides/tracing.md lists the variables.
 
 use std::error::Error;
@@ -36,7 +36,7 @@ const SUPERVISOR: &str = "minipod-podshim";
 /// See [`set_program_name`].
 static PROGRAM_NAME: OnceLock<&str> = OnceLock::new();
 
-/// Settings for traces, from the variables of the OpenTelemetry specification. An empty variable counts as unset.
+/// Trace settings from the standard OpenTelemetry environment variables. An empty variable counts as unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Collector {
     /// Address of the collector: `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`, or else `OTEL_EXPORTER_OTLP_ENDPOINT`.
@@ -279,8 +279,8 @@ impl opentelemetry_sdk::trace::SpanExporter for LoggingExporter {
     }
 }
 
-/// TLS settings that trust the certificate authority in `collector.authority`. Without one, they trust the system's
-/// authorities. They also have the daemon's client certificate, if there is one.
+/// TLS settings that trust the CA in `collector.ca_file`, or else the system's CAs. They include the daemon's client
+/// certificate, if there is one.
 fn tls_config(collector: &Collector) -> Result<ClientTlsConfig, TelemetryError> {
     let read = |setting, file: &Path| {
         std::fs::read(file).map_err(|source| TelemetryError::Certificate { setting, file: file.to_owned(), source })
@@ -299,8 +299,8 @@ fn tls_config(collector: &Collector) -> Result<ClientTlsConfig, TelemetryError> 
     Ok(config.trust_anchors(roots.roots))
 }
 
-/// Names the part of the program `minipod` that runs. Call it before [`init`]. Traces get this name as their service,
-/// because the executable has the same name for all parts.
+/// Sets which component of the multi-call binary `minipod` is running. Call it before [`init`]. Traces use this as
+/// their service name, because all components share one executable name.
 pub fn set_program_name(name: &'static str) {
     // A second name is ignored.
     let _ = PROGRAM_NAME.set(name);

@@ -2,7 +2,7 @@
 //!
 //! Processes join their spans with a *traceparent*, the text of W3C Trace Context that names a trace and one of its
 //! spans. The API server keeps the traceparent with the pod. An empty traceparent means that the pod has no trace.
-//! `Span::child`, `PastSpan::send` and `passed_on` then return at once, without an allocation.
+//! `Span::child`, `PastSpan::send` and `passed_on` then return immediately, without an allocation.
 
 use std::collections::HashMap;
 use std::time::SystemTime;
@@ -130,7 +130,7 @@ impl Span {
         pod.attributes().into_iter().for_each(|(key, value)| self.set(key, value));
     }
 
-    /// Adds an event at the present time.
+    /// Adds an event at the current time.
     pub fn event(&self, name: &'static str, message: &str) {
         if let Some(span) = &self.0 {
             span.add_event(name, vec![KeyValue::new("message", message.to_owned())]);
@@ -181,7 +181,8 @@ pub const CONTAINER: &str = "k8s.container.name";
 pub enum Service {
     /// This process.
     Own,
-    /// A pod's supervisor. To stay small, it has no exporter. It reports its times to the agent, which sends the spans.
+    /// A pod supervisor (shim). To stay small, it has no exporter. It reports its times to the agent, which sends the
+    /// spans.
     Supervisor,
 }
 

@@ -1,5 +1,5 @@
-//! TLS that encrypts but does not check the server, for connections to pods: no authority is known for their
-//! certificates. Never send a login of the cluster through such a connection.
+//! TLS that encrypts but does not verify the server, for connections to pods, whose certificates have no known CA.
+//! Never send cluster credentials over such a connection.
 
 use rustls::{
     DigitallySignedStruct, Error, SignatureScheme,

@@ -1,6 +1,6 @@
-//! The version of this program, and the commit that it was built from.
+//! The version of this binary, and the commit that it was built from.
 //!
-//! Only the program `minipod` knows its commit. If a library knew it, each commit would rebuild all crates.
+//! Only the binary `minipod` knows its commit. If a library knew it, each commit would rebuild all crates.
 
 use std::sync::OnceLock;
 
@@ -9,7 +9,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 static WITH_COMMIT: OnceLock<String> = OnceLock::new();
 
-/// Records the commit. Call this at the start of the process. An empty text means that the commit is unknown.
+/// Records the commit. Call this at the start of the process. An empty string means that the commit is unknown.
 pub fn set_commit(commit: &str) {
     if !commit.is_empty() {
         WITH_COMMIT.get_or_init(|| format!("{VERSION}+{commit}"));

@@ -1,4 +1,4 @@
-//! Small file functions that several programs share.
+//! File system utilities that several minipod binaries share.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | [`mountinfo`] | parses the kernel's list of mounts |
 //! | [`line_count`] | keeps the line counts of rotated logs |
 //!
-//! Each pod's supervisor links this crate, so it must stay small: it has no async runtime, and does not log.
+//! The pod supervisor (shim) links this crate, so it must stay small: it has no async runtime, and does not log.
 #![forbid(unsafe_code)]
 
 mod error;

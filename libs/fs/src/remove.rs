@@ -26,7 +26,7 @@ const MAX_DEPTH: usize = 32;
 /// Removes a file, if it exists.
 ///
 /// # Errors
-/// When the file stays.
+/// When the file cannot be removed.
 pub fn file(path: &Path) -> Result<(), FileError> {
     ignore_absence(std::fs::remove_file(path)).map_err(file_error("remove", path))
 }
@@ -42,7 +42,7 @@ pub fn tree(path: &Path) -> io::Result<()> {
     std::fs::remove_dir(path)
 }
 
-/// As [`tree`], but unmounts everything that is mounted on the directory or in it. The mounted files stay.
+/// Like [`tree`], but unmounts everything that is mounted on the directory or in it. The mounted files stay.
 ///
 /// # Errors
 /// As [`tree`]. The error has the kind `ResourceBusy` if a mount point cannot be unmounted.
@@ -110,7 +110,7 @@ impl Remover<'_> {
         Ok(())
     }
 
-    /// Calls unlinkat(2), which answers `EBUSY` for a mount point.
+    /// Calls unlinkat(2), which returns `EBUSY` for a mount point.
     fn unlink(&self, dir: &OwnedFd, name: &CStr, flags: UnlinkatFlags) -> nix::Result<()> {
         loop {
             match unlinkat(dir, name, flags) {
@@ -181,7 +181,7 @@ mod tests {
 
     use super::*;
 
-    /// Makes nested directories, each one through the descriptor of its parent. The deepest ones have no usable path,
+    /// Creates nested directories, each one through the descriptor of its parent. The deepest ones have no usable path,
     /// because it would be too long.
     fn deep(at: &Path, levels: usize) {
         let mut dir = open(at, dir_flags(), Mode::empty()).expect("open");

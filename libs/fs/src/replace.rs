@@ -13,7 +13,7 @@ use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 pub enum ReadableBy {
     /// The umask of the process decides.
     Umask,
-    /// Only the owner (mode 0600). For keys, logins and Secrets.
+    /// Only the owner (mode 0600). For keys, credentials and Secrets.
     Owner,
     /// The owner and the group with this id (mode 0640), whatever the umask is.
     Group(u32),
@@ -22,16 +22,16 @@ pub enum ReadableBy {
 /// The parts of a replacement that are on the disk when the call returns. Each part costs one fsync(2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fsync {
-    /// After a power cut the file may be old, new or empty.
+    /// After a power loss the file may be old, new or empty.
     Nothing,
-    /// After a power cut the file is old or new, and complete.
+    /// After a power loss the file is old or new, and complete.
     Content,
-    /// After a power cut the file is new.
+    /// After a power loss the file is new.
     ContentAndName,
 }
 
-/// Creates or replaces the file `path`: writes the file `draft`, and renames it. Both must be on one file system, and
-/// no other writer may use `draft` meanwhile.
+/// Creates or replaces the file `path`: writes the file `temp_path`, and renames it. Both must be on one file system,
+/// and no other writer may use `temp_path` meanwhile.
 ///
 /// # Errors
 /// When a step fails. `path` then keeps its content, unless only the flush of the directory has failed.
@@ -39,7 +39,7 @@ pub fn replace(path: &Path, temp_path: &Path, bytes: &[u8], readers: ReadableBy,
     replace_and_keep_open(path, temp_path, bytes, readers, fsync).map(drop)
 }
 
-/// As [`replace`], and returns the new file. Further writes append to it.
+/// Like [`replace`], and returns the new file. Further writes append to it.
 ///
 /// # Errors
 /// As [`replace`].
@@ -53,7 +53,7 @@ pub fn replace_and_keep_open(
     let mut file = if readers == ReadableBy::Umask {
         File::create(temp_path)?
     } else {
-        // An interrupted run may have left a draft, and the mode applies only to a new file.
+        // An interrupted run may have left a temporary file, and the mode applies only to a new file.
         let _ = fs::remove_file(temp_path);
         File::options().write(true).create_new(true).mode(0o600).open(temp_path)?
     };
@@ -73,7 +73,7 @@ pub fn replace_and_keep_open(
     Ok(file)
 }
 
-/// Flushes the directory that contains `path`. Then a new, renamed or removed name survives a power cut.
+/// Flushes the directory that contains `path`. Then a new, renamed or removed name survives a power loss.
 ///
 /// # Errors
 /// When the directory cannot be opened or flushed.
@@ -86,8 +86,8 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
 /// flushed to disk: the content survives a crash of the process, but may be lost in a crash of the machine.
 ///
 /// The two files exchange their names. This is faster than creating and removing a file each time: the file system need
-/// not search for a free inode. Also, ext4 and similar file systems write a file to disk at once when it is truncated
-/// or renamed over another one, which takes tens of milliseconds on a busy disk.
+/// not search for a free inode. Also, ext4 and similar file systems write a file to disk immediately when it is
+/// truncated or renamed over another one, which takes tens of milliseconds on a busy disk.
 ///
 /// # Errors
 /// If the directory does not exist or the disk is full. `path` then keeps its content.

@@ -1,8 +1,9 @@
-//! The names that certificates have in the store. All objects lie in the namespace [`crate::NAMESPACE`].
+//! Names, keys and annotations of the Secrets and ConfigMaps that hold the gateway's TLS certificates. All of them are
+//! in the namespace [`crate::NAMESPACE`].
 
 use ring::digest::{SHA256, digest};
 
-/// The start of the name of each Secret with a certificate from the cluster.
+/// The name prefix of Secrets that hold a cluster-managed certificate.
 pub const SECRET_PREFIX: &str = "minipod-gateway-tls-";
 /// The key of a Secret's data with the certificate and its issuers, as PEM.
 pub const CHAIN_KEY: &str = "tls.crt";
@@ -14,7 +15,7 @@ pub const CHALLENGE_KEY: &str = "challenge";
 pub const HOST_ANNOTATION: &str = "minipod.dev/host";
 /// The annotation of a Secret with one sentence on its certificate.
 pub const STATE_ANNOTATION: &str = "minipod.dev/certificate-state";
-/// The annotation of a Secret with the reason why the host lacks a better certificate. It exists only after a failure.
+/// The annotation of a Secret The reason why the host lacks a better certificate. It exists only after a failure.
 pub const PROBLEM_ANNOTATION: &str = "minipod.dev/certificate-problem";
 /// The annotation with which `minictl gateway renew` asks for a new certificate. The next attempt removes it.
 pub const RENEW_ANNOTATION: &str = "minipod.dev/renew";
@@ -36,7 +37,7 @@ pub fn secret_name(host: &str) -> String {
     }
     let is_kept = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let shown: String = host.chars().take(SHOWN).map(|letter| if is_kept(letter) { letter } else { '-' }).collect();
-    // Nobody can find a host with the same 128 bits as another team's host.
+    // With 128 bits, one tenant cannot find a host name that collides with another tenant's.
     let hash = digest(&SHA256, host.as_bytes()).as_ref().first_chunk().copied().map_or(0, u128::from_be_bytes);
     format!("{SECRET_PREFIX}{}-{hash:032x}", shown.trim_matches('-'))
 }

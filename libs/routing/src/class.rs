@@ -9,15 +9,15 @@ use crate::CONTROLLER;
 
 /// The annotation that makes an IngressClass a default class.
 pub const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
-/// The annotation that makes an IngressClass *internal*: its sites answer only at these addresses of the nodes.
+/// The annotation that makes an IngressClass *internal*: its hosts are served only on these node addresses.
 pub const ADDRESSES: &str = "minipod.dev/addresses";
-/// The most addresses of one class.
+/// Maximum number of addresses per class.
 const MAX_ADDRESSES: usize = 100;
 
 /// Reads the value of [`ADDRESSES`].
 ///
 /// # Errors
-/// With the value, and what would be right.
+/// A message with the input and the expected format.
 pub fn parse_addresses(text: &str) -> Result<Vec<IpAddr>, String> {
     let count = text.split(',').count();
     if count > MAX_ADDRESSES {

@@ -1,4 +1,4 @@
-//! The tests of a request beside its host and its path: the method, the headers and the query.
+//! Route match conditions other than host and path: the method, headers and query parameters.
 
 use std::borrow::Cow;
 
@@ -22,7 +22,7 @@ pub struct Conditions {
     pub query: Vec<(String, ValueMatch)>,
 }
 
-/// A test of the value of a header or of a parameter.
+/// A match on the value of a header or query parameter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ValueMatch {
@@ -32,12 +32,12 @@ pub enum ValueMatch {
     Pattern(String),
 }
 
-/// The parts of a request that choose its route in a site.
+/// The parts of a request that route matching looks at.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     /// The method.
     pub method: &'a str,
-    /// The path in its [normal form](crate::path).
+    /// The path in its [normalized form](crate::path).
     pub path: &'a str,
     /// The query without its `?`.
     pub query: &'a str,

@@ -1,25 +1,26 @@
-//! The questions that an agent asks its gateway. The agent connects to a unix socket, sends one question as a line of
-//! JSON, and reads the answer until the gateway closes the connection.
+//! The control protocol between a node agent and its gateway process. The agent connects to a Unix socket, sends one
+//! query as a line of JSON, and reads the response until the gateway closes the connection.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// A question for a gateway.
+/// A query for a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum GatewayQuery {
-    /// The answer is text in the format of Prometheus.
+    /// The response is text in the format of Prometheus.
     Metrics,
-    /// The answer has the new lines for the file with all requests. The gateway gives each line once.
+    /// Returns the new lines for the access log file. Each line is returned once.
     LogLines,
-    /// The answer says why the gateway does not follow its table's file. It is empty while the gateway does.
+    /// Returns why the gateway cannot apply its routing table file; empty if it can.
     Problem,
-    /// The answer is an [`AccessLog`] as JSON.
+    /// The response is an [`AccessLog`] as JSON.
     AccessLog {
         /// `NAMESPACE/NAME` of an Ingress.
         source: String,
-        /// The cursor of an earlier answer. With an empty one, or one of another process, the answer has all entries.
+        /// The cursor of an earlier response. With an empty one, or one of another process, the response has all
+        /// entries.
         cursor: String,
     },
 }
@@ -28,17 +29,17 @@ pub enum GatewayQuery {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessLog {
-    /// In the order in which the answers have begun.
+    /// In the order in which the responses have begun.
     pub entries: Vec<AccessLogEntry>,
-    /// The cursor for the next question.
+    /// The cursor for the next query.
     pub cursor: String,
 }
 
-/// One request. Its texts come from the client, so they must be escaped for a terminal.
+/// One request. Its strings come from the client, so they must be escaped for a terminal.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessLogEntry {
-    /// The time at which the answer has begun, in milliseconds since 1970.
+    /// The time at which the response has begun, in milliseconds since 1970.
     pub time_ms: u64,
     /// The node of the gateway. The API server fills it in.
     pub node: String,
@@ -50,13 +51,13 @@ pub struct AccessLogEntry {
     pub host: String,
     /// The path, cut at 200 bytes. The query is left out, because it often has tokens.
     pub path: String,
-    /// The status of the answer.
+    /// The status of the response.
     pub status: u16,
-    /// The time from the request's head to the answer's head, in microseconds.
+    /// The time from the request headers to the response headers, in microseconds.
     pub duration_us: u64,
-    /// The endpoint that has answered; empty if the gateway has answered itself.
+    /// The endpoint that has responded; empty if the gateway has responded itself.
     pub endpoint: String,
-    /// Why the gateway has answered itself.
+    /// Why the gateway has responded itself.
     pub reason: String,
     /// The header `X-Request-ID` that the backend has got.
     pub request_id: String,

@@ -1,5 +1,5 @@
-//! The names of the Gateway API, and the way of a request through a Gateway: from its port to a listener, and from
-//! there to the listener's sites.
+//! Gateway API names, and how a request is routed through a Gateway: from its port to a listener, and from there to the
+//! listener's sites (virtual hosts).
 
 use std::{borrow::Cow, fmt, ops::Range};
 
@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The API group.
 pub const GROUP: &str = "gateway.networking.k8s.io";
-/// The ports for Gateways in a gateway's own network. The kernel takes those of outgoing connections from above.
+/// The ports used for Gateways inside the gateway's network namespace. They are below the kernel's ephemeral port
+/// range.
 pub const INNER_PORTS: Range<u16> = 10_000..32_768;
 
 /// The kinds of the Gateway API that minipod reads.
@@ -76,7 +77,7 @@ impl ApiKind {
     }
 }
 
-/// Names an object of the Gateway API. Its text is `NAMESPACE/KIND/NAME`, which no key of an Ingress can be.
+/// Identifies a Gateway API object. Its string form, `NAMESPACE/KIND/NAME`, cannot collide with an Ingress key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Source {
     /// The kind.
@@ -102,7 +103,7 @@ impl Source {
         Some(Source::new(ApiKind::parse(kind)?, namespace, name))
     }
 
-    /// The object with this key among the custom resources of the store.
+    /// The object with this key among the custom resources of the datastore.
     #[must_use]
     pub fn of_stored_key(key: &str) -> Option<Source> {
         let (plural, rest) = key.strip_prefix(GROUP)?.strip_prefix('/')?.split_once('/')?;
@@ -137,7 +138,7 @@ pub struct Port {
     pub gateway: String,
     /// The port at the Gateway's address.
     pub number: u16,
-    /// The one of the [`INNER_PORTS`] to which the Gateway's Service leads.
+    /// The port in [`INNER_PORTS`] that the Gateway's Service targets.
     pub inner: u16,
     /// Either all have TLS, or none has. No two have the same host.
     pub listeners: Vec<Listener>,
@@ -166,9 +167,9 @@ pub enum Mode {
     Http,
     /// HTTP with TLS.
     Https,
-    /// The gateway ends TLS, and passes on the plain bytes.
+    /// The gateway terminates TLS and forwards plaintext.
     Terminate,
-    /// The backend ends TLS.
+    /// The backend terminates TLS.
     Passthrough,
 }
 
@@ -194,8 +195,8 @@ impl Port {
 }
 
 impl Listener {
-    /// The names of the sites that may have a route for a host, the most specific first. A request that fits no route
-    /// of one site goes on to the next.
+    /// The names of the sites that may have a route for a host, the most specific first. A request that matches no
+    /// route of one site continues to the next.
     pub fn sites<'a>(&'a self, host: &'a str) -> impl Iterator<Item = String> + 'a {
         let wildcards = host.match_indices('.').map(|(dot, _)| Cow::Owned(format!("*{}", &host[dot..])));
         let hosts = std::iter::once(Cow::Borrowed(host)).chain(wildcards).chain([Cow::Borrowed("")]);
@@ -203,7 +204,7 @@ impl Listener {
     }
 }
 
-/// Whether `broad` stands for all the names that `narrow` stands for.
+/// Whether the host pattern `broad` matches every name that `narrow` matches.
 #[must_use]
 pub fn covers(broad: &str, narrow: &str) -> bool {
     match broad.strip_prefix('*') {

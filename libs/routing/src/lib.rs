@@ -1,22 +1,23 @@
-//! The table that a gateway works from, and the choice of a request's route. API servers make the table, agents write
-//! it into a file, and gateways read that file. `minictl why` gets its answers from the same code as a gateway.
+//! The routing table of the gateway (minipod's ingress proxy), and route matching. API servers build the table, node
+//! agents write it to a file, and gateways read that file. `minictl why` uses the same matching code as the gateway.
 //!
-//! | module | what it has |
+//! | module | contents |
 //! |---|---|
-//! | [`table`] | the rows: sites, backends, certificates |
-//! | [`route`] | one route of a site, with its guards and options |
-//! | [`path`] | the normal form of a path |
-//! | [`matching`] | the site for a host, and the route for a path |
-//! | [`conditions`] | the tests of a method, of headers and of a query |
+//! | [`table`] | the rows: sites (virtual hosts), backends, certificates |
+//! | [`route`] | one route of a site, with its access rules and options |
+//! | [`path`] | path normalization |
+//! | [`matching`] | finding the site for a host, and the route for a path |
+//! | [`conditions`] | method, header and query matches |
 //! | [`class`] | which Ingresses the gateway serves |
-//! | [`gateway_api`] | the kinds of the Gateway API, and the ports and listeners of Gateways |
-//! | [`certificate_names`] | the names of the Secrets with the cluster's certificates |
-//! | [`pool`] | the addresses that move between the nodes |
-//! | [`control`] | the questions that an agent asks its gateway |
+//! | [`gateway_api`] | Gateway API kinds, and the ports and listeners of Gateways |
+//! | [`certificate_names`] | the names of the Secrets with cluster-managed certificates |
+//! | [`pool`] | the pool of virtual IPs |
+//! | [`control`] | the queries that an agent sends to its gateway |
 //!
-//! During an upgrade, a gateway may be older than the API server. A gateway must not ignore a guard that it does not
-//! know. So the types of guards refuse unknown fields, and a gateway serves nothing for a row that it cannot read.
-//! A new field is left out while it is empty, so that an older gateway still serves the sites that do not use it.
+//! During an upgrade, a gateway may be older than the API server, and it must not ignore an access rule that it does
+//! not know. The access rule types therefore reject unknown fields, and a gateway serves nothing for a row that it
+//! cannot parse. New fields are omitted when empty, so that an older gateway still serves the sites that do not use
+//! them.
 #![forbid(unsafe_code)]
 
 pub mod certificate_names;
@@ -40,9 +41,9 @@ pub const NAMESPACE: &str = "kube-system";
 pub const POD_LABEL: (&str, &str) = ("app.kubernetes.io/name", "minipod-gateway");
 /// The ConfigMap in [`NAMESPACE`] with the administrator's settings.
 pub const SETTINGS: &str = "minipod-gateway";
-/// The ConfigMap in [`NAMESPACE`] that says which namespace has which host name.
+/// The ConfigMap in [`NAMESPACE`] that says which namespace owns which host name.
 pub const HOSTS: &str = "minipod-gateway-hosts";
-/// The ConfigMap in [`NAMESPACE`] that says which port of a Gateway has which inner port.
+/// The ConfigMap in [`NAMESPACE`] that maps each Gateway port to a port inside the gateway's network namespace.
 pub const PORTS: &str = "minipod-gateway-ports";
 /// The port of a node for HTTP.
 pub const HTTP_PORT: u16 = 80;

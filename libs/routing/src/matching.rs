@@ -1,4 +1,4 @@
-//! Chooses the site for a host, and the route for a path.
+//! Request matching in the gateway: finds the site (virtual host) for a host name, and the route for a path.
 
 use std::{borrow::Cow, collections::HashMap};
 
@@ -10,7 +10,7 @@ use crate::{
     route::{AccessRules, Action, PathMatch, Route},
 };
 
-/// The memory that one pattern may take, for its program and again for the cache of its matches.
+/// Memory limit for one compiled regex, and separately for its match cache.
 const PATTERN_BYTES: usize = 256 << 10;
 
 /// The name in a header `Host`: without the port and a last dot, in lower case.
@@ -38,13 +38,13 @@ pub fn pattern(text: &str) -> Result<Regex, regex::Error> {
     let build = |text: &str| {
         RegexBuilder::new(text).case_insensitive(true).size_limit(PATTERN_BYTES).dfa_size_limit(PATTERN_BYTES).build()
     };
-    // The first call refuses a text such as `a)|(b`, which would escape from the anchor.
+    // The first call refuses a string such as `a)|(b`, which would escape from the anchor.
     build(text)?;
     build(&format!("^(?:{text})"))
 }
 
-/// Finds the first route of a site that fits a request. The time grows with the site's patterns and with the routes
-/// that fit the path, and not with its other routes.
+/// Finds the first route of a site that matches a request. The time grows with the site's patterns and with the routes
+/// that match the path, and not with its other routes.
 #[derive(Debug, Default)]
 pub struct Matcher {
     exact: HashMap<String, Vec<usize>>,
@@ -55,11 +55,11 @@ pub struct Matcher {
     patterns: Vec<(usize, Regex)>,
     /// By the position of their route.
     conditions: HashMap<usize, CompiledConditions>,
-    /// Whether each route keeps some clients out.
+    /// For each route, whether it denies some clients.
     is_restricted: Vec<bool>,
-    /// Whether each route asks a login server, which may have rules for paths.
+    /// For each route, whether it uses an external auth server, which may have path-based rules.
     uses_external_auth: Vec<bool>,
-    /// The route for all paths, if no other route keeps out a client that this one lets in.
+    /// The catch-all route, provided that no other route denies a client that this one allows.
     catch_all: Option<usize>,
 }
 
@@ -68,9 +68,9 @@ pub struct Matcher {
 pub enum RouteMatch {
     /// The route at this position.
     Route(usize),
-    /// No route fits.
+    /// No route matches.
     None,
-    /// A [lenient backend](lenient_reading) would read the path as one of another route, which has a guard.
+    /// A [lenient backend](lenient_reading) would read the path as one of another route, which has an access rule.
     Ambiguous,
 }
 
@@ -78,7 +78,7 @@ fn is_closed(route: &Route) -> bool {
     matches!(route.action, Action::Refuse | Action::Fail { .. })
 }
 
-/// Whether `route` lets in each client that `root` lets in, whatever the path is.
+/// Whether `route` allows every client that `root` allows, on any path.
 fn is_as_open(route: &Route, root: &Route) -> bool {
     let has_no_other_guard = route.guards == AccessRules::default() || route.guards == root.guards;
     let has_no_other_scheme = root.needs_https || !route.needs_https;
@@ -116,7 +116,7 @@ impl Matcher {
         Ok(matcher)
     }
 
-    /// The route for a [plain request](Request::get) of a path in its normal form.
+    /// The route for a [plain request](Request::get) of a path in its normalized form.
     #[must_use]
     pub fn choose(&self, path: &str) -> RouteMatch {
         self.choose_for(&Request::get(path))
@@ -132,15 +132,15 @@ impl Matcher {
         }
     }
 
-    /// Whether the backend of the request's route may get the path as the client has `sent` it. That holds if no
-    /// reading of it leads past a guard, or to a path of the backend that the site does not offer.
+    /// Whether the path may be forwarded exactly as the client `sent` it. That is safe if no interpretation of it
+    /// bypasses an access rule or reaches a backend path that the site does not expose.
     #[must_use]
     pub fn may_keep(&self, index: usize, request: &Request<'_>, sent: &str) -> bool {
         if self.catch_all == Some(index) {
             return true;
         }
         let Ok(decoded) = decode_unreserved(sent) else { return false };
-        // A login server judges the normal form, while a backend may leave the letters encoded.
+        // An external auth server evaluates the normalized path, while a backend may leave the letters encoded.
         let could_mislead_server = self.uses_external_auth[index] && decoded.len() != sent.len();
         // Parsers of URLs take the first segment of `//a/admin` for a host.
         let could_leave = has_dots(sent) || sent.starts_with("//") || could_mislead_server;

@@ -1,10 +1,10 @@
-//! The normal form of a path. A gateway matches routes against it. The backend gets it too, unless the client's own
-//! spelling is [safe](crate::matching::Matcher::may_keep). So a backend cannot read `/admin/../open` as a path that a
-//! guard of `/admin` has not seen.
+//! URL path normalization. The gateway matches routes against the normalized path and also forwards it to the backend,
+//! unless the client's original is [safe](crate::matching::Matcher::may_keep). A backend therefore cannot interpret
+//! `/admin/../open` as a path that the access rules of `/admin` have not seen.
 
 use std::borrow::Cow;
 
-/// Why a path has no normal form. The client gets 400.
+/// Why a path has no normalized form. The client gets 400.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathError {
     /// It does not begin with a slash.
@@ -71,8 +71,8 @@ pub fn lenient_reading(normal: &str) -> Option<String> {
     Some(resolve(&split_loosely(normal))).filter(|lenient| lenient != normal)
 }
 
-/// One spelling for the characters that clients send both plain and encoded: `%40` becomes `@`, and `ä` becomes
-/// `%C3%A4`. Backends decode a path, so routes must not tell these apart.
+/// Picks one encoding for characters that clients send either literally or percent-encoded: `%40` becomes `@`, and `ä`
+/// becomes `%C3%A4`. Backends decode paths, so routes must treat both forms alike.
 #[must_use]
 pub fn canonical_encoding(normal: &str) -> Cow<'_, str> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,=:@".contains(&byte);

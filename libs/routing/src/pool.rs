@@ -1,7 +1,7 @@
-//! The addresses that move between the nodes, as the ConfigMap [`CONFIG_MAP`] names them.
+//! The pool of virtual IPs (VIPs), which fail over between nodes, as configured in the ConfigMap [`CONFIG_MAP`].
 //!
 //! The administrator writes the keys [`POOL`], [`GATEWAY`], [`CLASSES`], [`API`] and [`SHARE`]. The API servers write
-//! [`SINCE`], and one key for each address that Services have got.
+//! [`SINCE`], and one key for each address that is assigned to Services.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,7 @@ pub const CONFIG_MAP: &str = "minipod-addresses";
 pub const POOL: &str = "pool";
 /// The key with the gateway's address.
 pub const GATEWAY: &str = "gateway";
-/// The key with the gateway's further addresses, for internal IngressClasses.
+/// The key with the gateway's additional addresses, for internal IngressClasses.
 pub const CLASSES: &str = "classes";
 /// The key with the grants to share an address: entries `ADDRESS=NAMESPACE` with commas between them.
 pub const SHARE: &str = "share";
@@ -24,18 +24,18 @@ pub const SHARE: &str = "share";
 pub const API: &str = "api";
 /// The key with the time since which the cluster has a pool, in seconds since 1970.
 pub const SINCE: &str = "pool-since";
-/// The most addresses in a pool. One heartbeat of a node has room for all of them.
+/// Maximum number of addresses in a pool. All of them fit into one node heartbeat.
 pub const MAX_ADDRESSES: usize = 256;
-/// The most addresses in [`CLASSES`]. They must fit into that heartbeat too.
+/// Maximum number of addresses in [`CLASSES`]. They must fit into that heartbeat too.
 const MAX_OF_CLASSES: usize = 16;
 
 /// The contents of the ConfigMap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pool {
-    /// The addresses for LoadBalancers, with the retired ones. They lack those of the gateway and of the API.
+    /// The addresses for LoadBalancers, including retired ones and excluding those of the gateway and the API.
     pub addresses: BTreeSet<Ipv4Addr>,
-    /// The given addresses that [`POOL`] no longer names. Their Services keep them, so that a mistake takes no site
-    /// down. Only an empty [`POOL`] takes all addresses back.
+    /// Assigned addresses that [`POOL`] no longer lists. Their Services keep them, so that a typo causes no outage.
+    /// Only an empty [`POOL`] revokes all addresses.
     pub retired: BTreeSet<Ipv4Addr>,
     /// The gateway's address.
     pub gateway: Option<Ipv4Addr>,
@@ -45,9 +45,10 @@ pub struct Pool {
     pub grants: BTreeMap<Ipv4Addr, BTreeSet<String>>,
     /// The API's address.
     pub api: Option<Ipv4Addr>,
-    /// See [`SINCE`]. A LoadBalancer from before keeps the nodes' ports.
+    /// See [`SINCE`]. A LoadBalancer that predates the pool stays on the nodes' own addresses.
     pub since_s: Option<i64>,
-    /// The keys of those LoadBalancers, if an annotation of the ConfigMap lists them. Then no clock decides.
+    /// The keys of those LoadBalancers, if an annotation of the ConfigMap lists them. The list then replaces the
+    /// timestamp comparison.
     pub older: Option<BTreeSet<String>>,
     /// The address of each Service that has one, by the Service's key.
     pub given: BTreeMap<String, Ipv4Addr>,
@@ -101,7 +102,7 @@ impl Pool {
         Pool { given, ..pool }
     }
 
-    /// A wrong entry takes no other grant back.
+    /// An invalid entry does not revoke the other grants.
     fn read_grants(&mut self, text: &str) -> Result<(), String> {
         let is_name =
             |name: &str| !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
@@ -165,7 +166,7 @@ fn parse_of_classes(text: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
 /// Reads one address that a machine may have.
 ///
 /// # Errors
-/// With the value, and what would be right.
+/// A message with the input and the expected format.
 pub fn parse_address(text: &str) -> Result<Ipv4Addr, String> {
     let shown: String = text.chars().take(50).collect();
     let address: Ipv4Addr =
@@ -179,7 +180,7 @@ pub fn parse_address(text: &str) -> Result<Ipv4Addr, String> {
 /// Reads addresses and ranges, such as `192.0.2.7, 192.0.2.10-192.0.2.20, 192.0.2.64/28`. Lines separate them too.
 ///
 /// # Errors
-/// With the value, and what would be right.
+/// A message with the input and the expected format.
 pub fn parse_addresses(text: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
     let mut all = BTreeSet::new();
     for part in entries(text) {

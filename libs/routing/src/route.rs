@@ -1,6 +1,7 @@
-//! One route of a site. A gateway takes these steps in this order: the address that the client has called, the redirect
-//! to HTTPS, the source ranges, the limits, a preflight request of CORS, basic authentication, external authentication,
-//! the body's size, the action.
+//! One route of a site (virtual host) in the gateway's routing table.
+//!
+//! The gateway evaluates a route in this order: destination address, HTTPS redirect, source ranges, rate and connection
+//! limits, CORS preflight, basic authentication, external authentication, body size, and finally the action.
 
 use std::net::IpAddr;
 
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{conditions::Conditions, table::Range};
 
-/// The requests for some paths, and what happens to them.
+/// Matches requests, and says how to handle them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Route {
@@ -16,42 +17,42 @@ pub struct Route {
     pub source: String,
     /// The paths that the route gets.
     pub path: PathMatch,
-    /// The further tests of a request.
+    /// Additional match conditions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Box<Conditions>>,
     /// Whether a request over plain HTTP gets a redirect (308) to HTTPS.
     pub needs_https: bool,
-    /// The checks before the action.
+    /// The access rules, which are checked before the action.
     pub guards: AccessRules,
-    /// The answers to browsers that call from other sites.
+    /// The CORS settings.
     pub cors: Option<Cors>,
     /// The changes of headers that an Ingress asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<Box<Headers>>,
-    /// The action for a request that has passed the guards.
+    /// The action for a request that has passed the access rules.
     pub action: Action,
 }
 
-/// Changes of headers, with [variables](VARIABLES) in their values. An empty value is not sent. A gateway skips the
-/// headers that belong to one connection, and `Content-Length`.
+/// Changes of headers, with [variables](VARIABLES) in their values. An empty value is not sent. A gateway skips
+/// hop-by-hop headers, and `Content-Length`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Headers {
-    /// The changes of a request that has passed the guards.
+    /// The changes of a request that has passed the access rules.
     pub request: Vec<HeaderEdit>,
-    /// The changes of each answer, also of the gateway's own.
+    /// Changes to every response, including those that the gateway generates.
     pub answer: Vec<HeaderEdit>,
 }
 
-/// A test of a path in its [normal form](crate::path).
+/// A match on a path in its [normalized form](crate::path).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum PathMatch {
     /// This path alone.
     Exact(String),
-    /// This path and those below it. `/a` and `/a/` both fit `/a`, `/a/` and `/a/b`, but not `/ab`.
+    /// This path and those below it. `/a` and `/a/` both match `/a`, `/a/` and `/a/b`, but not `/ab`.
     Prefix(String),
-    /// The paths whose start fits this regular expression, in upper or lower case.
+    /// Paths whose start matches this regular expression, ignoring case.
     Pattern(String),
 }
 
@@ -61,39 +62,39 @@ impl Default for PathMatch {
     }
 }
 
-/// The way in which a request gets its answer.
+/// How a request is handled.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Action {
-    /// A backend answers.
+    /// The request is proxied to a backend.
     Forward(Box<Forward>),
-    /// The gateway answers with a redirect.
+    /// The gateway responds with a redirect.
     Redirect {
         /// 301, 302, 303, 307 or 308.
         status: u16,
         /// A URL or a path, with [variables](VARIABLES).
         location: String,
     },
-    /// The gateway answers with a redirect to the request's URL, with some parts replaced.
+    /// The gateway responds with a redirect to the request's URL, with some parts replaced.
     Relocate(Box<Relocation>),
-    /// Chance chooses one of these, by their weights.
+    /// One of these actions is chosen at random, by weight.
     Split(Vec<WeightedAction>),
     /// The action, with changes of the headers.
     Edit(Box<ActionWithHeaderEdits>),
-    /// The gateway answers with an error, because the route lacks a valid backend or filter.
+    /// The gateway responds with an error, because the route lacks a valid backend or filter.
     Fail {
         /// The status.
         status: u16,
         /// The text for `minictl why`. No client gets it.
         cause: String,
     },
-    /// The gateway answers with 503, because the route is not safe to serve. `minictl why` has the reason.
+    /// The gateway responds with 503, because the route is not safe to serve. `minictl why` has the reason.
     #[default]
     Refuse,
 }
 
 impl Action {
-    /// All the ways to a backend that the action may take.
+    /// All backend forwardings that the action can result in.
     #[must_use]
     pub fn forwards(&self) -> Vec<&Forward> {
         match self {
@@ -121,7 +122,7 @@ pub struct WeightedAction {
 pub struct ActionWithHeaderEdits {
     /// The changes of the request, in their order.
     pub request: Vec<HeaderEdit>,
-    /// The changes of the answer.
+    /// The changes of the response.
     pub answer: Vec<HeaderEdit>,
     /// The action.
     pub action: Action,
@@ -171,7 +172,7 @@ pub enum NewPath {
 }
 
 impl NewPath {
-    /// The new path for a path in its normal form.
+    /// The new path for a path in its normalized form.
     #[must_use]
     pub fn apply(&self, path: &str) -> String {
         let new = match self {
@@ -185,7 +186,7 @@ impl NewPath {
     }
 }
 
-/// The variables in a redirect's location, in [`Headers`] and in an [`ExternalAuth`]. They have their meaning of
+/// The variables in a redirect's location, in [`Headers`] and in an [`ExternalAuth`]. They mean the same as in
 /// ingress-nginx. No name begins with another one.
 pub const VARIABLES: [&str; 21] = [
     "$args",
@@ -229,20 +230,20 @@ pub struct Forward {
     /// The new path of a route without a pattern.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new_path: Option<NewPath>,
-    /// The time for the head of the answer, from the head of the request and with all attempts. `None`: no limit.
+    /// Timeout from the request headers to the response headers, including all retries. `None`: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answer_timeout_ms: Option<u64>,
     /// The header `Host` for the backend, instead of the client's.
     pub host: Option<String>,
     /// A larger body gets 413. `None`: no limit.
     pub max_body_bytes: Option<u64>,
-    /// The time in which one endpoint must accept a connection. `None`: the gateway's default.
+    /// Connect timeout for one endpoint. `None`: the gateway's default.
     pub connect_timeout_ms: Option<u64>,
-    /// The time for which the backend may send nothing. `None`: the gateway's default.
+    /// Idle timeout for reading from the backend. `None`: the gateway's default.
     pub read_timeout_ms: Option<u64>,
-    /// The time for which the backend may take nothing of the request. `None`: the gateway's default.
+    /// Idle timeout for writing to the backend. `None`: the gateway's default.
     pub send_timeout_ms: Option<u64>,
-    /// The cookie that keeps a client at its endpoint.
+    /// The session affinity cookie.
     pub sticky: Option<StickyCookie>,
     /// Requests that agree in these parts go to the same endpoint, unless their cookie names one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -332,16 +333,16 @@ pub struct AccessRules {
     /// The limit for the open requests of one client at one gateway. The routes of an Ingress share it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections: Option<ConnectionLimit>,
-    /// Asks for a name and a password.
+    /// Requires a user name and password.
     pub basic: Option<BasicAuth>,
-    /// Asks another backend.
+    /// Delegates the decision to an external auth server.
     pub external: Option<ExternalAuth>,
     /// Whether a request passes with one of `allowed`, `basic` and `external`. `denied` and the limits always hold.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_any_enough: bool,
 }
 
-/// A limit of requests. A request above it gets 429.
+/// A rate limit. Requests above it get 429.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct RateLimit {
@@ -353,7 +354,7 @@ pub struct RateLimit {
     pub exempt: Vec<Range>,
 }
 
-/// A limit of open requests. A request above it gets 429. A WebSocket counts until it ends.
+/// A limit on concurrent requests. Requests above it get 429. A WebSocket counts until it closes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct ConnectionLimit {
@@ -373,11 +374,11 @@ pub struct BasicAuth {
     pub users: std::collections::BTreeMap<String, String>,
 }
 
-/// The starts of the password hashes that a gateway can check: bcrypt, Apache's MD5, and SHA-1.
+/// The prefixes of the password hashes that a gateway can check: bcrypt, Apache's MD5, and SHA-1.
 pub const HASHES: [&str; 5] = ["$2y$", "$2a$", "$2b$", "$apr1$", "{SHA}"];
 
-/// A backend that gets the head of each request first. 2xx lets the request pass. 401 and 403 go to the client. Every
-/// other outcome gives 500.
+/// An external auth server, which gets the headers of each request first. 2xx lets the request pass. 401 and 403 go to
+/// the client. Every other outcome gives 500.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct ExternalAuth {
@@ -385,12 +386,12 @@ pub struct ExternalAuth {
     pub backend: String,
     /// The protocol that its endpoints speak.
     pub protocol: Protocol,
-    /// The header `Host` of the question, with [variables](VARIABLES).
+    /// The header `Host` of the auth request, with [variables](VARIABLES).
     pub host: String,
-    /// The path and the query of the question, with [variables](VARIABLES).
+    /// The path and the query of the auth request, with [variables](VARIABLES).
     pub path: String,
-    /// The headers of its answer that the route's backend gets. The client's headers of these names are removed.
-    /// An entry `NAME=SOURCE` gives the header `SOURCE` another name.
+    /// The headers of its response that the route's backend gets. The client's headers of these names are removed. An
+    /// entry `NAME=SOURCE` gives the header `SOURCE` another name.
     pub response_headers: Vec<String>,
     /// If set, 401 becomes a redirect to this URL, with [variables](VARIABLES). A URL without the parameter `rd` gets
     /// the request's URL in it.
@@ -398,15 +399,15 @@ pub struct ExternalAuth {
     /// The parameter of `sign_in` that takes the place of `rd`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sign_in_parameter: Option<String>,
-    /// The method of the question. `None`: GET.
+    /// The method of the auth request. `None`: GET.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
-    /// The last changes of the question's headers, by the rules of [`Headers`].
+    /// Final changes to the auth request's headers, following the rules of [`Headers`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub request_headers: Vec<HeaderEdit>,
 }
 
-/// The headers for requests from the pages of other sites.
+/// The CORS response headers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Cors {
@@ -418,11 +419,11 @@ pub struct Cors {
     pub headers: String,
     /// The value of `Access-Control-Expose-Headers`; may be empty.
     pub exposed_headers: String,
-    /// Whether answers have `Access-Control-Allow-Credentials: true`.
+    /// Whether responses have `Access-Control-Allow-Credentials: true`.
     pub allows_credentials: bool,
     /// The value of `Access-Control-Max-Age`.
     pub max_age_s: u64,
-    /// Whether `*` has its meaning of the Gateway API. It then stands for several labels too, and the gateway answers
+    /// Whether `*` has its meaning of the Gateway API. It then stands for several labels too, and the gateway responds
     /// with the request's own origin, method and headers, so that browsers accept it with credentials.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub echoes_wildcards: bool,

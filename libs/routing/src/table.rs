@@ -1,5 +1,6 @@
-//! The rows of a gateway's table. Each row is one line of its file: the key, a space, and JSON. A row refers to other
-//! rows only by their keys, so a new endpoint or certificate changes one line.
+//! The rows of the routing table of the gateway (minipod's ingress proxy). Each row is one line of its file: the key, a
+//! space, and JSON. A row refers to other rows only by their keys, so a new endpoint or certificate changes one line. A
+//! *site* is a virtual host.
 
 use std::{
     fmt,
@@ -24,7 +25,7 @@ pub enum Row {
     Backend(Backend),
     /// A certificate with its key.
     Certificate(Certificate),
-    /// The answer to a certificate authority that checks a host name.
+    /// The response to an ACME challenge.
     Challenge(Challenge),
     /// A port of a Gateway.
     Port(Port),
@@ -88,7 +89,7 @@ pub fn rows_of(file: &str) -> impl Iterator<Item = (&str, &str)> {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Settings {
-    /// The senders whose headers `X-Forwarded-*` the gateway believes.
+    /// The proxies whose `X-Forwarded-*` headers the gateway trusts.
     pub trusted_proxies: Vec<Range>,
     /// The name of the certificate for a client that names no host, or a host without a certificate.
     pub default_certificate: Option<String>,
@@ -101,15 +102,15 @@ pub struct Settings {
     /// The ports for HTTP and HTTPS in the gateway's own network, which serve the same sites as the nodes' ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_ports: Option<[u16; 2]>,
-    /// The format of the file with all requests. `None`: the gateway writes no such file.
+    /// The format of the access log file. `None`: no such file is written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_log: Option<LogFormat>,
 }
 
-/// The [`Settings::service_ports`] of a cluster. They lie below the inner ports of Gateways.
+/// The [`Settings::service_ports`] of a cluster. They are below the inner ports of Gateways.
 pub const SERVICE_PORTS: [u16; 2] = [8_080, 8_443];
 
-/// The format of a line in the file with all requests.
+/// The format of an access log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum LogFormat {
@@ -120,7 +121,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// The routes of a host name. At the nodes' ports, a request that fits none of them gets 404, and never a route of
+/// The routes of a host name. At the nodes' ports, a request that matches none of them gets 404, and never a route of
 /// another site. [`Listener::sites`](crate::gateway_api::Listener::sites) has the rules for the sites of a listener.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
@@ -129,7 +130,7 @@ pub struct Site {
     pub host: String,
     /// The name of a [`Certificate`].
     pub certificate: Option<String>,
-    /// The first route that fits a path gets the request.
+    /// The first route that matches a path gets the request.
     pub routes: Vec<Route>,
     /// The name of the listener that has the site. `None`: the site is at the nodes' ports.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -137,11 +138,11 @@ pub struct Site {
     /// `NAMESPACE/NAME` of the Gateway whose ports 80 and 443 get the requests, instead of `routes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway: Option<String>,
-    /// The value of `Strict-Transport-Security` for the answers over TLS that have none.
+    /// The value of `Strict-Transport-Security` for the responses over TLS that have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hsts: Option<String>,
-    /// The route for whole TLS connections, whose backend ends TLS. `routes` then get only plain HTTP. A route with
-    /// authentication lets no connection pass.
+    /// The route for whole TLS connections, whose backend terminates TLS. `routes` then get only plain HTTP. A route
+    /// with authentication lets no connection pass.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passthrough: Option<Box<Route>>,
 }
@@ -157,13 +158,13 @@ pub struct Backend {
     /// Set while the Service has no endpoints because its workload may sleep.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wake: Option<Wake>,
-    /// Set if some requests are no use of its workload.
+    /// Set if some requests do not count as activity of a workload that can sleep.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ignored: Option<Box<IgnoredTraffic>>,
 }
 
-/// The ports from which a gateway sends the requests that are no use. The pod's node recognizes them by that. They lie
-/// above the ports that the kernel chooses in a new network namespace.
+/// The source ports from which the gateway sends requests that do not count as activity, so that the pod's node can
+/// recognize them. They are above the ephemeral port range of a new network namespace.
 pub const IGNORED_SOURCE_PORTS: RangeInclusive<u16> = 61_000..=65_535;
 
 /// The requests that neither wake the workload of a backend, nor keep it awake.
@@ -176,11 +177,11 @@ pub struct IgnoredTraffic {
     pub paths: Vec<String>,
     /// The clients.
     pub clients: Vec<Range>,
-    /// Whether the workload sleeps and can wake. The gateway then answers in its place.
+    /// Whether the workload sleeps and can wake. The gateway then responds on its behalf.
     pub is_asleep: bool,
 }
 
-/// The way to wake the workload of a backend.
+/// How to wake a backend's sleeping workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Wake {
@@ -208,7 +209,7 @@ impl fmt::Debug for Certificate {
     }
 }
 
-/// The answer to a certificate authority that checks a host name by ACME (RFC 8555). It comes before all guards.
+/// The response to an ACME challenge (RFC 8555) for a host name. It is served before any access rule is checked.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Challenge {
@@ -216,7 +217,7 @@ pub struct Challenge {
     pub host: String,
     /// For HTTP-01: the last part of the path `/.well-known/acme-challenge/TOKEN`.
     pub token: String,
-    /// For HTTP-01: the body of the answer.
+    /// For HTTP-01: the body of the response.
     pub answer: String,
     /// For TLS-ALPN-01 (RFC 8737): the certificate for a client that offers the protocol `acme-tls/1`.
     pub certificate: Option<Certificate>,

@@ -1,4 +1,4 @@
-//! Asks the kernel for the socket at the other end of a TCP connection within this machine (sock_diag(7)).
+//! Finds the user and cgroup that own the client end of a local TCP connection, using sock_diag(7).
 #![forbid(unsafe_code)]
 
 use std::{
@@ -18,7 +18,7 @@ use netlink_sys::{Socket, SocketAddr as NetlinkAddr, protocols::NETLINK_SOCK_DIA
 const CGROUP_ID: u16 = 21;
 /// `INET_DIAG_NOCOOKIE` in both halves of the cookie. It matches any socket with the given addresses.
 const ANY_COOKIE: [u8; 8] = [0xff; 8];
-/// Size of the receive buffer. An answer has roughly 100 bytes.
+/// Size of the receive buffer. A response has roughly 100 bytes.
 const RESPONSE_BYTES: usize = 4 << 10;
 
 /// The kernel's description of a client's socket.
@@ -35,7 +35,8 @@ pub struct ClientSocket {
 }
 
 impl ClientSocket {
-    /// Whether a process still has the connection. Only then `uid` counts: the kernel names user 0 for a closed socket.
+    /// Whether a process still has the connection open. Only then is `uid` valid: the kernel reports user 0 for a
+    /// closed socket.
     #[must_use]
     pub fn is_open(&self) -> bool {
         // If the client is gone, the kernel may describe a socket that listens on the client's address instead.
@@ -46,13 +47,13 @@ impl ClientSocket {
 /// Finds the client's socket by the two addresses of a connection. `None` if there is none in this network namespace.
 ///
 /// # Errors
-/// An error of netlink, or an answer that is not understood.
+/// An error of netlink, or a response that is not understood.
 pub fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Result<Option<ClientSocket>> {
     let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;
     socket.connect(&NetlinkAddr::new(0, 0))?;
 
-    // The kernel answers before `send` returns. If it does not, an error is better than waiting.
+    // The kernel responds before `send` returns. If it does not, an error is better than waiting.
     socket.set_non_blocking(true)?;
     socket.send(&encode_request(client, server), 0)?;
 

@@ -1,4 +1,4 @@
-//! Recognizes the *anchor* of a compose project: the empty claim that binds its services with host paths to one node.
+//! Recognizes the *anchor* of a compose project: the empty PVC that binds its services with host paths to one node.
 //! Moving it would start those services on empty directories.
 
 use minipod_proto::Resource;
@@ -20,7 +20,7 @@ pub struct HostPathAnchor<'a> {
 }
 
 impl<'a> HostPathAnchor<'a> {
-    /// Finds the anchor among claims that move together. A claim that one of `pods` mounts is an ordinary volume.
+    /// Finds the anchor among PVCs that move together. A PVC that one of `pods` mounts is an ordinary volume.
     #[must_use]
     pub fn among(claims: impl IntoIterator<Item = &'a PersistentVolumeClaim>, pods: &[Pod]) -> Option<Self> {
         let claim =
@@ -44,7 +44,7 @@ impl<'a> HostPathAnchor<'a> {
         node == self.node || self.copied_to() == Some(node)
     }
 
-    /// Why the claims stay, and how to let them move.
+    /// Why the PVCs stay, and how to let them move.
     #[must_use]
     pub fn explanation(&self) -> String {
         let namespace = self.claim.namespace();
@@ -57,7 +57,7 @@ impl<'a> HostPathAnchor<'a> {
     }
 }
 
-/// In the pods of a compose project, a volume has the name of its claim.
+/// In the pods of a compose project, a volume has the name of its PVC.
 fn mounts_anchor_name(pod: &Pod) -> bool {
     let containers = pod.spec().containers.iter().chain(&pod.spec().init_containers);
     let mut mounts = containers.flat_map(|container| &container.volume_mounts);

@@ -1,4 +1,5 @@
-//! Says which StorageClass makes directories.
+//! Identifies the StorageClasses that use the built-in provisioner, which backs each PersistentVolumeClaim (PVC) with a
+//! directory on a node.
 
 use minipod_api_types::{StorageClass, TypedObject, inactive};
 use minipod_proto::{claim_data::Policy, claims};

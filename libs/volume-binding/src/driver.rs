@@ -14,7 +14,7 @@ pub(crate) fn limits(node: &CSINodeSpec) -> impl Iterator<Item = (&str, usize)> 
     node.drivers.iter().filter_map(|driver| Some((driver.name.as_str(), driver.allocatable().count?.try_into().ok()?)))
 }
 
-/// The offer of a CSIStorageCapacity.
+/// The capacity that a CSIStorageCapacity advertises.
 #[derive(Debug)]
 pub(crate) struct Capacity {
     class: String,

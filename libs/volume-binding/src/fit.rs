@@ -1,4 +1,5 @@
-//! Checks the volumes of a pod against one node. Some reasons use Kubernetes' phrases, which programs look for.
+//! Checks the volumes of a pod against one node. Some reasons use Kubernetes' phrases, which third-party tools look
+//! for.
 
 use std::{
     cmp::Reverse,
@@ -34,16 +35,16 @@ impl Host {
     }
 }
 
-/// How a claim that waits for its first pod gets a volume on a node.
+/// How a PVC that waits for its first pod gets a volume on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeChoice {
-    /// The claim, as `namespace/name`.
+    /// The PVC, as `namespace/name`.
     pub claim: String,
     /// A free volume. `None` if the provisioner makes one.
     pub volume: Option<String>,
 }
 
-/// Whether a pod needs [`Inventory::fit`] even if all its claims are directories.
+/// Whether a pod needs [`Inventory::fit`] even if all its PVCs are directories.
 #[must_use]
 pub fn has_own_storage(pod: &Pod) -> bool {
     pod.spec().volumes.iter().any(|volume| volume.nfs.is_some() || volume.csi.is_some() || volume.ephemeral.is_some())
@@ -65,17 +66,17 @@ fn affinity_text(volume: &Volume) -> String {
 }
 
 impl Inventory {
-    /// Checks whether a node can have these claims of a pod, of which none is a directory. `present` has the claims of
-    /// the node's other pods.
+    /// Checks whether a node can provide these PVCs of a pod. None of them may be a built-in directory volume.
+    /// `present` lists the PVCs of the node's other pods.
     ///
     /// # Errors
-    /// The reason against the node.
+    /// Why the node does not fit.
     pub fn fit(&self, claims: &[&Claim], host: &Host, present: &[&Claim]) -> Result<Vec<VolumeChoice>, String> {
         if !host.mounts_volumes {
             return Err("its agent is too old for the pod's volumes, and needs an upgrade".to_owned());
         }
 
-        // A small claim must not take the only volume that is large enough for another one.
+        // A small PVC must not take the only volume that is large enough for another one.
         let mut ordered = claims.to_vec();
         ordered.sort_by_cached_key(|claim| Reverse(size(claim)));
         let mut choices = Vec::new();
@@ -104,7 +105,7 @@ impl Inventory {
         Ok(choices)
     }
 
-    /// The free volumes that fit a claim.
+    /// The free volumes that fit a PVC.
     pub(crate) fn offers<'a>(&'a self, claim: &Claim) -> impl Iterator<Item = &'a Volume> {
         self.free.iter().filter_map(|name| self.volumes.get(name)).filter(|volume| volume.is_offered_to(claim))
     }
@@ -147,7 +148,7 @@ impl Inventory {
         Ok(None)
     }
 
-    /// A volume that is not made yet counts with the claim's uid as its handle.
+    /// A volume that is not made yet counts with the PVC's uid as its handle.
     fn csi_volume(&self, claim: &Claim, volume: Option<&Volume>) -> Option<CsiVolume> {
         if let Some(volume) = volume {
             return volume.csi();

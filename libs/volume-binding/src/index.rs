@@ -1,4 +1,4 @@
-//! Finds the volumes, claims, attachments and pods that belong together, without a look at all the others.
+//! An index of the relations between PersistentVolumes, PVCs, VolumeAttachments and pods, which avoids full scans.
 
 use std::collections::BTreeSet;
 
@@ -11,29 +11,30 @@ use minipod_proto::{
 
 use crate::volume::Volume;
 
-/// Annotation of an attachment: the driver's handle of the volume. The PersistentVolume may go before the attachment.
+/// Annotation of an attachment: the driver's handle of the volume. The PersistentVolume may be deleted before the
+/// attachment.
 pub const HANDLE: &str = "minipod.dev/volume-handle";
 
-/// A question to the [`StorageIndex`]. Each variant says which name the question needs.
+/// A query to the [`StorageIndex`]. Each variant says which name the query needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StorageQuery {
     /// The volumes whose `claimRef` has this `namespace/name`.
     VolumesOfClaim,
     /// The volumes with this `volumeHandle`, of any driver.
     VolumesOfHandle,
-    /// The volumes of this class that have no `claimRef` and are not dormant, ordered by [`Volume::rank`].
+    /// The volumes of this class that have no `claimRef` and are not inactive, ordered by [`Volume::rank`].
     FreeVolumes,
     /// The volumes of this class whose phase is not `Bound`.
     UnboundVolumes,
-    /// The claims that name this volume, or whose directory it stands for.
+    /// The PVCs that name this volume, or whose directory it stands for.
     ClaimsOfVolume,
-    /// The *waiting* claims of this class: they name no volume, and have no directory on a node.
+    /// The *waiting* PVCs of this class: they name no volume, and have no directory on a node.
     WaitingClaims,
-    /// The waiting claims that have selected this node.
+    /// The waiting PVCs that have selected this node.
     WaitingOnNode,
-    /// The bound pods with the claim of this `namespace/name`.
+    /// The bound pods with the PVC of this `namespace/name`.
     PodsOfClaim,
-    /// The pods on this node that have claims.
+    /// The pods on this node that have PVCs.
     PodsOnNode,
     /// The attachments with this handle in their annotation [`HANDLE`].
     AttachmentsOfHandle,
@@ -81,7 +82,7 @@ impl StorageIndex {
         self.members(group, name).map(|member| &*member.key)
     }
 
-    /// The [free volumes](StorageQuery::FreeVolumes) of the claim's class that are large enough.
+    /// The [free volumes](StorageQuery::FreeVolumes) of the PVC's class that are large enough.
     pub fn free_volumes_for<'a>(&'a self, claim: &'a Claim) -> impl Iterator<Item = &'a str> {
         let wanted: Option<Quantity> = claims::size(claim).and_then(|size| size.parse().ok());
         let free = self.members(StorageQuery::FreeVolumes, claim.class());

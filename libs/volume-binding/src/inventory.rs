@@ -1,4 +1,5 @@
-//! The storage of a cluster.
+//! The storage objects that volume binding depends on: PersistentVolumes, StorageClasses, CSIDrivers, CSINodes and
+//! CSIStorageCapacities.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use minipod_proto::{
 
 use crate::{driver::Capacity, volume::Volume};
 
-/// Objects of [`Inventory::KINDS`], by name. It may lack the volumes that do not concern the claims in question.
+/// Objects of [`Inventory::KINDS`], by name. It may lack the volumes that do not concern the PVCs in question.
 #[derive(Debug, Default)]
 pub struct Inventory {
     pub(crate) volumes: BTreeMap<String, Volume>,
@@ -40,7 +41,7 @@ impl Inventory {
         }
     }
 
-    /// As [`Inventory::set`], for a volume that is parsed already.
+    /// Like [`Inventory::set`], for a volume that is parsed already.
     pub fn set_volume(&mut self, name: &str, volume: Option<Volume>) {
         if volume.as_ref().is_some_and(|volume| volume.spec.claim_ref.is_none()) {
             self.free.insert(name.to_owned());
@@ -55,7 +56,7 @@ impl Inventory {
         self.volumes.values()
     }
 
-    /// Gives a free volume to a claim, and returns the volume's new state.
+    /// Gives a free volume to a PVC, and returns the volume's new state.
     pub fn reserve(&mut self, name: &str, claim: &Claim) -> Option<Volume> {
         self.free.remove(name);
         let volume = self.volumes.get_mut(name)?;
@@ -63,7 +64,7 @@ impl Inventory {
         Some(volume.clone())
     }
 
-    /// Whether the claim gets a volume only when a node is selected for it.
+    /// Whether the PVC gets a volume only when a node is selected for it.
     #[must_use]
     pub fn needs_node(&self, claim: &Claim) -> bool {
         claim.volume_name().is_empty()

@@ -1,17 +1,18 @@
-//! Decides on which nodes a pod can have its PersistentVolumes. The scheduler asks this for every node, and the API
-//! server asks again for the node that the scheduler proposes. The directories of the built-in class are no part of it.
+//! Decides on which nodes a pod's PersistentVolumes are usable. The scheduler evaluates this for every node, and the
+//! API server checks again for the node that the scheduler proposes. The node-local directories of the built-in
+//! StorageClass are handled elsewhere.
 //!
-//! | module | what it has |
+//! | module | contents |
 //! |---|---|
-//! | [`volume`] | which claim a PersistentVolume fits |
-//! | [`class`] | which StorageClass makes directories |
-//! | [`removal`] | which pods keep a deleted claim |
-//! | [`anchor`] | which claim binds a compose project to the node of its host paths |
-//! | `driver` | the limits and the free space of a CSI driver |
-//! | `inventory` | all such objects of a cluster |
-//! | `index` | the keys of the objects that belong together |
-//! | `wait` | the reasons that hold on every node |
-//! | `fit` | the reasons against one node, and the choice of free volumes |
+//! | [`volume`] | matching PersistentVolumes with PersistentVolumeClaims (PVCs) |
+//! | [`class`] | which StorageClasses use the built-in provisioner |
+//! | [`removal`] | which pods block the deletion of a PVC |
+//! | [`anchor`] | the PVC that pins a Compose project to the node with its host paths |
+//! | `driver` | volume limits and capacity of CSI drivers |
+//! | `inventory` | all of a cluster's storage objects |
+//! | `index` | lookup of related objects |
+//! | `wait` | why a pod must wait, regardless of the node |
+//! | `fit` | the check of one node, and the choice of free volumes |
 
 pub mod anchor;
 pub mod class;
@@ -30,9 +31,9 @@ pub use index::{HANDLE, StorageIndex, StorageQuery};
 pub use inventory::Inventory;
 pub use wait::VolumeWaitReason;
 
-/// Annotation of a claim: the uid of the pod for which its node was selected. Schedulers keep that pod's room on the
-/// node until the volume exists.
+/// Annotation of a PVC: the uid of the pod for which its node was selected. Schedulers reserve that pod's capacity on
+/// the node until the volume exists.
 pub const SELECTED_FOR: &str = "minipod.dev/selected-for";
-/// Annotation of a cordoned Node: its claims do not follow their pods, whatever their class says. The API server
-/// removes it when the cordon ends.
+/// Annotation of a cordoned Node: its PVCs do not follow their pods, whatever their class says. The API server removes
+/// it when the node is uncordoned.
 pub const LEAVE_CLAIMS: &str = "minipod.dev/leave-claims";

@@ -1,15 +1,15 @@
-//! Decides which pods keep a claim that a user has deleted.
+//! Decides which pods block the removal of a deleted PersistentVolumeClaim (PVC).
 
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
 use minipod_proto::{Resource, claims};
 
-/// Annotation of a deleted claim: a client has removed the finalizer [`claims::PROTECTION`]. The lack of the finalizer
-/// does not show that, because the claims of earlier releases never had it.
+/// Annotation of a deleted PVC: a client has removed the finalizer [`claims::PROTECTION`]. The lack of the finalizer
+/// does not show that, because the PVCs of earlier releases never had it.
 pub const UNPROTECTED: &str = "minipod.dev/unprotected";
 
-/// Whether the pod keeps the deleted claim. A pod without a node does not: the transaction that binds a pod fails once
-/// its claim is marked. A finished pod does until a client removes the protection, as programs do that keep finished
-/// pods for their logs.
+/// Whether the pod blocks the removal of the deleted PVC. An unscheduled pod does not, because its binding fails once
+/// the PVC is marked for deletion. A finished pod does until a client removes the protection finalizer, as tools do
+/// that retain finished pods for their logs.
 #[must_use]
 pub fn keeps_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let meta = claim.meta();
@@ -20,7 +20,7 @@ pub fn keeps_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     }
 
     if claims::is_ephemeral(pod, claim.name()) {
-        // After a deletion in the foreground, the pod stays until its claim is gone.
+        // After a deletion in the foreground, the pod stays until its PVC is gone.
         let has_ended = pod.meta().deletion_grace_period_seconds == Some(0);
         return !has_ended && claims::check_owner(pod, claim).is_ok();
     }

@@ -1,4 +1,4 @@
-//! Decides which claim a PersistentVolume fits.
+//! Matches PersistentVolumes with PersistentVolumeClaims (PVCs).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use minipod_proto::{
     v1::{Document, ObjectMeta, ObjectReference, PersistentVolumeClaim},
 };
 
-/// The finalizer that keeps a volume while it is bound to a claim.
+/// The finalizer that keeps a volume while it is bound to a PVC.
 pub const PROTECTION: &str = "kubernetes.io/pv-protection";
 /// Annotation of a volume: the provisioner that has made it, and that deletes it.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
@@ -25,7 +25,7 @@ pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 pub struct Volume {
     /// The document has the metadata apart from its content.
     pub meta: ObjectMeta,
-    /// The storage, and the claim that has it.
+    /// The storage, and the PVC that has it.
     pub spec: PersistentVolumeSpec,
     /// The phase.
     pub status: PersistentVolumeStatus,
@@ -41,7 +41,7 @@ pub struct CsiVolume {
 }
 
 impl Volume {
-    /// Reads a document. `None` if its content is no PersistentVolume.
+    /// Reads a document. `None` if its content is not a PersistentVolume.
     #[must_use]
     pub fn read(document: &Document) -> Option<Volume> {
         let meta = document.meta();
@@ -77,7 +77,7 @@ impl Volume {
         required.is_none_or(|selector| scheduling::node_selector_matches(selector, labels, name))
     }
 
-    /// Why the volume lacks the size or the modes that a claim asks for; `None` if it has them.
+    /// Why the volume lacks the size or the modes that a PVC asks for; `None` if it has them.
     #[must_use]
     pub fn mismatch(&self, claim: &PersistentVolumeClaim) -> Option<&'static str> {
         let Some(wanted) = &claim.spec else { return Some("cannot serve a claim without a spec") };
@@ -97,10 +97,10 @@ impl Volume {
         }
     }
 
-    /// Why a claim that names this volume does not get it; `None` if it does.
+    /// Why a PVC that names this volume does not get it; `None` if it does.
     #[must_use]
     pub fn refusal(&self, claim: &PersistentVolumeClaim) -> Option<&'static str> {
-        // A claim that names its volume and no class takes a volume without a class too.
+        // A PVC that names its volume and no class takes a volume without a class too.
         let stated_class = claim.spec.as_ref().map_or("", |spec| spec.storage_class_name.as_str());
         if self.is_inactive() {
             Some("is from an earlier release, and has no effect until you write it again")
@@ -115,7 +115,7 @@ impl Volume {
         }
     }
 
-    /// Whether the volume is free, and fits a claim that names no volume.
+    /// Whether the volume is free, and fits a PVC that names no volume.
     #[must_use]
     pub fn is_offered_to(&self, claim: &PersistentVolumeClaim) -> bool {
         let selector = claim.spec.as_ref().and_then(|spec| spec.selector.as_ref());
@@ -126,13 +126,13 @@ impl Volume {
             && selector.is_none_or(|it| LabelSelector::from_message(it).is_ok_and(|it| it.matches(&self.meta.labels)))
     }
 
-    /// Of the volumes that fit, a claim gets the one with the lowest rank.
+    /// Of the volumes that fit, a PVC gets the one with the lowest rank.
     #[must_use]
     pub fn rank(&self) -> (usize, Option<Quantity>) {
         (self.spec.access_modes.len(), self.size())
     }
 
-    /// Whether a claim takes the volume because of its `claimRef`. The classes need not agree then.
+    /// Whether a PVC takes the volume because of its `claimRef`. The classes need not agree then.
     #[must_use]
     pub fn is_promised_to(&self, claim: &PersistentVolumeClaim) -> bool {
         self.is_reserved_for(claim)
@@ -140,7 +140,7 @@ impl Volume {
             && (self.is_bound_to(claim) || self.mismatch(claim).is_none())
     }
 
-    /// Writes the claim with its uid into `claimRef`.
+    /// Writes the PVC with its uid into `claimRef`.
     pub fn reserve(&mut self, claim: &PersistentVolumeClaim) {
         if self.spec.claim_ref.replace(reference_to(claim)).is_none() {
             self.meta.annotations.insert(BOUND_BY_CONTROLLER.to_owned(), "yes".to_owned());
@@ -159,7 +159,7 @@ impl Volume {
         !inactive::is_enforced(&self.meta)
     }
 
-    /// Whether the volume stands for the directory that minipod has made for its claim.
+    /// Whether the volume stands for the directory that minipod has made for its PVC.
     #[must_use]
     pub fn is_built_in(&self) -> bool {
         let is_named_after = |claim: &ObjectReference| self.meta.name.strip_prefix("pvc-") == Some(claim.uid.as_str());
@@ -173,7 +173,7 @@ impl Volume {
         self.spec.claim_ref.as_ref().map(|named| format!("{}/{}", named.namespace, named.name))
     }
 
-    /// Whether `claimRef` names this claim, with its uid or without any.
+    /// Whether `claimRef` names this PVC, with its uid or without any.
     #[must_use]
     pub fn is_reserved_for(&self, claim: &PersistentVolumeClaim) -> bool {
         self.spec.claim_ref.as_ref().is_some_and(|named| {
@@ -183,14 +183,14 @@ impl Volume {
         })
     }
 
-    /// Whether `claimRef` has the uid of this claim.
+    /// Whether `claimRef` has the uid of this PVC.
     #[must_use]
     pub fn is_bound_to(&self, claim: &PersistentVolumeClaim) -> bool {
         self.spec.claim_ref.as_ref().is_some_and(|named| named.uid == claim.uid())
     }
 }
 
-/// The `claimRef` for a claim.
+/// The `claimRef` for a PVC.
 #[must_use]
 pub fn reference_to(claim: &PersistentVolumeClaim) -> ObjectReference {
     ObjectReference {

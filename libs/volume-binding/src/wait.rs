@@ -1,20 +1,20 @@
-//! Says why a pod must wait for its claims, whatever its node.
+//! Explains why a pod must wait for its PersistentVolumeClaims (PVCs), regardless of the node.
 
 use minipod_api_types::PersistentVolumePhase;
 use minipod_proto::{Resource, claims, unsupported, v1::PersistentVolumeClaim as Claim};
 
 use crate::Inventory;
 
-/// Why a claim has no usable volume. Each variant has the message for users.
+/// Why a PVC has no usable volume. Each variant has the message for users.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumeWaitReason {
-    /// The claim has found its volume, and the API server is about to bind the two.
+    /// The PVC has found its volume, and the API server is about to bind the two.
     Binding(String),
     /// A provisioner has to make the volume.
     Provisioner(String),
     /// No volume fits, and nobody makes one.
     NoVolume(String),
-    /// The claim has had a volume, and that is gone.
+    /// The PVC has had a volume, and that is gone.
     Lost(String),
 }
 
@@ -37,8 +37,8 @@ impl VolumeWaitReason {
 }
 
 impl Inventory {
-    /// Why no node can be chosen for a pod with these claims, of which none is a directory. While a claim lacks its
-    /// node, those that have one do not count: the pod must be placed to give it one.
+    /// Why no node can be chosen for a pod with these PVCs, none of which is a built-in directory volume. While a PVC
+    /// lacks its node, those that have one do not count: the pod must be placed to give it one.
     #[must_use]
     pub fn wait_of_pod(&self, claims: &[&Claim]) -> Option<VolumeWaitReason> {
         let has_open_claim = claims.iter().any(|claim| self.needs_node(claim));
@@ -47,7 +47,7 @@ impl Inventory {
         counted.filter_map(|claim| self.wait_of(claim)).min_by_key(VolumeWaitReason::is_in_progress)
     }
 
-    /// `None` if the claim has its volume, or only waits for its first pod.
+    /// `None` if the PVC has its volume, or only waits for its first pod.
     #[must_use]
     pub fn wait_of(&self, claim: &Claim) -> Option<VolumeWaitReason> {
         if !claim.volume_name().is_empty() {
@@ -107,7 +107,7 @@ impl Inventory {
         }
 
         let Some(volume) = self.volumes.get(claim.volume_name()) else {
-            // A scheduler may see a claim before its new volume.
+            // A scheduler may see a PVC before its new volume.
             let is_new = claim.is_bound() || claim.selected_node().is_some();
             let text = format!("the {subject} does not exist");
             return Some(if is_new { VolumeWaitReason::Binding(text) } else { VolumeWaitReason::NoVolume(text) });

@@ -16,11 +16,11 @@ use crate::problem::{MAX_PROBLEMS, Problems};
 pub struct Body {
     /// The value. Of a key that occurs several times, it has the last value.
     pub json: Json,
-    /// The keys that their map has already, at most [`MAX_PROBLEMS`].
+    /// The duplicate keys, at most [`MAX_PROBLEMS`].
     pub duplicates: Vec<DuplicateKey>,
 }
 
-/// A key that its map has already.
+/// A key that occurs more than once in its map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DuplicateKey {
     /// The path of the field, such as `spec.replicas`.
@@ -31,7 +31,7 @@ pub struct DuplicateKey {
     pub line: u32,
 }
 
-/// Reads the first document of a YAML text. An empty text gives null.
+/// Reads the first document of a YAML text. An empty string gives null.
 ///
 /// # Errors
 /// A syntax error, a control character, or an exceeded limit.

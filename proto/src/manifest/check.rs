@@ -201,7 +201,7 @@ impl Checker {
             Cardinality::List => {
                 let Tree::List(items) = &node.tree else { return self.wrong(node, "a list") };
                 let each = |(index, item): (usize, &Node)| match (&item.tree, field.value) {
-                    // Kubernetes' API reads null as an empty text. In a manifest it is more likely a mistake.
+                    // Kubernetes' API reads null as an empty string. In a manifest it is more likely a mistake.
                     (Tree::Null, Value::String) if self.exported.is_some() => Json::String(String::new()),
                     _ => self.within(&format!("[{index}]"), |checker| checker.one(field.value, item)),
                 };
@@ -266,7 +266,7 @@ impl Checker {
         }
     }
 
-    /// `wanted` is for the message about a value that is no text, and `form` for that about a wrong text.
+    /// `wanted` describes the expected value if it is not a string, and `form` if it is a malformed string.
     fn parsed(&mut self, node: &Node, wanted: &str, form: &str, has_form: fn(&str) -> bool) -> Json {
         if let Tree::Text(text) = &node.tree
             && !has_form(text)

@@ -4,7 +4,7 @@
 use super::tree::{Key, MAX_DEPTH, MAX_DOCUMENTS, Node, Tree, at, max_nodes, too_deep, too_many};
 use crate::problem::Problem;
 
-/// Reads a text that consists of one JSON value.
+/// Reads a string that consists of one JSON value.
 ///
 /// # Errors
 /// The first syntax error, or a limit that the text exceeds.

@@ -30,7 +30,7 @@ use crate::{Kind, autoscaler_v1, claim_class, problem::near, v1::Object};
 /// Reads all objects of a YAML or JSON text. The text may have several documents, and it may contain lists of objects
 /// (`kind: List`, `kind: PodList`).
 ///
-/// A text without any object gives an empty vector, which the caller may want to report.
+/// A string without any object gives an empty vector, which the caller may want to report.
 ///
 /// # Errors
 /// All problems at once: unknown kinds and fields, fields that minipod does not support, wrong types and duplicate
@@ -39,9 +39,9 @@ pub fn parse(text: &str) -> Result<Vec<Object>, Problems> {
     read(text, Checker::default())
 }
 
-/// As [`parse`], and also reads custom resources: they become documents of an unknown kind. `more_checks` is called for
-/// each object of a built-in kind whose fields this crate does not know ([`Kind::is_open`]), as long as no problem has
-/// been found. The problems that it returns are reported with their line numbers.
+/// Like [`parse`], and also reads custom resources: they become documents of an unknown kind. `more_checks` is called
+/// for each object of a built-in kind whose fields this crate does not know ([`Kind::is_open`]), as long as no problem
+/// has been found. The problems that it returns are reported with their line numbers.
 ///
 /// # Errors
 /// As [`parse`].
@@ -65,7 +65,7 @@ fn read(text: &str, mut checker: Checker) -> Result<Vec<Object>, Problems> {
     Ok(objects)
 }
 
-/// Makes an object of this kind from its JSON form, and checks it as strictly as a manifest.
+/// Creates an object of this kind from its JSON form, and checks it as strictly as a manifest.
 ///
 /// # Errors
 /// As [`parse`].
@@ -76,9 +76,9 @@ pub fn from_value(kind: Kind, json: Json) -> Result<Object, Problems> {
     object.ok_or_else(|| Problem::new("", format!("want a {kind}")).into())
 }
 
-/// Makes an object of this kind from the JSON that a client has sent to an API server. Unlike [`from_value`], this
-/// function never takes the object for an export, so a pod keeps all its volumes. It drops the fields that only a server
-/// writes and that minipod does not keep, such as `selfLink`.
+/// Creates an object of this kind from the JSON that a client has sent to an API server. Unlike [`from_value`], this
+/// function never treats the object as an export, so a pod keeps all its volumes. It drops the fields that only a
+/// server writes and that minipod does not keep, such as `selfLink`.
 ///
 /// # Errors
 /// As [`parse`].
@@ -90,8 +90,8 @@ pub fn from_request(kind: Kind, json: Json) -> Result<Object, Problems> {
     object.ok_or_else(|| Problem::new("", format!("want a {kind}")).into())
 }
 
-/// Reads one YAML or JSON document without a schema, for configuration files. An empty text gives null. If a key occurs
-/// several times, its last value counts.
+/// Reads one YAML or JSON document without a schema, for configuration files. An empty string gives null. If a key
+/// occurs several times, its last value counts.
 ///
 /// # Errors
 /// A syntax error, an exceeded limit, or more than one document.
@@ -108,7 +108,7 @@ pub fn parse_value(text: &str) -> Result<Json, Problems> {
 }
 
 fn parse_documents(text: &str) -> Result<Vec<Node>, Problem> {
-    // A text that begins with `{` can be JSON or YAML in flow style. If its first value is neither, the YAML parser's
+    // A string that begins with `{` can be JSON or YAML in flow style. If its first value is neither, the YAML parser's
     // error is reported.
     if text.trim_start().starts_with('{')
         && let Some(result) = json::read_sequence(text)

@@ -96,7 +96,7 @@ fn key_text(key: &str) -> String {
     if is_plain(key) { key.to_owned() } else { double_quoted(key) }
 }
 
-/// Whether a text needs no quotes, neither for minipod's parser nor for stricter or older parsers.
+/// Whether a string needs no quotes, neither for minipod's parser nor for stricter or older parsers.
 fn is_plain(text: &str) -> bool {
     let is_safe_first = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_');
     let is_safe = |c: char| {
@@ -118,7 +118,7 @@ fn is_plain(text: &str) -> bool {
         && matches!(resolve(text), Some(Tree::Text(_)))
 }
 
-/// Whether a text of several lines can be a literal block (`|`), which a parser reads back to the same text.
+/// Whether a string of several lines can be a literal block (`|`), which a parser reads back to the same text.
 fn is_literal(text: &str) -> bool {
     let body = text.strip_suffix('\n').unwrap_or(text);
     let printable = |c: char| {

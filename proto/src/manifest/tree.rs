@@ -15,13 +15,13 @@ pub const MAX_DEPTH: usize = 100;
 /// Maximum number of documents in one input.
 pub const MAX_DOCUMENTS: usize = 100_000;
 
-/// Maximum number of values in a text, including the copies that YAML aliases (`*name`) make. A value needs about 80
+/// Maximum number of values in a string, including the copies that YAML aliases (`*name`) make. A value needs about 80
 /// bytes of memory.
 pub(super) fn max_nodes(text: &str) -> usize {
     (text.len() / 4).max(500_000)
 }
 
-/// Maximum number of bytes that the YAML aliases of a text may copy.
+/// Maximum number of bytes that the YAML aliases of a string may copy.
 pub(super) fn max_copied_bytes(text: &str) -> usize {
     text.len().max(8 << 20)
 }
@@ -29,7 +29,7 @@ pub(super) fn max_copied_bytes(text: &str) -> usize {
 /// A value with its line number.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Node {
-    /// The line number, counted from 1. It is 0 if the value does not come from a text.
+    /// The line number, counted from 1. It is 0 if the value does not come from a string.
     pub line: u32,
     pub tree: Tree,
 }
@@ -60,7 +60,7 @@ pub(crate) fn get<'a>(map: &'a Map, name: &str) -> Option<&'a Node> {
 }
 
 impl Node {
-    /// Makes a tree from a JSON value. All line numbers are 0.
+    /// Creates a tree from a JSON value. All line numbers are 0.
     ///
     /// # Errors
     /// The value is nested too deeply.
@@ -127,7 +127,7 @@ impl Node {
         }
     }
 
-    /// The size of this tree: the number of its values, and the total bytes of its texts, numbers and keys.
+    /// The size of this tree: the number of its values, and the total bytes of its strings, numbers and keys.
     pub(super) fn size(&self) -> (usize, usize) {
         let sum = |sizes: &mut dyn Iterator<Item = (usize, usize)>| {
             sizes.fold((1, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))

@@ -20,7 +20,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Node>, Problem> {
     read_with(Reader::default(), text)
 }
 
-/// As [`read`], by the rules for the body of a request, see [`Reader::is_request`].
+/// Like [`read`], by the rules for the body of a request, see [`Reader::is_request`].
 pub(super) fn read_request(text: &str) -> Result<Vec<Node>, Problem> {
     read_with(Reader { is_request: true, ..Reader::default() }, text)
 }

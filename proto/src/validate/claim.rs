@@ -48,7 +48,7 @@ pub(super) fn claim(validator: &mut Validator, claim: &PersistentVolumeClaim) {
     problems.extend(data_source(&spec));
 }
 
-/// Checks the claim of an ephemeral volume.
+/// Checks the PVC of an ephemeral volume.
 pub(super) fn template(validator: &mut Validator, template: &PersistentVolumeClaimTemplate) {
     let mut meta = template.metadata.clone().unwrap_or_default();
     labels(validator, "metadata.labels", &std::mem::take(&mut meta.labels));
@@ -64,7 +64,7 @@ pub(super) fn template(validator: &mut Validator, template: &PersistentVolumeCla
     validator.include(inner);
 }
 
-/// The problem of `spec.accessModes` of a claim or a PersistentVolume.
+/// The problem of `spec.accessModes` of a PVC or a PersistentVolume.
 pub fn access_modes(modes: &[String]) -> Option<Problem> {
     let path = "spec.accessModes";
     if modes.is_empty() {
@@ -100,11 +100,12 @@ fn data_source(spec: &PersistentVolumeClaimSpec) -> Option<Problem> {
     }
 }
 
-/// Whether a user may take back a size that the claim has not got, and ask for `size` instead.
+/// Whether a user may withdraw an expansion that has not happened, and request `size` instead.
 fn may_lower(claim: &PersistentVolumeClaim, size: Quantity) -> bool {
     let data = claim.data();
     if data.standby_policy().is_some() {
-        // Without a node's report, only a copy that is being renewed shows that the disk has the requested size.
+        // Without a node's report, only a standby copy that is still syncing shows that the disk has the requested
+        // size.
         let is_in_doubt = data.standby.is_none() || !data.standby_problem.is_empty() || claim.is_lost();
         return data.disk_bytes.map_or(is_in_doubt, |bytes| size >= Quantity::from_size(bytes));
     }
@@ -112,7 +113,7 @@ fn may_lower(claim: &PersistentVolumeClaim, size: Quantity) -> bool {
     capacity.and_then(|text| text.parse::<Quantity>().ok()).is_some_and(|capacity| size > capacity)
 }
 
-/// Checks an update. A claim may grow, get another class of attributes, and get the name of its volume once.
+/// Checks an update. A PVC may grow, get another VolumeAttributesClass, and get the name of its volume once.
 pub(super) fn update(validator: &mut Validator, old: &PersistentVolumeClaim, new: &PersistentVolumeClaim) {
     let size = |claim: &PersistentVolumeClaim| claims::size(claim).and_then(|text| text.parse::<Quantity>().ok());
     if let (Some(before), Some(now)) = (size(old), size(new))

@@ -1,5 +1,5 @@
-//! Rules that only the new pods of clients must follow. The template of a stored workload may break them, and its
-//! controller must still be able to replace its pods.
+//! Validation rules that apply only to pods created by API clients, not by built-in controllers. The template of a
+//! stored workload may break them, and its controller must still be able to replace its pods.
 
 use super::{Problem, validator::Validator};
 use crate::{

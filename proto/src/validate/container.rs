@@ -114,7 +114,7 @@ fn host_ports(validator: &mut Validator, spec: &PodSpec) {
     let mut seen = HashSet::new();
     for (list, containers) in [("initContainers", &spec.init_containers), ("containers", &spec.containers)] {
         for (index, container) in containers.iter().enumerate() {
-            // Init containers that are not sidecars have ended before the next container needs the port.
+            // Init containers that are not sidecars have terminated before the next container needs the port.
             if list == "initContainers" && !container.is_sidecar() {
                 continue;
             }
@@ -163,7 +163,7 @@ fn container(validator: &mut Validator, container: &Container, spec: &PodSpec, c
             ("secretRef.name", source.secret_ref.as_ref().map(|secret| &secret.name)),
         ];
         for (field, name) in names.into_iter().filter_map(|(field, name)| Some((field, name?))) {
-            // Kubernetes checks this name as the beginning of one, so it may end with a dash.
+            // Kubernetes checks this name as a name prefix, so it may end with a dash.
             validator.check_format(field, name, |name| dns_subdomain(name.trim_end_matches('-')));
         }
     });

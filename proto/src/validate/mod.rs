@@ -53,7 +53,7 @@ pub fn content(kind: crate::Kind, content: &serde_json::Value) -> Vec<Problem> {
     crate::manifest::problems(kind, content.clone())
 }
 
-/// As [`checked`], without the problems that `old` has in fields that stay the same.
+/// Like [`checked`], without the problems that `old` has in fields that stay the same.
 fn checked_update(old: &Object, new: &Object) -> Validator {
     let mut validator = checked(new);
     if !validator.problems.is_empty() {

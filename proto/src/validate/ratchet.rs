@@ -1,4 +1,5 @@
-//! Keeps stored objects usable that today's rules would refuse.
+//! Validation ratcheting: stored objects that the current rules would reject can still be updated, as long as the
+//! invalid fields do not change.
 
 use serde_json::Value;
 

@@ -102,8 +102,8 @@ pub(super) fn pod(validator: &mut Validator, spec: &PodSpec) {
 }
 
 /// Checks a pod that has its own user namespace (`hostUsers: false`). The pod may not join the node's namespaces,
-/// because its users have no rights there. The pod may not have image volumes either, because the owners of their files
-/// cannot be mapped to the pod's user ids.
+/// because its users have no permissions there. The pod may not have image volumes either, because the owners of their
+/// files cannot be mapped to the pod's user ids.
 fn own_users(validator: &mut Validator, spec: &PodSpec) {
     for (field, node) in [("hostNetwork", spec.host_network), ("hostPID", spec.host_pid), ("hostIPC", spec.host_ipc)] {
         if node {
@@ -186,7 +186,7 @@ pub(super) fn container(validator: &mut Validator, context: Option<&SecurityCont
         }
 
         // Kubernetes refuses only this spelling, and manifests such as MetalLB's rely on that. The pair does no harm:
-        // the container gets the capability, and its programs can gain no further rights.
+        // the container gets the capability, and its programs can gain no additional permissions.
         let admin = context.capabilities.iter().flat_map(|all| &all.add).any(|name| name == "CAP_SYS_ADMIN");
         if context.allow_privilege_escalation == Some(false) && (context.privileged == Some(true) || admin) {
             validator.invalid(

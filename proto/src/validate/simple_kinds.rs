@@ -13,7 +13,8 @@ use crate::{
     v1::{ConfigMap, Document, Event, Node, PodDisruptionBudget, PriorityClass, Secret},
 };
 
-/// Maximum total size of the values in a ConfigMap or Secret, in bytes. The store keeps the whole object under one key.
+/// Maximum total size of the values in a ConfigMap or Secret, in bytes. The datastore keeps the whole object under one
+/// key.
 const MAX_DATA_BYTES: usize = 1 << 20;
 /// Largest value of a user's PriorityClass. Larger values are reserved for the system.
 const MAX_USER_PRIORITY: i32 = 1_000_000_000;

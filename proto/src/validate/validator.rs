@@ -33,14 +33,14 @@ impl Validator {
         }
     }
 
-    /// Reports the problems of another walk, whose paths begin at the current path.
+    /// Reports the problems of another validator, whose paths begin at the current path.
     pub fn include(&mut self, inner: Validator) {
         for problem in inner.problems {
             self.push(Problem { path: self.join(&problem.path), ..problem });
         }
     }
 
-    /// Reports a wrong value. `wanted` describes what would be valid. An empty `field` stands for the current path.
+    /// Reports an invalid value. `wanted` describes what would be valid. An empty `field` stands for the current path.
     pub fn invalid(&mut self, field: &str, value: impl fmt::Display, wanted: impl fmt::Display) {
         self.push(Problem::invalid(self.join(field), value.to_string(), wanted));
     }
@@ -119,7 +119,7 @@ impl Validator {
         }
     }
 
-    /// Like `form`, but accepts an empty string.
+    /// Like `check_format`, but accepts an empty string.
     pub fn check_format_if_set(&mut self, field: &str, value: &str, check: fn(&str) -> Check) {
         if !value.is_empty() {
             self.check_format(field, value, check);
@@ -133,7 +133,7 @@ impl Validator {
         }
     }
 
-    /// Checks that a text is one of the allowed words and not empty.
+    /// Checks that a string is one of the allowed words and not empty.
     pub fn must_be(&mut self, field: &str, value: &str, allowed: &[&str]) {
         if !allowed.contains(&value) {
             self.push(Problem::not_supported(self.join(field), value, allowed));
@@ -174,12 +174,12 @@ pub(super) fn relative(path: &str) -> Check {
     if ok { Ok(()) } else { Err("want a relative path without \"..\"") }
 }
 
-/// Checks that a text is not empty. Kubernetes demands no more of the name of a Secret or ConfigMap in a volume.
+/// Checks that a string is not empty. Kubernetes requires no more of the name of a Secret or ConfigMap in a volume.
 pub(super) fn any_name(name: &str) -> Check {
     if name.is_empty() { Err("want a name") } else { Ok(()) }
 }
 
-/// Checks that a text is an IPv4 or IPv6 address.
+/// Checks that a string is an IPv4 or IPv6 address.
 pub(super) fn ip(text: &str) -> Check {
     text.parse::<std::net::IpAddr>().map(drop).map_err(|_| "want an IP address such as 10.0.0.1")
 }

@@ -22,7 +22,7 @@ pub(super) fn all(validator: &mut Validator, spec: &PodSpec) {
     validator.unique("volumes", "name", spec.volumes.iter().map(|volume| volume.name.as_str()));
 }
 
-/// Checks the names that the claims of ephemeral volumes get from the pod's name.
+/// Checks the names that the PVCs of ephemeral volumes get from the pod's name.
 pub(super) fn ephemeral_claims(validator: &mut Validator, pod: &Pod) {
     if pod.name().is_empty() || pod.spec().volumes.iter().all(|volume| volume.ephemeral.is_none()) {
         return;
