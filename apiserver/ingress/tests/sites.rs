@@ -1,4 +1,4 @@
-//! The options for a whole host, internal classes, and the Ingresses that an earlier release has stored.
+//! The options for a whole host, internal classes, and the Ingresses that an earlier version has stored.
 
 use minipod_routing::route::{Action, Protocol};
 use serde_json::json;

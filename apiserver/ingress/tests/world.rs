@@ -53,7 +53,7 @@ pub fn spec(rules: &[&str]) -> Json {
 pub struct World {
     pub ingresses: Vec<Ingress>,
     pub orphans: Vec<Ingress>,
-    /// Whether an earlier release has stored the next Ingresses.
+    /// Whether an earlier version has stored the next Ingresses.
     pub is_before_upgrade: bool,
     pub has_hsts_default: bool,
     pub api_objects: Vec<ApiObject>,

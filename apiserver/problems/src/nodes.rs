@@ -26,7 +26,7 @@ const PRESSURES: [(&str, ProblemKind, &str); 3] = [
 /// A cause lists at most this many workloads or nodes.
 const MAX_NAMED: usize = 3;
 /// The agents probe a node that has come back within this time. Tests cannot shorten that interval, so
-/// [`crate::Patience`] does not scale it.
+/// [`crate::TimeScale`] does not scale it.
 const PROBED_WITHIN_MS: i64 = 45_000;
 
 /// The pods affected by one cluster-level problem.

@@ -14,7 +14,7 @@ const REFUSED: &str = "FailedCreate";
 const OF_NODES: [&str; 6] =
     ["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox", "FailedSync", "FailedKillPod", "FailedUnmount"];
 /// A controller repeats a refused creation every 20 s, and a burst may push some of its events out. Tests cannot
-/// shorten that interval, so [`crate::Patience`] does not scale this time.
+/// shorten that interval, so [`crate::TimeScale`] does not scale this time.
 const RECENT_MS: i64 = 120_000;
 
 /// The newest warning about an object.

@@ -90,7 +90,7 @@ impl AlertMessage {
         AlertMessage::standalone(target, vec![alarm])
     }
 
-    /// Adds the tail of one of the [wanted logs](AlarmMessage::wanted_logs). The first ones with output stay.
+    /// Adds the tail of one of the [wanted logs](AlertMessage::wanted_logs). The first ones with output stay.
     pub fn add_log(&mut self, alarm_id: &str, log: &[u8]) {
         let log = String::from_utf8_lossy(log);
         let last = log.lines().rev().filter(|line| !line.trim().is_empty()).take(LOG_LINES);

@@ -35,7 +35,7 @@ type Autoscaler = ReconciledObject<HorizontalPodAutoscaler>;
 const PERIOD_S: i64 = 15;
 /// The message for an autoscaler that an earlier version stored without effect. Until a client writes it again, it does
 /// only what it did before the upgrade.
-const LEGACY_OBJECT_MESSAGE: &str = "an earlier version has stored this autoscaler, when that had no effect; to turn it on, write \
+const INACTIVE: &str = "an earlier version has stored this autoscaler, when that had no effect; to turn it on, write \
     the autoscaler again, for example with minictl annotate";
 
 /// The inputs to a decision that a [`ClusterView`] does not provide.
@@ -79,7 +79,7 @@ fn scale_of(scaler: &Autoscaler, inputs: &AutoscalerInputs, view: &dyn ClusterVi
     let Some(owner) = kind.and_then(|kind| view.get(kind, &scaler.key_of(&target.name))).and_then(StoredDocument::of)
     else {
         return Err(match Kind::is_custom_group(target.group()) {
-            true => format!("scaleTargetRef names a custom resource: {LEGACY_OBJECT_MESSAGE}"),
+            true => format!("scaleTargetRef names a custom resource: {INACTIVE}"),
             false => "scaleTargetRef names no Deployment, StatefulSet, ReplicaSet or ReplicationController that exists"
                 .to_owned(),
         });
@@ -267,7 +267,7 @@ impl<'a> Decision<'a> {
             history.meter.read(inputs.usage.iter().filter(|usage| is_ready(&usage.pod)), self.context.now);
         self.highest(scale.replicas, |metric| match metric::source(metric) {
             MetricSource::Resource(source) => resource::propose(&source, &measurements, &situation),
-            MetricSource::Adapter(_) if !is_enforced(scaler.meta()) => Err(LEGACY_OBJECT_MESSAGE.to_owned()),
+            MetricSource::Adapter(_) if !is_enforced(scaler.meta()) => Err(INACTIVE.to_owned()),
             MetricSource::Adapter(source) => adapter::propose(&source, &inputs.answers, &situation),
         })
     }

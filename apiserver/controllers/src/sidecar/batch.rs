@@ -18,7 +18,8 @@ use super::{
 use crate::{
     ObjectRef, PlanContext,
     rollout_analysis::{
-        self as judge, PodFinding, PriorHealth, ProbeResults, RolloutPacer, UpdateBlocker, UpdateSlot, seconds_to_fail,
+        self as analysis, PodFinding, PriorHealth, ProbeResults, RolloutPacer, UpdateBlocker, UpdateSlot,
+        seconds_to_fail,
     },
 };
 
@@ -63,15 +64,17 @@ fn can_make_unready(member: &SelectedPod, wanted: Option<&Revision>) -> bool {
 /// Whether a previously healthy pod has started to fail, apart from the brief downtime of its handover.
 fn is_failing(member: &SelectedPod) -> bool {
     member.evidence.as_ref().filter(|it| it.before == PriorHealth::Healthy).is_some_and(|it| match it.state {
-        judge::UpdatedPodState::Up { probes, .. } => probes == ProbeResults::Failing,
-        judge::UpdatedPodState::Unready { .. } | judge::UpdatedPodState::AppDown { .. } => !is_on_trial(member.pod),
-        judge::UpdatedPodState::Changing { .. } | judge::UpdatedPodState::Settled(_) => false,
+        analysis::UpdatedPodState::Up { probes, .. } => probes == ProbeResults::Failing,
+        analysis::UpdatedPodState::Unready { .. } | analysis::UpdatedPodState::AppDown { .. } => {
+            !is_on_trial(member.pod)
+        }
+        analysis::UpdatedPodState::Changing { .. } | analysis::UpdatedPodState::Settled(_) => false,
     })
 }
 
 /// Whether the pod is ready with only the new version running, and shows no sign of failure.
 fn serves_well(member: &SelectedPod) -> bool {
-    member.evidence.as_ref().is_some_and(|it| matches!(it.state, judge::UpdatedPodState::Up { .. }))
+    member.evidence.as_ref().is_some_and(|it| matches!(it.state, analysis::UpdatedPodState::Up { .. }))
         && !is_failing(member)
 }
 
@@ -88,8 +91,8 @@ impl BatchChooser<'_> {
             return choice;
         }
 
-        let is_release = wanted.is_some_and(|wanted| wanted.number != sidecar.status.stable_revision);
-        let labels = rollout.first.as_ref().filter(|_| is_release).and_then(|it| LabelSelector::from_message(it).ok());
+        let is_rollout = wanted.is_some_and(|wanted| wanted.number != sidecar.status.stable_revision);
+        let labels = rollout.first.as_ref().filter(|_| is_rollout).and_then(|it| LabelSelector::from_message(it).ok());
         let is_first = |member: &SelectedPod| labels.as_ref().is_some_and(|it| it.matches(&member.pod.meta().labels));
         due.sort_by_cached_key(|member| {
             let tried_at = if let UpdateState::UpdateFailed(failed_update) = &member.state {
@@ -107,15 +110,15 @@ impl BatchChooser<'_> {
         });
 
         let limit = rollout.max_unavailable.as_ref().and_then(|limit| Amount::read(limit).ok());
-        let seats = members.iter().filter_map(|it| Some((it.serving_workload()?, self.replica_state(it, is_release))));
-        let mut pace = RolloutPacer::new(context.view, limit, seats);
-        let goes_back_with_gap = !is_release && sidecar.spec.handover == Handover::Restart;
+        let slots = members.iter().filter_map(|it| Some((it.serving_workload()?, self.update_slot(it, is_rollout))));
+        let mut pace = RolloutPacer::new(context.view, limit, slots);
+        let goes_back_with_gap = !is_rollout && sidecar.spec.handover == Handover::Restart;
         let recovering = members.iter().filter(|member| goes_back_with_gap && self.recovers(member));
         let recovering: HashSet<&str> = recovering.filter_map(SelectedPod::serving_workload).collect();
         let mut awaits_first = false;
 
         for member in due {
-            if let Some(stable) = self.revision_to_recover_with(member).filter(|_| is_release) {
+            if let Some(stable) = self.revision_to_recover_with(member).filter(|_| is_rollout) {
                 if member.current.is_some_and(|current| current.revision != stable.number) {
                     choice.changes.push(member.change_to(sidecar, Some(stable), true));
                 }
@@ -132,7 +135,7 @@ impl BatchChooser<'_> {
             let is_paced = can_make_unready(member, wanted) && (workload.is_some() || pace.has_budget(pod));
             let turn = match (member.is_on_trial(), is_on_trial(pod) || self.busy.contains(pod.uid())) {
                 // With two new sidecars at once, a failure could not be attributed to either.
-                (false, true) if is_release => Err(UpdateBlocker::WorkloadLimit),
+                (false, true) if is_rollout => Err(UpdateBlocker::WorkloadLimit),
                 // Restarting its sidecar would add downtime while other pods are still recovering.
                 (true, _) if is_paced && serves_well(member) && workload.is_some_and(|it| recovering.contains(it)) => {
                     Err(UpdateBlocker::WorkloadLimit)
@@ -181,13 +184,13 @@ impl BatchChooser<'_> {
         }
     }
 
-    fn replica_state(&self, member: &SelectedPod, is_release: bool) -> UpdateSlot {
+    fn update_slot(&self, member: &SelectedPod, is_rollout: bool) -> UpdateSlot {
         let pod = member.pod;
         let now = self.context.now;
         let is_young = pod.meta().creation_timestamp.is_some_and(|at| (now.seconds - at.seconds).abs() < STARTING_S);
         let is_open = || matches!(member.finding(self.sidecar, now), Some(PodFinding::Pending(_)));
         if member.serving_workload().is_some_and(|workload| self.busy.contains(workload))
-            || (is_release && member.is_trying() && is_failing(member) && is_open())
+            || (is_rollout && member.is_trying() && is_failing(member) && is_open())
         {
             UpdateSlot::Blocking
         } else if (member.is_reachable && is_on_trial(pod)) || (is_young && !pod.condition_true("Ready")) {

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     ControllerPlan, ObjectRef,
-    rollout_analysis::{self as judge, PodEvidence, PodFinding, PriorHealth, RolloutRules, RolloutVerdict},
+    rollout_analysis::{self as analysis, PodEvidence, PodFinding, PriorHealth, RolloutRules, RolloutVerdict},
 };
 
 /// How long a pod must be ready to verify a first revision. This is short, because an app may soon go to sleep.
@@ -117,9 +117,9 @@ impl<'a> RolloutPlanner<'a> {
         let has_candidates = self.members.iter().any(|it| matches!(it.state, UpdateState::Outdated) && it.is_running());
         let verdict = match refusal.or_else(|| template_checks.failure.clone()) {
             Some(cause) => RolloutVerdict::Failed(cause),
-            None => judge::evaluate(&evidence, has_candidates, &self.rules, self.now),
+            None => analysis::evaluate(&evidence, has_candidates, &self.rules, self.now),
         };
-        if let RolloutVerdict::Wait(judge::PendingVerdict { until: Some(until), .. }) = verdict {
+        if let RolloutVerdict::Wait(analysis::PendingVerdict { until: Some(until), .. }) = verdict {
             self.plan.wake_at(until);
         }
 
@@ -160,7 +160,7 @@ impl<'a> RolloutPlanner<'a> {
     }
 
     fn has_success(&self) -> bool {
-        self.ended.iter().any(|ended| ended.state == judge::UpdatedPodState::Settled(PodFinding::Verified))
+        self.ended.iter().any(|ended| ended.state == analysis::UpdatedPodState::Settled(PodFinding::Verified))
     }
 
     /// Records the first image that a node reports for the wanted revision. Returns whether it has done so.
@@ -228,7 +228,7 @@ impl<'a> RolloutPlanner<'a> {
         };
         let has_rest = self.members.iter().any(|member| member.must_change() || keeps_another(member));
         let evidence: Vec<&PodEvidence> = self.trying().flat_map(|member| &member.evidence).collect();
-        let wait = judge::wait(&evidence, &self.rules, self.now);
+        let wait = analysis::wait(&evidence, &self.rules, self.now);
         if let Some(until) = wait.and_then(|wait| wait.until) {
             self.plan.wake_at(until);
         }

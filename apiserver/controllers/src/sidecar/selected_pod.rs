@@ -45,7 +45,7 @@ pub(super) enum UpdateState {
     LeftOut,
 }
 
-/// A pod that a Sidecar selects.
+/// A pod that a Sidecar selects: a *member* of its rollout.
 #[derive(Debug)]
 pub(super) struct SelectedPod<'a> {
     pub pod: &'a Pod,

@@ -103,7 +103,7 @@ impl Options {
             Some(external) => {
                 let names = &mut external.auth_request.response_headers;
                 names.retain(|name| own.auth_headers.iter().all(|(own, _)| own != name));
-                // A gateway of an earlier release refuses a name with `=`.
+                // A gateway of an earlier version refuses a name with `=`.
                 names.extend(own.auth_headers.iter().map(|(name, source)| format!("{name}={source}")));
             }
             // The app trusts these headers, so no client may send them.

@@ -50,7 +50,7 @@ const ACCESS_RULE_WORDS: [&str; 22] = [
 ];
 /// These values turn an access rule off.
 const OFF: [&str; 3] = ["", "false", "off"];
-/// As [`CONTROLLER_DOMAINS`], but an earlier release has served their Ingresses.
+/// As [`CONTROLLER_DOMAINS`], but an earlier version has served their Ingresses.
 const LATER_DOMAINS: [&str; 8] = [
     "traefik.io",
     "traefik.containo.us",
@@ -61,7 +61,7 @@ const LATER_DOMAINS: [&str; 8] = [
     "bunkerweb.io",
     "tailscale.com",
 ];
-/// As [`ACCESS_RULE_WORDS`], for other controllers than ingress-nginx. An earlier release has served their Ingresses.
+/// As [`ACCESS_RULE_WORDS`], for other controllers than ingress-nginx. An earlier version has served their Ingresses.
 const LATER_WORDS: [&str; 10] =
     ["internal", "private", "limit", "deny", "block", "clientca", "entrypoints", "matcher", "httpallow", "listenports"];
 /// The prefixes of the annotations that tune nginx itself. Requests and responses are the same without them.

@@ -68,7 +68,7 @@ pub struct ResolvedBackend {
 ///
 /// 1. [`decide_gateways`](Self::decide_gateways), if the [Gateways are stale](Self::has_stale_gateways).
 /// 2. [`plan_hosts`](Self::plan_hosts) and [`set_hosts`](Self::set_hosts), if there are
-///    [new claims](Self::has_new_claims) or new records.
+///    [new claims](Self::has_new_host_claims) or new records.
 /// 3. [`decide`](Self::decide).
 /// 4. [`set_backend`](Self::set_backend) for each [stale backend](Self::take_stale_backends).
 /// 5. [`publish`](Self::publish).

@@ -196,10 +196,10 @@ impl ReplicaSetEvaluation<'_> {
     /// Whether a pod may be unschedulable only temporarily: a node is drained or lost, other pods are being preempted,
     /// or a PVC is not ready.
     fn may_find_capacity(&self, seen: &ObservedPod) -> bool {
-        let is_away =
+        let is_unavailable =
             |object: &SharedObject| object.as_node().is_some_and(|node| !node.is_ready() || node.spec().unschedulable);
         !seen.pod.status().nominated_node_name.is_empty()
             || !claims::all_of_pod(seen.pod).is_empty()
-            || self.context.view.list(Kind::Node, "").iter().any(is_away)
+            || self.context.view.list(Kind::Node, "").iter().any(is_unavailable)
     }
 }
