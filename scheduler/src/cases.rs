@@ -1,7 +1,7 @@
 //! Compares the scheduler's decisions with known results. A *case* is a line of a `*.jsonl` file, with a small cluster,
 //! a pod, and the expected result. `scheduler/testdata/README.md` describes the format.
 //!
-//! The present cases come from the unit tests of Kubernetes' scheduler. There, each *plugin* decides on one concern,
+//! The current cases come from the unit tests of Kubernetes' scheduler. There, each *plugin* decides on one concern,
 //! such as resources or taints. If a case names a plugin, the functions here remove everything from its nodes and pods
 //! that this plugin does not read. In names and messages, "ours" is minipod's result, and "theirs" is the expected one.
 
@@ -120,7 +120,7 @@ pub fn run_line(line: &str, place: &str) -> CaseResult {
     }
 }
 
-/// Formats the verdicts: a line with id and verdict for each case, and a line with the total.
+/// Formats the results: one line per case, and a line with the total.
 pub fn report(verdicts: &[CaseResult]) -> String {
     let mut text = String::new();
     for verdict in verdicts {

@@ -1,10 +1,10 @@
-//! Schedules pods that use PersistentVolumeClaims. Such a pod must go to the node that has the data of its claims. The
-//! pod waits while one of its claims is missing, lost, without a volume, being deleted, or reserved by another pod.
+//! Schedules pods that use PersistentVolumeClaims (PVCs). minipod's built-in volumes are node-local directories, so a
+//! pod must run on the node that has its data. It stays pending while one of its PVCs is missing, lost, unbound, being
+//! deleted, or in exclusive use by another pod.
 //!
-//! The *planner*, which chooses the nodes, does not know volume claims. So this module gives the planner a modified
-//! pod: with a node affinity for the node that has the data, or with a scheduling gate that blocks the pod until the
-//! claim is available. The planner also gets the names of claims that have no data yet, because the members of a pod
-//! group that share such a claim must go to one node.
+//! The planner, which chooses nodes, knows nothing about PVCs. This module therefore hands it a modified pod: with a
+//! node affinity for the node that has the data, or with a scheduling gate until the PVC is available. The planner also
+//! gets the names of PVCs that have no node yet, because pod group members that share one must run on the same node.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -17,45 +17,45 @@ use minipod_proto::{Resource, claims, scheduling};
 use crate::plan::requirements::{DATA_NODES, VOLUME_CONFLICTS, VolumeConflicts};
 use crate::volumes::{self, VolumeConstraints, Volumes};
 
-/// All volume claims, and the pods that use them.
+/// All PVCs, and the pods that use them.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// The node with the data of each claim, by the claim's `namespace/name`.
+    /// The node with the data of each PVC, by the PVC's `namespace/name`.
     locations: BTreeMap<String, DataLocation>,
-    /// For each claim, the bound pods that use it and have not ended. The outer key is the claim's `namespace/name`,
+    /// For each PVC, the bound pods that use it and have not terminated. The outer key is the PVC's `namespace/name`,
     /// the inner key is the pod's uid, and the value is the pod's name.
     users: BTreeMap<String, BTreeMap<String, String>>,
-    /// The claims of each pod in `users`, by the pod's uid. The last state of a deleted pod may lack its volumes.
+    /// The PVCs of each pod in `users`, by the pod's uid. The last state of a deleted pod may lack its volumes.
     claims_of_users: HashMap<String, Vec<String>>,
-    /// The waiting pods with claims, by uid.
+    /// The waiting pods with PVCs, by uid.
     pods: HashMap<String, Waiting>,
     pub(crate) volumes: Volumes,
 }
 
-/// The node that has a claim's data.
+/// The node that has a PVC's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum DataLocation {
-    /// No node has data yet. The data will be on the node of the first pod that is bound with the claim.
+    /// No node has data yet. The data will be on the node of the first pod that is bound with the PVC.
     Undecided,
     /// The data is on this node.
     Node(String),
     /// The data was on this node, but the node is gone or lacks the data.
     Lost(String),
-    /// The claim is being deleted, so no new pod may use it.
+    /// The PVC is being deleted, so no new pod may use it.
     Deleting,
-    /// The data is being moved or restored. The text says so to users.
+    /// The PVC is locked while its data is moved or restored. The string is the message for users.
     Locked(String),
-    /// The claim is no directory. [`Volumes`] knows the nodes that can have it.
+    /// The PVC is backed by a PersistentVolume, not a node-local directory. [`Volumes`] knows which nodes can use it.
     Volume,
 }
 
-/// A pod with claims and without a node.
+/// A pending pod that uses PVCs.
 #[derive(Debug)]
 struct Waiting {
     pod: Arc<Pod>,
-    /// Why the pod cannot get one of its claims, as text for users; empty when it can get all.
+    /// Why the pod cannot get one of its PVCs, as text for users; empty when it can get all.
     claim_problem: String,
-    /// Text for users that names the nodes with the data of the pod's claims; empty if no node has any data yet.
+    /// Text for users that names the nodes with the data of the pod's PVCs; empty if no node has any data yet.
     location: String,
     constraints: VolumeConstraints,
 }
@@ -63,23 +63,23 @@ struct Waiting {
 /// A pod in the form that the planner gets.
 #[derive(Debug)]
 pub struct PlannerPod<'a> {
-    /// The pod, with the node affinity and the scheduling gate that its claims require.
+    /// The pod, with the node affinity and the scheduling gate that its PVCs require.
     pub pod: Cow<'a, Pod>,
-    /// Why the pod cannot get one of its claims, if that was not reported yet.
+    /// Why the pod cannot get one of its PVCs, if that was not reported yet.
     pub claim_problem: Option<String>,
-    /// Names of the pod's claims that have no data on any node yet.
+    /// Names of the pod's PVCs that have no data on any node yet.
     pub undecided: Vec<String>,
-    /// Whether the planner has taken the pod for bound while its volumes were made, and must forget that.
+    /// Whether the planner treated the pod as bound while its volumes were being provisioned, and must now undo that.
     pub ends_reservation: bool,
 }
 
-/// Whether a pod must pass [`Claims::for_planner`].
+/// Whether a pod must go through [`Claims::for_planner`].
 pub(crate) fn has_storage(pod: &Pod) -> bool {
     !claims::of_pod(pod).is_empty() || minipod_volume_binding::has_own_storage(pod) || volumes::needs_population(pod)
 }
 
 impl Claims {
-    /// Applies a change of a claim. If its data location has changed, returns the waiting pods that use the claim.
+    /// Applies a change of a PVC. If its data location has changed, returns the waiting pods that use the PVC.
     pub fn apply(&mut self, delta: Delta<PersistentVolumeClaim>) -> Vec<Arc<Pod>> {
         self.volumes.apply_claim(&delta);
         let (claim, location) = match delta {
@@ -107,8 +107,8 @@ impl Claims {
         if is_same { Vec::new() } else { self.pods_waiting_for(&[key]) }
     }
 
-    /// Records whether a changed or deleted (`is_gone`) pod uses its claims. If the pod has just taken or released a
-    /// `ReadWriteOncePod` claim, returns the pods that wait for that claim.
+    /// Records whether a changed or deleted (`is_gone`) pod uses its PVCs. If the pod has just taken or released a
+    /// `ReadWriteOncePod` PVC, returns the pods that wait for that PVC.
     pub fn record_user(&mut self, pod: &Pod, is_gone: bool) -> Vec<Arc<Pod>> {
         let is_user = pod.node_name().is_some() && !pod.is_terminal() && !is_gone;
         let keys = self.claims_of_users.remove(pod.uid()).unwrap_or_else(|| keys(pod));
@@ -151,26 +151,26 @@ impl Claims {
         outdated.map(|waiting| Arc::clone(&waiting.pod)).collect()
     }
 
-    /// Whether this waiting pod keeps its room on a node while its volumes are made.
+    /// Whether this pending pod keeps resources reserved on a node while its volumes are provisioned.
     pub(crate) fn may_reserve(&self, uid: &str) -> bool {
         self.pods.get(uid).is_some_and(|waiting| volumes::may_reserve(&waiting.pod))
     }
 
-    /// The pods without a node that use one of these claims.
+    /// The pods without a node that use one of these PVCs.
     fn pods_waiting_for(&self, claims: &[String]) -> Vec<Arc<Pod>> {
         let uses_any = |pod: &Pod| keys(pod).iter().any(|key| claims.contains(key));
         self.pods.values().filter(|waiting| uses_any(&waiting.pod)).map(|waiting| Arc::clone(&waiting.pod)).collect()
     }
 
-    /// The reason why the `ReadWriteOncePod` claim `key` is unavailable. `None` if no pod uses the claim, or if several
+    /// The reason why the `ReadWriteOncePod` PVC `key` is unavailable. `None` if no pod uses the PVC, or if several
     /// pods may use it.
     fn in_use_reason(&self, key: &str, name: &str) -> Option<String> {
         let user = self.users.get(key).filter(|_| self.volumes.is_for_one_pod(key))?.values().next()?;
         Some(claims::taken(name, user))
     }
 
-    /// Returns the pod with the node affinity or the scheduling gate that follows from its claims. If the pod has
-    /// claims and no node, also records it as waiting.
+    /// Returns the pod with the node affinity or the scheduling gate that follows from its PVCs. If the pod has PVCs
+    /// and no node, also records it as waiting.
     pub fn for_planner<'a>(&mut self, pod: &'a Arc<Pod>) -> PlannerPod<'a> {
         if !has_storage(pod) || pod.node_name().is_some() || pod.is_terminal() {
             self.forget(pod.uid());
@@ -196,7 +196,7 @@ impl Claims {
             if matches!(location, Some(DataLocation::Undecided | DataLocation::Node(_) | DataLocation::Volume))
                 && let Some(reason) = self.in_use_reason(&key, name)
             {
-                // A claim that is missing or being deleted takes precedence over this reason.
+                // A PVC that is missing or being deleted takes precedence over this reason.
                 in_use_problem.get_or_insert(reason);
                 continue;
             }
@@ -246,7 +246,7 @@ impl Claims {
         };
         let before = self.pods.insert(pod.uid().to_owned(), waiting);
 
-        // A pod with its own scheduling gates waits because of those gates, so the claim problem is not reported yet.
+        // A pod with its own scheduling gates waits because of those gates, so the PVC problem is not reported yet.
         let is_gated = |pod: &Pod| !pod.spec().scheduling_gates.is_empty();
         let was_reported = before.is_some_and(|before| before.claim_problem == claim_problem && !is_gated(&before.pod));
         let needs_report = !claim_problem.is_empty() && !is_gated(pod) && !was_reported;
@@ -258,15 +258,15 @@ impl Claims {
         }
     }
 
-    /// Says how claims keep a pod waiting; empty when they do not. The planner's own reasons name a gate or an affinity
+    /// Says how PVCs keep a pod waiting; empty when they do not. The planner's own reasons name a gate or an affinity
     /// that the user never wrote, so users need this text.
     pub fn waiting_reason(&self, uid: &str) -> &str {
         let Some(waiting) = self.pods.get(uid) else { return "" };
         if waiting.claim_problem.is_empty() { &waiting.location } else { &waiting.claim_problem }
     }
 
-    /// For `minictl fit`, which tries pods before they exist: pins a pod to the node that has the data of its claims.
-    /// Ignores missing claims, because the user may create them together with the pod.
+    /// For `minictl fit`, which tries pods before they exist: pins a pod to the node that has the data of its PVCs.
+    /// Ignores missing PVCs, because the user may create them together with the pod.
     pub fn pin_to_data(&self, pod: &mut Pod) {
         let constraints = self.volumes.constraints(pod, &keys(pod));
         refuse_nodes(pod, &constraints.refusals);
@@ -277,7 +277,7 @@ impl Claims {
         }
     }
 
-    /// Text that says which claim a waiting pod cannot get, and why; `None` if there is no such claim.
+    /// Text that says which PVC a waiting pod cannot get, and why; `None` if there is no such PVC.
     pub fn missing_claim(&self, uid: &str) -> Option<&str> {
         self.pods
             .get(uid)
@@ -291,7 +291,7 @@ impl Claims {
     }
 }
 
-/// The pod's claims, as `namespace/name`.
+/// The pod's PVCs, as `namespace/name`.
 fn keys(pod: &Pod) -> Vec<String> {
     claims::all_of_pod(pod).into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect()
 }

@@ -1,18 +1,20 @@
-//! The scheduler. The module `plan` decides, and the loop in `run` carries the decisions out.
+//! The minipod scheduler: assigns pending pods to nodes, like kube-scheduler.
 //!
-//! | module | what it does |
+//! There is no leader election. Several schedulers may run at once, because they only propose bindings: the API server
+//! validates each one in a transaction and rejects conflicts. Start reading at `run`, then `plan`.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | `program` | reads the flags and starts the loop |
-//! | `plan` | decides where pods go. It does no I/O |
-//! | `run` | lists and watches the cluster, passes events to `plan`, and sends the bindings that `plan` proposes |
-//! | `claims` | makes sure that a pod goes to the node that has the data of its volume claims |
-//! | `services` | reads the selectors of Services |
-//! | `answer` | answers the API server's questions for `minictl why` and `minictl fit` |
-//! | `spans` | adds the scheduler's spans to the traces of pods |
-//! | `cases` | compares decisions with known results |
-//! | `sim` | compares scheduling strategies in virtual time. The daemon does not use it |
-//!
-//! Several schedulers may run at the same time: the API server's binding transaction decides between them.
+//! | `program` | parses the flags and starts the scheduling loop |
+//! | `run` | the scheduling loop: watches the cluster, passes events to `plan`, and sends its bindings |
+//! | `plan` | the scheduling queue, filtering, scoring and preemption, without I/O |
+//! | `claims` | keeps a pod on the node that has the data of its PersistentVolumeClaims |
+//! | `volumes`, `storage_watch` | filter nodes by PersistentVolumes and other storage objects |
+//! | `services` | reads Service selectors, for the default topology spread |
+//! | `queries` | serves `minictl why` and `minictl fit` |
+//! | `spans` | adds the scheduler's spans to pod traces |
+//! | `cases` | checks decisions against test cases from Kubernetes |
+//! | `sim` | a simulator that compares scheduling strategies; the daemon does not use it |
 #![forbid(unsafe_code)]
 
 pub mod cases;

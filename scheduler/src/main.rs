@@ -1,4 +1,4 @@
-//! The stand-alone program `minipod-scheduler`. The all-in-one program `minipod` runs the same code.
+//! The standalone `minipod-scheduler` binary. The multi-call `minipod` binary runs the same code.
 #![forbid(unsafe_code)]
 
 #[global_allocator]

@@ -1,4 +1,4 @@
-//! The program `minipod-scheduler`: reads the flags, logs in, and assigns pods to nodes.
+//! Entry point of `minipod-scheduler`: parses the flags, loads the credentials, and starts the scheduling loop.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -25,18 +25,18 @@ use minipod_identity::join::JoinToken;
 struct Flags {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Addresses of API servers, https://HOST:PORT or http://HOST:PORT, separated by commas. If one does not answer, the
-    /// scheduler uses the next. [default: those of --kubeconfig, or else http://127.0.0.1:7650]
+    /// Addresses of API servers, https://HOST:PORT or http://HOST:PORT, separated by commas. If one does not respond,
+    /// the scheduler uses the next. [default: those of --kubeconfig, or else http://127.0.0.1:7650]
     #[arg(long, env = "MINIPOD_SERVER")]
     server: Option<Servers>,
-    /// The token of `minictl token create --for=scheduler`, with which the scheduler joins the cluster. It needs it only
-    /// once, and then has a login in --kubeconfig.
+    /// Join token from `minictl token create --for=scheduler`. It is needed only once: afterwards the scheduler's
+    /// credentials are in --kubeconfig.
     #[arg(long, env = "MINIPOD_JOIN", hide_env_values = true, value_name = "TOKEN", requires = "kubeconfig")]
     join: Option<JoinToken>,
-    /// Kubeconfig file with the scheduler's login. The scheduler renews the certificate in it.
+    /// Kubeconfig file with the scheduler's credentials. The client certificate in it is renewed automatically.
     #[arg(long, env = "MINIPOD_KUBECONFIG", value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// The scheduler takes care of pods with this schedulerName.
+    /// Schedule the pods with this schedulerName.
     #[arg(long, env = "MINIPOD_SCHEDULER_NAME", default_value = "default-scheduler")]
     name: String,
     /// spread prefers emptier nodes, pack prefers fuller ones.
@@ -46,9 +46,9 @@ struct Flags {
     /// work. All pods of a group are in one shard.
     #[arg(long, env = "MINIPOD_SCHEDULER_SHARD", default_value = "0/1", value_parser = shard)]
     shard: (u32, u32),
-    /// Holds nodes for a pod or group that has waited this many seconds, so that a stream of small pods does not starve
-    /// it. This helps only among pods that end by themselves. Among pods that run for ever, give the pod a priority
-    /// that preempts.
+    /// Reserve nodes for a pod or pod group that has been pending for this many seconds, so that a stream of small pods
+    /// cannot starve it. This only helps if the other pods run to completion. To displace long-running pods, use
+    /// priority and preemption.
     #[arg(long, env = "MINIPOD_SCHEDULER_HOLD_AFTER", default_value = "30", value_parser = clap::value_parser!(u32).range(1..=86_400))]
     hold_after_seconds: u32,
     /// Address for /healthz and /metrics.
@@ -74,7 +74,7 @@ pub fn command() -> clap::Command {
     <Flags as clap::CommandFactory>::command()
 }
 
-/// Runs the program with this command line.
+/// Runs the scheduler with these command-line arguments.
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     let mut flags = Flags::parse_from(words);
@@ -95,7 +95,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The API servers, and the scheduler's login if it has one. Starts the task that renews the login.
+/// Returns the API server addresses and the scheduler's credentials, if any. Starts the certificate renewal task.
 async fn load_credentials(flags: &Flags) -> Result<Options, String> {
     let named = flags.server.clone().map(Options::from);
     let Some(path) = &flags.kubeconfig else { return Ok(named.unwrap_or_default()) };

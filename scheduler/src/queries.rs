@@ -1,11 +1,12 @@
-//! Answers the questions that API servers pass on from users: why a pod has no node (`minictl why`), and where new pods
-//! would run (`minictl fit`). One task for each API server keeps a stream open.
+//! Serves the user queries that API servers forward to the scheduler: why a pod is pending (`minictl why`), and where
+//! new pods would run (`minictl fit`). One task per API server keeps a gRPC stream open. The protocol calls a query a
+//! `SchedulerQuestion`.
 //!
-//! Only the scheduler's main loop may use the [`Planner`], which knows the cluster. So the loop computes the answers,
-//! in *slices* of a few milliseconds, and schedules pods in between.
+//! Only the scheduling loop may use the [`Planner`], which holds the cluster state. So the loop computes each response
+//! in time slices of a few milliseconds, and schedules pods in between.
 //!
 //! ```text
-//!  API server ─SchedulerQuestion─▶ task ─Question─▶ loop ─oneshot─▶ task ─SchedulerMessage─▶ API server
+//!  API server ─SchedulerQuestion─▶ task ─QueryRequest─▶ loop ─oneshot─▶ task ─SchedulerMessage─▶ API server
 //! ```
 
 use std::time::Duration;
@@ -26,27 +27,26 @@ use tonic::{Code, Streaming};
 use crate::claims::Claims;
 use crate::plan::{self, Diagnosis, DiagnosisProgress, DiagnosisTask, Planner, PodInfo, PodState, Reason};
 
-/// Maximum number of questions that wait for the main loop, from all API servers together.
+/// Maximum number of queries that wait for the main loop, from all API servers together.
 const MAX_QUEUED_QUERIES: usize = 16;
 /// Number of node verdicts that one slice converts into API messages. That takes about a millisecond.
 const NODES_PER_SLICE: usize = 500;
-/// Maximum number of answers that wait to be sent, for each API server.
+/// Maximum number of responses that wait to be sent, for each API server.
 const MAX_QUEUED_RESPONSES: usize = 16;
 /// Initial back-off before a broken stream is reopened.
 const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(250);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(10);
-/// Maximum number of copies of the given pods in one `fit` question. Placing this many takes tens of milliseconds.
+/// Maximum number of copies of the given pods in one `fit` query. Placing this many takes tens of milliseconds.
 const MAX_COPIES: i32 = 10_000;
 
-/// A question with the channel for its answer.
+/// A query with the channel for its response.
 #[derive(Debug)]
 pub struct QueryRequest {
     query: Query,
     reply: oneshot::Sender<Message>,
 }
 
-/// Keeps a stream open to every API server of the client until the shutdown. The returned receiver yields the
-/// questions.
+/// Keeps a stream open to every API server of the client until shutdown. The returned receiver yields the queries.
 pub fn listen(client: &Client, name: &str, shutdown: &Shutdown) -> mpsc::Receiver<QueryRequest> {
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_QUERIES);
     for server in client.each() {
@@ -55,11 +55,11 @@ pub fn listen(client: &Client, name: &str, shutdown: &Shutdown) -> mpsc::Receive
     receiver
 }
 
-/// Keeps a stream to one API server open until the shutdown.
+/// Keeps a stream to one API server open until shutdown.
 async fn maintain_stream(server: Client, name: String, queries: mpsc::Sender<QueryRequest>, shutdown: Shutdown) {
     let mut delay = MIN_RECONNECT_DELAY;
     loop {
-        // Cancel safe: `serve_stream` is only cancelled at shutdown, when the process is about to end.
+        // Cancel safe: `serve_stream` is only cancelled at shutdown, when the process is about to exit.
         let ended = tokio::select! {
             ended = serve_stream(&server, &name, &queries, &mut delay) => ended,
             () = shutdown.requested() => return,
@@ -73,8 +73,7 @@ async fn maintain_stream(server: Client, name: String, queries: mpsc::Sender<Que
     }
 }
 
-/// Serves one stream until it ends, and returns the reason why it ended. Resets the reconnect `pause` once the stream
-/// is open.
+/// Serves one stream until it closes, and returns the reason. Resets the reconnect `delay` once the stream is open.
 async fn serve_stream(
     server: &Client,
     name: &str,
@@ -109,7 +108,7 @@ async fn serve_stream(
     }
 }
 
-/// Passes a question to the loop and waits for the answer.
+/// Passes a query to the loop and waits for the response.
 async fn forward_query(query: Query, queries: &mpsc::Sender<QueryRequest>) -> Message {
     let (reply, answer) = oneshot::channel();
     let ending = || failure(Code::Unavailable, "the scheduler is ending");
@@ -123,13 +122,13 @@ fn failure(code: Code, message: impl Into<String>) -> Message {
     Message::Failure(Failure { code: code.into(), message: message.into() })
 }
 
-/// A question that the scheduler works on.
+/// A query that the scheduler works on.
 #[derive(Debug)]
 pub struct RunningQuery {
     work: Work,
-    /// Namespace, name and uid of the pod that the question is about, for messages.
+    /// Namespace, name and uid of the pod that the query is about, for messages.
     key: String,
-    /// Text that says how volume claims keep the pod waiting; empty if they do not.
+    /// Why the pod's PersistentVolumeClaims keep it pending; empty if they do not.
     claims: String,
     reply: oneshot::Sender<Message>,
 }
@@ -140,12 +139,12 @@ enum Work {
     CheckNodes(DiagnosisTask),
     /// Converts the verdicts into messages of the API. `verdicts` has the messages that are converted so far.
     ConvertVerdicts { diagnosis: Box<Diagnosis>, verdicts: Vec<NodeVerdict> },
-    /// Finds nodes for the pods of a `fit` question.
+    /// Finds nodes for the pods of a `fit` query.
     PlaceCopies(Box<FitRequest>),
 }
 
 impl RunningQuery {
-    /// Accepts a question. The work begins with [`RunningQuery::step`].
+    /// Accepts a query. The work begins with [`RunningQuery::step`].
     pub fn begin(planner: &Planner, claims: &Claims, question: QueryRequest) -> RunningQuery {
         let QueryRequest { query, reply } = question;
         let (work, key, claims) = match query {
@@ -166,7 +165,7 @@ impl RunningQuery {
     }
 
     /// Does the next slice of the work, using the planner's current state. `name` is the scheduler's name. Returns
-    /// `None` once the answer is sent, or if nobody waits for the answer any more.
+    /// `None` once the response is sent, or if nobody waits for the response any more.
     pub fn step(self, planner: &mut Planner, name: &str) -> Option<RunningQuery> {
         let RunningQuery { work, key, claims, reply } = self;
         if reply.is_closed() {
@@ -183,7 +182,7 @@ impl RunningQuery {
                     failure(Code::NotFound, unknown)
                 }
                 DiagnosisProgress::Done(Some(PodState::Placed(state))) => {
-                    // The planner takes a pod for bound while its volumes are being made.
+                    // The planner treats a pod as bound while its volumes are being provisioned.
                     let state = if claims.is_empty() { state } else { claims };
                     let scheduler = name.to_owned();
                     let summary = state.clone();
@@ -215,8 +214,8 @@ impl RunningQuery {
                 let Diagnosis { why, tried, note, .. } = *diagnosis;
                 let mut answer = explanation(name, &why, verdicts, tried);
 
-                // `Claims::for_planner` added a scheduling gate for the unavailable volume claim. The user never wrote
-                // that gate, so the answer leaves it out.
+                // `Claims::for_planner` added a scheduling gate for the unavailable PVC. The user never wrote that
+                // gate, so the response leaves it out.
                 if why.gates.contains(&claims) {
                     answer.gates.retain(|gate| *gate != claims);
                     answer.summary.clone_from(&claims);
@@ -229,7 +228,7 @@ impl RunningQuery {
             Work::PlaceCopies(request) => fit(planner, name, &request),
         };
 
-        // If the receiver is gone, nobody needs the answer.
+        // If the receiver is gone, nobody needs the response.
         let _ = reply.send(message);
         None
     }

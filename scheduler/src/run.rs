@@ -1,12 +1,12 @@
-//! The scheduler's loop. It lists and watches the cluster, and passes the events to the [`Planner`], which makes all
-//! decisions. In each *turn*, the loop asks the planner for its next steps and sends them to the API server: bindings
-//! of pods to nodes, evictions, and *reports* of why a pod waits. One task owns the planner. Requests run in other
-//! tasks. A *claim* here is a PersistentVolumeClaim.
+//! The scheduling loop. It lists and watches the cluster, and passes the events to the [`Planner`], which makes all
+//! decisions. In each cycle, the loop gets the planner's next steps and sends them to the API server: bindings,
+//! evictions, and *reports* of why a pod is unschedulable. One task owns the planner, and requests run in separate
+//! tasks. A `claim` is a PersistentVolumeClaim (PVC). Metrics and messages call a cycle a `turn`.
 //!
 //! ```text
-//!  Deltas of pods, nodes, claims and other kinds ──▶ one loop ──BindBatch──▶ up to IN_FLIGHT tasks
-//!                                                     ▲                          │
-//!                                                     └────────── results ◀──────┘
+//!  Deltas of pods, nodes, PVCs and other kinds ──▶ one loop ──BindBatch──▶ up to MAX_IN_FLIGHT tasks
+//!                                                   ▲                          │
+//!                                                   └────────── results ◀──────┘
 //! ```
 
 use std::collections::{HashMap, VecDeque};
@@ -37,34 +37,33 @@ use crate::services::{self, Service};
 use crate::spans::Spans;
 use crate::storage_watch::StorageWatch;
 
-/// The loop plans nothing new while this many requests are under way: the API server commits one batch of bindings, one
-/// is on its way, and the scheduler decides the next. More batches would be smaller, and would be decided with older
-/// data.
+/// Planning pauses while this many requests are in flight: one batch of bindings is being committed, one is in transit,
+/// and the next is being decided. More batches would be smaller, and based on staler data.
 const MAX_IN_FLIGHT: usize = 3;
-/// Maximum number of events that the loop handles before it plans again, so that one turn takes milliseconds.
+/// Maximum number of events that the loop handles before it plans again, so that one cycle takes milliseconds.
 const MAX_EVENTS: usize = 4096;
-/// Maximum number of users' questions (`minictl why` and `fit`) in progress. Between two turns, the loop works on one
-/// of them for a few milliseconds.
+/// Maximum number of users' queries (`minictl why` and `fit`) in progress. Between two cycles, the loop works on one of
+/// them for a few milliseconds.
 const MAX_RUNNING_QUERIES: usize = 8;
-/// The scheduler counts and logs a turn that takes longer than this, because everything else waits for it.
+/// The scheduler counts and logs a cycle that takes longer than this, because everything else waits for it.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
-/// The loop turns at least this often, so that `/healthz` can tell a stuck loop from an idle one.
+/// The loop runs a cycle at least this often, so that `/healthz` can tell a stuck loop from an idle one.
 const MAX_IDLE: Duration = Duration::from_secs(5);
-/// `/healthz` fails when the loop has not turned for this long.
+/// `/healthz` fails when no cycle has run for this long.
 const STUCK_MS: i64 = 30_000;
 /// The scheduler repeats a failed report after this time.
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// After the other lists, the scheduler waits this long for the Services. It can decide without them, and must: an old
-/// API server has no Services, and a login may lack the right to list them.
+/// How long to wait for the initial list of Services. The scheduler must be able to start without it: an old API server
+/// has no Services, and the scheduler may lack permission to list them.
 const SERVICES_WAIT: Duration = Duration::from_secs(1);
-/// The same for the kinds of storage. The API server refuses a binding that ignores them.
+/// The same for storage objects, such as PersistentVolumes. The API server rejects a binding that ignores them.
 const STORAGE_WAIT: Duration = Duration::from_secs(1);
 /// After a check of the volumes of all waiting pods, the loop does other work for this many times as long.
 const VOLUME_CHECK_DELAY_FACTOR: u32 = 10;
-/// At shutdown, the scheduler waits this long for requests that are under way.
+/// At shutdown, the scheduler waits this long for requests that are in flight.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tells `/healthz` whether the loop still turns.
+/// The loop's liveness, for `/healthz`.
 #[derive(Debug)]
 pub struct LoopHealth {
     start: Instant,
@@ -155,7 +154,7 @@ enum RequestResult {
         took: Duration,
     },
     Reported(Vec<Report>, Result<(), ClientError>),
-    /// `failed` has the uids of the preempting pods for which the API server did not evict all pods in their way.
+    /// `failed` holds the uids of the preemptors whose victims were not all evicted.
     Evicted {
         failed: Vec<String>,
     },
@@ -168,19 +167,19 @@ struct SchedulingLoop {
     claims: Claims,
     spans: Spans,
     requests: JoinSet<RequestResult>,
-    /// Failed reports that wait for their repetition. The loop does not wait for them.
+    /// Failed reports that are waiting to be retried. They do not block the loop.
     failed_reports: JoinSet<Vec<Report>>,
     metrics: Metrics,
     loop_health: Arc<LoopHealth>,
     /// Pods whose spec the scheduler cannot read, by uid, with the message that it has reported.
     invalid_pods: HashMap<String, String>,
-    /// Reports to send with the next turn, on invalid pods and on pods that lack a claim.
+    /// Reports to send with the next cycle, on invalid pods and on pods that lack a PVC.
     next_reports: Vec<Report>,
-    /// Number of states of pods that the planner has got.
+    /// Number of pod updates passed to the planner so far.
     arrivals: u64,
 }
 
-/// Schedules until the shutdown.
+/// Schedules until shutdown.
 pub async fn run(
     client: Client,
     settings: Settings,
@@ -199,8 +198,8 @@ pub async fn run(
 
     let mut scheduler = SchedulingLoop::new(client, settings, registry, loop_health);
 
-    // Decisions on half a cluster would be wrong, so the loop reads all lists first. Nodes and claims come before the
-    // pods that use them.
+    // Decisions on a partial view would be wrong, so wait for all initial lists. Nodes and PVCs come before the pods
+    // that use them.
     let lists = async {
         scheduler.initial_list(&mut namespaces, SchedulingLoop::handle_namespace).await;
         scheduler.initial_list(&mut budgets, |_, _| {}).await;
@@ -275,8 +274,7 @@ pub async fn run(
         }
         woke_at = Instant::now();
 
-        // The loop works briefly on one question, which then goes to the back of the queue. So many questions delay
-        // each other, but not the pods.
+        // Queries get one time slice per cycle, round-robin. They can delay each other, but not scheduling.
         if let Some(current) = running_queries.pop_front() {
             running_queries.extend(current.step(&mut scheduler.planner, &scheduler.name));
         }
@@ -380,8 +378,7 @@ impl SchedulingLoop {
         }
     }
 
-    /// Records the claims of a changed or deleted pod. Other pods may have waited for a claim that this pod has got or
-    /// given back.
+    /// Records the PVCs of a changed or deleted pod. Other pods may be waiting for a PVC that it acquired or released.
     fn observe_claims_of(&mut self, pod: &Pod, is_gone: bool) {
         for waiting in self.claims.record_user(pod, is_gone) {
             self.observe_pod(&waiting);
@@ -403,7 +400,7 @@ impl SchedulingLoop {
         Instant::now() + started.elapsed() * VOLUME_CHECK_DELAY_FACTOR
     }
 
-    /// Handles a pod that is new to the scheduler, or whose claims may have changed.
+    /// Handles a pod that is new to the scheduler, or whose PVCs may have changed.
     fn observe_pod(&mut self, pod: &Arc<Pod>) {
         let PlannerPod { pod: modified, claim_problem, undecided, ends_reservation } = self.claims.for_planner(pod);
         if ends_reservation {
@@ -443,7 +440,7 @@ impl SchedulingLoop {
         self.report_later(pod, "SchedulerError", message);
     }
 
-    /// Adds a report for the next turn, if the pod belongs to this scheduler and waits.
+    /// Adds a report for the next cycle, if the pod belongs to this scheduler and waits.
     fn report_later(&mut self, pod: &Pod, reason: &str, message: String) {
         if pod.node_name().is_none() && pod.spec().scheduler_name == self.name {
             self.next_reports.push(Report {
@@ -538,7 +535,7 @@ impl SchedulingLoop {
         self.loop_health.record_cycle();
     }
 
-    /// Counts and logs a turn that took too long, from the loop's waking up to its next wait.
+    /// Counts and logs a cycle that took too long, from the loop's waking up to its next wait.
     fn record_stall(&self, woke_at: Instant) {
         let busy = woke_at.elapsed();
         if busy > STALL_THRESHOLD {
@@ -547,7 +544,7 @@ impl SchedulingLoop {
         }
     }
 
-    /// Time until the next turn if no event comes.
+    /// Time until the next cycle if no event comes.
     fn time_to_next_cycle(&self) -> Duration {
         if self.requests.len() >= MAX_IN_FLIGHT {
             return MAX_IDLE;
@@ -579,7 +576,7 @@ impl SchedulingLoop {
         });
     }
 
-    /// One task makes all evictions of a turn, one call after the other, because preemption is rare.
+    /// Sends all evictions of a cycle sequentially from one task, because preemption is rare.
     fn evict(&mut self, evictions: Vec<PreemptRequest>) {
         let client = self.client.clone();
         self.requests.spawn(async move {
@@ -617,7 +614,7 @@ impl SchedulingLoop {
     /// The message of a report, plus the reason why PVCs keep the pod pending, if there is one.
     fn message_with_claim_reason(&self, report: &Report) -> String {
         let claim_reason = self.claims.waiting_reason(&report.uid);
-        // `claim_reason` is empty for a pod without claims, and every message contains the empty string.
+        // `claim_reason` is empty for a pod without PVCs, and every message contains the empty string.
         if report.message.contains(claim_reason) {
             report.message.clone()
         } else {
@@ -625,7 +622,7 @@ impl SchedulingLoop {
         }
     }
 
-    /// Repeats reports that did not arrive, for pods of which they are still true.
+    /// Retries the failed reports that still apply.
     fn repeat_reports(&mut self, reports: Vec<Report>) {
         for report in reports {
             let invalid = self.invalid_pods.get(&*report.uid).map(String::as_str);
@@ -652,7 +649,7 @@ impl SchedulingLoop {
                 tracing::warn!(pods = bindings.len(), %error, "a batch of bindings failed");
                 let now_ms = self.loop_health.now_ms();
 
-                // The store cannot take this all-or-none group of pods in one transaction. A retry would fail too.
+                // This gang is too large for one datastore transaction. A retry would fail too.
                 if matches!(error, ClientError::Invalid { .. } | ClientError::TooLarge { .. }) {
                     let uids: Vec<Arc<str>> = bindings.into_iter().map(|binding| binding.uid).collect();
                     self.planner.gang_too_large(&uids, &error.to_string(), now_ms);
@@ -683,7 +680,8 @@ impl SchedulingLoop {
 
     /// Handles the result of one binding.
     fn resolve(&mut self, binding: &Binding, result: &BindResult) {
-        // The pod's claims have got the node. The proposal keeps the pod's room until the watch shows these claims.
+        // The API server has selected this node for the pod's PVCs. Leave the proposal in flight, so that the pod's
+        // resources stay reserved until the watch delivers the updated PVCs.
         if result.code() == Code::NoFit && result.node == binding.node && self.claims.may_reserve(&binding.uid) {
             return;
         }

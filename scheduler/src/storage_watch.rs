@@ -1,4 +1,5 @@
-//! Watches the kinds that an [`Inventory`] keeps.
+//! Watches the storage objects that volume scheduling needs, such as PersistentVolumes and StorageClasses, for the
+//! scheduler's [`Inventory`].
 
 use minipod_client::cache::{Delta, Deltas, Reflector};
 use minipod_client::{Client, Query};
@@ -6,7 +7,7 @@ use minipod_proto::v1::{Document, Object, ObjectMeta};
 use minipod_proto::{Kind, Resource};
 use minipod_volume_binding::Inventory;
 
-/// A document of the kind whose discriminant is `INDEX`. A reflector takes the kind from the type.
+/// A JSON-encoded object of the kind whose discriminant is `INDEX`. A reflector derives the kind from the type.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Watched<const INDEX: usize> {
     #[prost(message, required, tag = "1")]

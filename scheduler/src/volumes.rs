@@ -1,11 +1,12 @@
-//! Finds the nodes on which a pod cannot have its PersistentVolumes, or its `nfs`, `csi` and `ephemeral` volumes, or
-//! the first content of its volumes.
+//! The scheduler's volume filter. It finds the nodes that cannot provide a pod's PersistentVolumes or its `nfs`, `csi`
+//! and `ephemeral` volumes, or cannot populate its volumes with initial content. A `claim` is a PersistentVolumeClaim
+//! (PVC).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use minipod_client::cache::Delta;
-use minipod_proto::v1::{Node, PersistentVolumeClaim as Claim, Pod};
+use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};
 use minipod_proto::{Resource, claims, features, fill, scheduling};
 use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, has_own_storage};
 
@@ -18,20 +19,20 @@ pub(crate) struct Volumes {
     inventory: Inventory,
     hosts: BTreeMap<String, Host>,
     nodes: HashMap<String, Arc<Node>>,
-    /// All claims, by `namespace/name`.
-    claims: HashMap<String, Arc<Claim>>,
-    /// The node and the claims of each pod that is bound or has a reservation, by the pod's uid.
+    /// All PVCs, by `namespace/name`.
+    claims: HashMap<String, Arc<PersistentVolumeClaim>>,
+    /// The node and the PVCs of each pod that is bound or has a reservation, by the pod's uid.
     uses: HashMap<String, (String, Vec<String>)>,
-    /// Whether a verdict may be outdated.
+    /// Whether previously computed `VolumeConstraints` may be stale.
     pub(crate) has_changed: bool,
 }
 
-/// The effect of its volumes on a waiting pod.
+/// The scheduling constraints that result from a pending pod's volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct VolumeConstraints {
-    /// Why no node will do for now.
+    /// Why the pod cannot be scheduled on any node yet.
     pub wait: Option<String>,
-    /// The node for which the pod's volumes are being made. The pod keeps its room there.
+    /// The node for which the pod's volumes are being provisioned. The pod's resources stay reserved there.
     pub reservation: Option<String>,
     pub refusals: VolumeConflicts,
 }
@@ -41,15 +42,15 @@ pub(crate) fn may_reserve(pod: &Pod) -> bool {
     !pod.is_terminating() && !pod.meta().annotations.contains_key(GROUP)
 }
 
-/// Whether the node would take the pod if it were empty. A pod can grow after its selection, and earlier releases let
-/// clients write the record of a selection.
+/// Whether the pod would fit on the empty node. A pod can grow after the node was selected for its PVCs, and earlier
+/// versions let clients write that selection.
 fn could_run(pod: &Pod, node: &Node) -> bool {
     let (Ok(requirements), Ok(info)) = (Requirements::new(pod), NodeInfo::new(node)) else { return false };
     let has = |(name, amount): &(String, i64)| info.allocatable.iter().any(|(own, size)| own == name && size >= amount);
     requirements.requests.iter().all(has) && scheduling::untolerated(&info.taints, &pod.spec().tolerations).is_none()
 }
 
-/// Whether a pod wants the first content of some volume.
+/// Whether any of the pod's volumes must be populated with initial content.
 pub(crate) fn needs_population(pod: &Pod) -> bool {
     fill::wanted(pod.meta()).is_ok_and(|wanted| !wanted.is_empty())
 }
@@ -80,7 +81,7 @@ impl Volumes {
         }
     }
 
-    pub(crate) fn apply_claim(&mut self, delta: &Delta<Claim>) {
+    pub(crate) fn apply_claim(&mut self, delta: &Delta<PersistentVolumeClaim>) {
         match delta {
             Delta::Added(claim) | Delta::Modified { new: claim, .. } => {
                 self.claims.insert(claim.key(), Arc::clone(claim))
@@ -91,12 +92,12 @@ impl Volumes {
         self.has_changed = true;
     }
 
-    /// Whether only one pod may use this claim at a time (`ReadWriteOncePod`).
+    /// Whether only one pod may use this PVC at a time (`ReadWriteOncePod`).
     pub(crate) fn is_for_one_pod(&self, key: &str) -> bool {
         self.claims.get(key).is_some_and(|claim| claim.is_for_one_pod())
     }
 
-    /// Records on which node a pod uses these claims, if on any.
+    /// Records on which node a pod uses these PVCs, if on any.
     pub(crate) fn set_use(&mut self, uid: &str, node: Option<&str>, keys: &[String]) {
         let before = match node.filter(|_| !keys.is_empty()) {
             Some(node) => self.uses.insert(uid.to_owned(), (node.to_owned(), keys.to_vec())),
@@ -105,7 +106,7 @@ impl Volumes {
         self.has_changed |= before.as_ref() != self.uses.get(uid);
     }
 
-    /// `keys` are the pod's claims. Those that do not exist are left out.
+    /// `keys` are the pod's PVCs. Those that do not exist are left out.
     pub(crate) fn constraints(&self, pod: &Pod, keys: &[String]) -> VolumeConstraints {
         let mut constraints = self.storage_constraints(pod, keys);
         if needs_population(pod) {
@@ -118,7 +119,7 @@ impl Volumes {
     }
 
     fn storage_constraints(&self, pod: &Pod, keys: &[String]) -> VolumeConstraints {
-        let mut own: Vec<&Claim> = self.get(keys).collect();
+        let mut own: Vec<&PersistentVolumeClaim> = self.get(keys).collect();
         if let Err(why) = own.iter().try_for_each(|claim| claims::check_owner(pod, claim)) {
             return VolumeConstraints { wait: Some(why), ..VolumeConstraints::default() };
         }
@@ -138,8 +139,8 @@ impl Volumes {
         VolumeConstraints { wait: Some(wait.into_message()), reservation, refusals: VolumeConflicts::new() }
     }
 
-    fn refusals(&self, pod: &Pod, own: &[&Claim]) -> VolumeConflicts {
-        let mut present: HashMap<&str, Vec<&Claim>> = HashMap::new();
+    fn refusals(&self, pod: &Pod, own: &[&PersistentVolumeClaim]) -> VolumeConflicts {
+        let mut present: HashMap<&str, Vec<&PersistentVolumeClaim>> = HashMap::new();
         for (_, (node, keys)) in self.uses.iter().filter(|(uid, _)| *uid != pod.uid()) {
             present.entry(node).or_default().extend(self.get(keys));
         }
@@ -150,7 +151,7 @@ impl Volumes {
         refusals.collect()
     }
 
-    fn get<'a>(&'a self, keys: &[String]) -> impl Iterator<Item = &'a Claim> {
+    fn get<'a>(&'a self, keys: &[String]) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
         keys.iter().filter_map(|key| self.claims.get(key)).map(Arc::as_ref)
     }
 }

@@ -349,8 +349,8 @@ impl Pair {
         self.core.apply(Event::Pod(PodInfo::new(&seen).unwrap()));
     }
 
-    /// Compares the decisions on a new pod. If it fits, it counts on its node from then on, with or without an event
-    /// that confirms the binding.
+    /// Compares the decisions on a new pod. If it fits, it is charged to its node from then on, with or without an
+    /// event that confirms the binding.
     fn decide(&mut self, rng: &mut TestRng, pod: Pod) {
         let id = self.core.upsert_pod(PodInfo::new(&pod).unwrap()).unwrap();
         let chosen = self.core.decide(id);

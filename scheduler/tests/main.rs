@@ -1,4 +1,4 @@
-//! The integration tests of the scheduler. They are modules of one program, because each program takes long to link.
+//! The scheduler's integration tests. They share one test binary, because linking is slow.
 
 // Helpers.
 mod reference;

@@ -1,7 +1,7 @@
-//! Tests that the room which preemption makes on a node goes to the right pod.
+//! Tests that the resources freed by preemption go to the right pod.
 //!
-//! The scheduler's planner ends pods of lower priority (*victims*) for a waiting pod, and records the node in that
-//! pod's status (the *nomination*). A *gang*, whose pods must be bound together, may need room on several nodes.
+//! The planner (the scheduling queue) evicts lower-priority *victims* for a pending pod, and records the node in its
+//! `status.nominatedNodeName`. A *gang*, whose pods must be bound together, may preempt on several nodes.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, ContainerPort, Node, Pod, ResourceRequirements, Time};
@@ -108,7 +108,7 @@ fn another_schedulers_nomination_yields_only_to_higher_priority() {
     see(&mut all, &pod("higher", "2", 9));
     assert_eq!(steps(&mut all, 2_000), ["higher->a"], "to the more important one the promise is not there");
 
-    // Without the nomination, any pod may take the room.
+    // Without the nomination, any pod may take the capacity.
     let mut all = planner(&[("a", "2")]);
     see(&mut all, &foreign);
     see(&mut all, &pod("lower", "2", 1));
@@ -161,7 +161,7 @@ fn a_restarted_scheduler_evicts_no_more_pods_while_victims_terminate() {
     all.observe(Event::PodGone("uid-low-a".into()));
     assert_eq!(steps(&mut all, 1), ["high->a"], "the room was its own");
 
-    // If the victims are gone and another pod has taken the room, the planner preempts again.
+    // If the victims are gone and another pod has taken the capacity, the planner preempts again.
     let mut all = planner(&[("a", "2"), ("b", "2")]);
     see(&mut all, &nominated(pod("high", "2", 9), "a"));
     see(&mut all, &on(pod("other", "2", 9), "a"));
@@ -185,7 +185,7 @@ fn a_gang_preempts_for_all_members_or_none() {
     }
 
     assert_eq!(steps(&mut all, 2_000), ["end low-a low-b for default/two: g0@a g1@b"]);
-    // With half of its room the gang does not start, and no other pod gets that half.
+    // With half of its resources the gang does not start, and no other pod gets that half.
     see(&mut all, &pod("small", "1", 1));
     all.observe(Event::PodGone("uid-low-a".into()));
     assert_eq!(steps(&mut all, 3_000), [""; 0]);
@@ -235,8 +235,7 @@ fn room_that_comes_elsewhere_is_taken_before_the_victims_have_left() {
     assert_eq!(steps(&mut all, 6_000), ["high->b"]);
 }
 
-/// Victims on a node that no longer answers are marked for deletion but never end. So the planner must preempt
-/// elsewhere.
+/// Victims on an unreachable node are marked for deletion but never terminate, so the planner must preempt elsewhere.
 #[test]
 fn no_pod_waits_for_victims_on_an_unreachable_node() {
     let mut all = planner(&[("a", "2"), ("b", "2")]);
@@ -249,7 +248,7 @@ fn no_pod_waits_for_victims_on_an_unreachable_node() {
     all.observe(Event::Node(NodeInfo { ready: false, ..node("a", "2") }));
     assert_eq!(steps(&mut all, 2_000), ["end low-b for default/high: high@b"]);
 
-    // A gang that has lost the room on one node waits for its other victims. Then it preempts on a third node.
+    // A gang that has lost the capacity on one node waits for its other victims. Then it preempts on a third node.
     let mut all = planner(&[("a", "2"), ("b", "2"), ("c", "2")]);
     for node in ["a", "b", "c"] {
         see(&mut all, &on(pod(&format!("low-{node}"), "2", 1), node));
@@ -304,7 +303,7 @@ fn a_pod_updated_during_preemption_is_still_scheduled() {
     gang.iter().for_each(|pod| see(&mut all, pod));
     assert_eq!(steps(&mut all, 0), ["end low-a low-b for default/g: g0@a g1@b"]);
 
-    // One member changes before the victims have ended, and the other one after that.
+    // One member changes before the victims have terminated, and the other one after that.
     for (pod, victims) in gang.iter_mut().zip([["low-a", "low-b"].as_slice(), [].as_slice()]) {
         pod.meta_mut().labels.insert("team".into(), "one".into());
         see(&mut all, pod);

@@ -1,11 +1,11 @@
-//! Tests of the planner, step by step: with pods that fit, pods that wait, and pods whose bindings are refused.
+//! Step-by-step tests of the planner (the scheduling queue), with schedulable pods, unschedulable pods and rejected
+//! bindings.
 //!
-//! The planner is the part of the scheduler that decides. `observe` gives it an event from the watch of the cluster.
-//! `plan` takes the time in milliseconds and returns steps: proposed bindings, evictions, and *reports* of why pods
-//! wait. `resolve` gives it the API server's answer to a binding.
+//! `observe` passes it a watch event. `plan` takes the time in milliseconds and returns steps: proposed bindings,
+//! evictions, and *reports* of why pods are pending. `resolve` passes it the API server's response to a binding.
 //!
-//! Pods with equal needs form a *class*. The members of a *gang* must be bound together. For a pod or gang that has
-//! waited long, the planner *holds* nodes: it keeps other pods off them.
+//! Pods with identical requirements form an equivalence class. The members of a *gang* must be bound together. The
+//! planner reserves nodes for a pod or gang that has waited long.
 
 mod spread;
 
@@ -268,7 +268,7 @@ fn reports_are_rate_limited_when_many_pods_wait() {
     };
     assert_eq!(count(&mut planner, 0), 1000);
 
-    // The free amounts change all the time. The planner reports on at most a hundred pods a second.
+    // The free resources change all the time. The planner reports on at most a hundred pods a second.
     for (cpu, now_ms, news) in [("100m", 5_000, 1000), ("200m", 10_000, 0), ("300m", 15_000, 1000)] {
         planner.observe(bound(&pod(&format!("x{cpu}"), cpu, "1Mi"), "a"));
         assert_eq!(count(&mut planner, now_ms), news, "{now_ms}");
@@ -342,8 +342,8 @@ fn a_pod_that_is_deleted_before_it_is_bound_takes_no_room() {
     assert_eq!(describe(planner.plan(2, 100)), ["two->a"]);
 }
 
-/// A pod gets a scheduling gate after the planner has proposed its binding. This happens when the pod's volume claim is
-/// deleted at that moment.
+/// A pod gets a scheduling gate after the planner has proposed its binding. This happens when the pod's PVC is deleted
+/// at that moment.
 #[test]
 fn a_pod_gated_after_its_proposal_blocks_no_other_pod() {
     let bindings = |steps| -> Vec<String> { describe(steps).into_iter().filter(|line| line.contains("->")).collect() };
@@ -446,7 +446,7 @@ fn preemption_evicts_the_cheapest_pods_and_waits_for_them() {
         ["end a2 on a for default/high", "high: 1 pods of lower priority are ended on a to make room"]
     );
 
-    // The room belongs to the preempting pod: a small pod does not get it when the victim ends.
+    // The freed resources belong to the preemptor: a small pod does not get them when the victim terminates.
     planner.observe(pod_event(&with_priority("small", "2", 1)));
     assert!(!describe(planner.plan(1, 100)).iter().any(|line| line.contains("->")));
 
@@ -500,7 +500,7 @@ fn member(group: &str, name: &str, cpu: &str, min: u32) -> Pod {
     pod
 }
 
-/// The API server binds all pods of a volume claim to one node. The first of these pods decides which node.
+/// The API server binds all pods of a PVC to one node. The first of these pods decides which node.
 #[test]
 fn members_that_share_a_claim_go_to_one_node() {
     for (claims, expected) in
@@ -518,8 +518,8 @@ fn members_that_share_a_claim_go_to_one_node() {
     }
 }
 
-/// The first member of a gang decides the node of a shared claim. So the planner must give it a node with room for all
-/// members, even if another node is better for this member alone.
+/// The first member of a gang decides the node of a shared claim. So the planner must give it a node with capacity for
+/// all members, even if another node is better for this member alone.
 #[test]
 fn a_claim_that_members_share_goes_where_all_have_room() {
     let mut planner = planner();
@@ -556,7 +556,7 @@ fn a_gang_goes_together_or_not_at_all() {
          a: cpu short by 1"
     );
 
-    // The gang keeps no room, so a single pod takes it.
+    // The gang reserves no resources, so a single pod takes them.
     planner.observe(pod_event(&pod("single", "2", "1Gi")));
     assert_eq!(describe(planner.plan(10_001, 100)), ["single->a"]);
 
@@ -713,8 +713,8 @@ fn starve(with_reservation: bool) -> Option<i64> {
 #[test]
 fn a_stream_of_small_pods_does_not_starve_a_large_gang() {
     assert_eq!(starve(false), None, "the stream is dense enough to starve it without a hold");
-    // It takes thirty seconds until nodes are held, and fifteen until the last small pod on them has ended. The rest is
-    // for rounding.
+    // It takes thirty seconds until nodes are reserved, and fifteen until the last small pod on them has terminated.
+    // The rest is for rounding.
     let waited = starve(true);
     assert!(waited.is_some_and(|seconds| seconds <= 50), "{waited:?}");
 }

@@ -1,8 +1,9 @@
-//! Tests of two questions that users ask the scheduler's planner: why a pod waits, and where new pods would fit. A
-//! question changes nothing in the cluster.
+//! Tests the scheduler's read-only queries: why a pod is pending (`minictl why`), and where new pods would fit
+//! (`minictl fit`).
 //!
-//! For each node, the answer about a waiting pod has the *reason* why it does not fit, a *remedy*, and the *victims*:
-//! pods whose end would make room. The planner computes a long answer in *slices*, and binds other pods between them.
+//! For each node, the diagnosis of a pending pod gives the reason why it does not fit, a suggested fix (*remedy*), and
+//! the *victims* whose eviction would make room. The planner (the scheduling queue) computes it in time slices, and
+//! schedules other pods in between.
 
 use std::collections::BTreeMap;
 
@@ -101,8 +102,8 @@ fn every_node_has_its_first_reason_and_what_would_help() {
     assert_eq!(
         lines(&planner, "uid-big"),
         [
-            // To find the victims, the planner imagines the node empty and puts its pods back by priority: `high`
-            // leaves too little room, `mid` may stay, and `low` leaves too little room again.
+            // To find the victims, the planner simulates an empty node and puts its pods back by priority: `high`
+            // leaves too little capacity, `mid` may stay, and `low` leaves too little capacity again.
             "a-full: cpu short by 1500m | free 1500m cpu | high low",
             "b-small: cpu short by 500m | no end of pods helps: all of the node is 1 cpu, the pod asks for 1500m | ",
             "c-cordoned: marked unschedulable | minictl uncordon c-cordoned | ",
@@ -150,7 +151,7 @@ fn labels_terms_and_domains_are_named() {
             ],
         ),
         (
-            // No node can meet both requirements. The pod waits, and the answer gives the reason.
+            // No node can meet both requirements. The pod waits, and the response gives the reason.
             "contradiction",
             "affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: zone, operator: In, values: [z1]}, {key: zone, operator: NotIn, values: [z1]}]}]}}}".to_owned(),
             [
@@ -297,7 +298,7 @@ fn decisions_are_made_between_the_slices_of_answers() {
     let mut answers = Vec::new();
     while !tasks.is_empty() {
         for task in std::mem::take(&mut tasks) {
-            // The planner decides on a pod that comes during an answer before it does the answer's next slice.
+            // A pod that arrives during a diagnosis is scheduled before the next time slice.
             slices += 1;
             let name = format!("p{slices}");
             all.observe(pod_event(&pod(&name, "10m", "")));
@@ -312,8 +313,8 @@ fn decisions_are_made_between_the_slices_of_answers() {
         }
     }
 
-    // Each question takes 10 slices for the reasons, 10 for the remedies, and 20 for the pods to end. New pods may add
-    // a few.
+    // Each query takes 10 slices for the reasons, 10 for the remedies, and 20 for the pods to evict. New pods may add a
+    // few.
     assert!((8 * 40..8 * 44).contains(&slices), "{slices}");
 
     for answer in answers {

@@ -30,7 +30,7 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
-/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+/// Timeout for waits. It only catches a hanging test, so it is generous enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
@@ -43,7 +43,7 @@ struct State {
     refused: u64,
     /// The size of each gang that was bound. A gang is a batch of bindings that succeed or fail together.
     gangs: Vec<usize>,
-    /// For each pod, how many of its next bindings are refused because of a rule between pods.
+    /// For each pod, how many of its next bindings are refused because of an inter-pod rule.
     rule_refusals: BTreeMap<String, usize>,
     /// Number of further `ReportUnschedulable` calls that the server will fail.
     failing_reports: usize,
@@ -96,7 +96,7 @@ impl State {
             return Code::RuleBroken;
         }
 
-        // Every seventh binding is refused without a reason, as with a busy store.
+        // Every seventh binding is refused without a reason, as with a busy datastore.
         if self.attempts.is_multiple_of(7) {
             return Code::Conflict;
         }
@@ -446,7 +446,7 @@ async fn ten_schedulers_at_once_bind_what_fits_and_nothing_twice() {
     cluster.until("the others are told why", |all| all.server.state().messages.len() >= 100).await;
     assert!(cluster.server.state().refused > 0, "the arbiter must have had something to refuse");
 
-    // Nine schedulers end, and a new one starts. It must bind pods too.
+    // Nine schedulers stop, and a new one starts. It must bind pods too.
     cluster.ends.drain(..9).for_each(|end| end.end());
     cluster.add_scheduler();
     cluster.node("late", "50");

@@ -1,10 +1,9 @@
-//! Tests in virtual time that no pod starves and that the planner never stalls: with streams of small pods, and with
-//! pods that fit nowhere.
+//! Tests in virtual time that no pod starves and that the planner (the scheduling queue) never stalls, with streams of
+//! small pods and with unschedulable pods.
 //!
-//! The planner is the part of the scheduler that decides. A stream of small pods could take all room as soon as it is
-//! free. So when a large pod has waited for [`RESERVE_AFTER_MS`], the planner *holds* a node for it: it keeps other pods
-//! off that node. It does the same for a *gang*, whose pods must be bound together. The planner's *core* keeps the
-//! indexes of nodes and pods.
+//! Small pods could take all resources as soon as they are freed. So when a large pod or a *gang* (pods that must be
+//! bound together) has waited for [`RESERVE_AFTER_MS`], the planner reserves nodes for it and keeps other pods off
+//! them. The planner's *core* is its indexed model of the cluster.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -43,7 +42,7 @@ fn pod(name: &str, cpu: &str, created_ms: i64) -> Pod {
     pod
 }
 
-/// A cluster in virtual time. It binds every proposed pod at once, and ends small pods after their run time.
+/// A cluster in virtual time. It binds every proposed pod at once, and terminates small pods after their run time.
 struct World {
     planner: Planner,
     pods: std::collections::HashMap<String, Pod>,
@@ -79,7 +78,7 @@ impl World {
         self.pods.insert(pod.uid().to_owned(), pod);
     }
 
-    /// Adds small pods until twenty wait. So there is always one for any free room.
+    /// Adds small pods until twenty are pending, so that any free capacity is taken at once.
     fn add_small_pods(&mut self) {
         let (ready, waiting, _) = self.planner.counts();
         for _ in ready + waiting..20 {
@@ -151,8 +150,8 @@ impl World {
     }
 }
 
-/// Maximum wait of a large pod: until a node is held for it, and then until the small pods there have ended. Two
-/// seconds are for the checks in between.
+/// Maximum wait of a large pod: until a node is reserved for it, and then until the small pods there have terminated.
+/// Two seconds are for the checks in between.
 const MAX_WAIT_MS: i64 = RESERVE_AFTER_MS + RUN_MS + 2_000;
 
 #[test]
@@ -192,21 +191,21 @@ fn one_large_pod_after_the_other_gets_its_turn() {
     world.warm_up();
     let names: Vec<String> = (0..3).map(|at| format!("large-{at}")).collect();
     for name in &names {
-        // The labels differ, so that the planner does not treat these pods as one group with equal needs.
+        // The labels differ, so that the planner does not treat these pods as one group with equal requirements.
         let mut large = pod(name, "4", world.now_ms + 3_600_000);
         large.meta_mut().labels.insert("which".into(), name.clone());
         world.add(large);
     }
 
-    // The planner holds nodes for one pod at a time, so the waits add up. It prefers the node with the most changes, so
-    // it may first hold a node on which another large pod runs.
+    // The planner reserves nodes for one pod at a time, so the waits add up. It prefers the node with the most changes,
+    // so it may first reserve a node on which another large pod runs.
     world.until_bound(&names, names.len() as i64 * MAX_WAIT_MS);
 }
 
 #[test]
 fn a_node_that_never_drains_is_not_reserved_forever() {
     let mut world = World::new();
-    // This node always has the most free room, but the pod on it never ends.
+    // This node always has the most free capacity, but the pod on it never finishes.
     world.planner.observe(node("stuck", "5"));
     let mut blocker = pod("squatter", "2", 0);
     blocker.spec_mut().node_name = "stuck".into();
@@ -214,7 +213,7 @@ fn a_node_that_never_drains_is_not_reserved_forever() {
     world.warm_up();
     world.add(pod("large", "4", world.now_ms + 3_600_000));
 
-    // The planner first holds that node, which does not help, and then another one.
+    // The planner first reserves that node, which does not help, and then another one.
     world.until_bound(&["large".to_owned()], MAX_WAIT_MS + RESERVE_AFTER_MS + RUN_MS);
     assert_ne!(world.pods["uid-large"].node_name(), Some("stuck"));
 }
@@ -282,7 +281,7 @@ fn members_of_a_gang_may_want_to_be_near_to_one_that_comes_later() {
     assert_eq!(world.bound.len(), 3, "{:?}", world.bound);
 }
 
-/// The web pods need a db pod on their node. The only node is held for them, but the db pod must get in.
+/// The web pods need a db pod on their node. The only node is reserved for them, but the db pod must get in.
 #[test]
 fn a_reservation_does_not_block_a_pod_that_its_owner_needs() {
     for together in [1, 2] {
@@ -299,7 +298,7 @@ fn a_reservation_does_not_block_a_pod_that_its_owner_needs() {
         db.meta_mut().labels.insert("app".into(), "db".into());
         world.add(db);
 
-        // The planner checks once a second whether the hold has helped.
+        // The planner checks once a second whether the reservation has helped.
         world.idle(5_000);
         assert_eq!(world.bound.len(), 1 + together, "{:?}", world.bound);
     }
@@ -307,8 +306,8 @@ fn a_reservation_does_not_block_a_pod_that_its_owner_needs() {
 
 #[test]
 fn nodes_blocked_by_long_running_pods_are_not_reserved() {
-    // The large pod fits only after the running pod has ended. So the planner must hold the node only if the running
-    // pod can end by itself, which depends on its restart policy.
+    // The large pod fits only after the running pod has terminated. So the planner must reserve the node only if the
+    // running pod can finish on its own, which depends on its restart policy.
     for (restart_policy, is_reserved) in [("Never", true), ("Always", false)] {
         let mut world = World::of(1);
         let mut running = pod("running", "2", 0);
@@ -332,8 +331,8 @@ fn oversized_pods_do_not_block_reservations_for_others() {
     running.spec_mut().node_name = "n0".into();
     world.add(running);
 
-    // These pods are larger than any node, and each has another size. All of them come before the pod that a hold can
-    // help.
+    // These pods are larger than any node, and each has another size. All of them come before the pod that a
+    // reservation can help.
     (0..20).for_each(|at| world.add(pod(&format!("huge-{at:02}"), &format!("{}", 100 + at), 0)));
     world.add(pod("large", "3", 0));
     world.idle(RESERVE_AFTER_MS + 5_000);
@@ -384,7 +383,7 @@ fn a_reservation_survives_an_index_rebuild() {
 
     let mut world = World::of(0);
     // The core numbers resources in the order in which it meets them. It meets this misspelt one first and later
-    // forgets it, so the number of `example.com/gpu` changes while the node is held.
+    // forgets it, so the number of `example.com/gpu` changes while the node is reserved.
     world.add(asking("misspelt", "example.com/gpv"));
     let Event::Node(mut info) = node("n0", "4") else { panic!("a node") };
     info.allocatable.push(("example.com/gpu".into(), 1));
@@ -467,7 +466,7 @@ fn preemption_does_not_loop() {
         pod
     };
 
-    // Each of the three pods fills the node. The one with the highest priority ends the one with the lowest, and stays.
+    // Each of the three pods fills the node. The highest-priority pod preempts the lowest, and stays.
     let mut running = of("low", 0);
     running.spec_mut().node_name = "a".into();
     planner.observe(Event::Pod(PodInfo::new(&running).unwrap()));

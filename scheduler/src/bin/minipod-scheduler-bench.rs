@@ -1,6 +1,6 @@
-//! `minipod-scheduler-bench`: measures how many decisions the scheduler's core makes in a second, by workload and
-//! number of nodes. It measures one thread's CPU time for decisions and index updates, without an API server. The
-//! workload `memory` measures the bytes per node and per pod instead. The output consists of `key value` lines.
+//! `minipod-scheduler-bench`: measures the decisions per second of `Core`, the scheduler's node selection engine, by
+//! workload and cluster size. It counts one thread's CPU time for decisions and index updates, without an API server.
+//! The `memory` workload measures bytes per node and per pod instead. The output consists of `key value` lines.
 
 use std::slice::Chunks;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use minipod_scheduler::plan::requirements::RequirementsError;
 use minipod_scheduler::plan::{Core, Event, NodeInfo, PodId, PodInfo, Profile};
 use nix::time::{ClockId, clock_gettime};
 
-/// Decisions per second of the scheduler's core, one core, no API.
+/// Measures scheduling decisions per second on one CPU core, without an API server.
 #[derive(Debug, Parser)]
 struct Flags {
     /// Numbers of nodes.

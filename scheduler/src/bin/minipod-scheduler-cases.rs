@@ -1,5 +1,5 @@
-//! `minipod-scheduler-cases DIR`: compares the scheduler's decisions with the cases in the `*.jsonl` files of a
-//! directory. It prints the id and the verdict of each case, and a total.
+//! `minipod-scheduler-cases DIR`: checks the scheduler's decisions against the test cases in a directory's `*.jsonl`
+//! files. Prints the id and result of each case, and a total.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use minipod_scheduler::cases;
 
-/// Runs cases of scheduling facts (see scheduler/testdata/README.md).
+/// Runs scheduling test cases (see scheduler/testdata/README.md).
 #[derive(Debug, Parser)]
 struct Flags {
     /// Directory with *.jsonl files.

@@ -24,7 +24,7 @@ pub struct CapacityIndex {
 }
 
 impl CapacityIndex {
-    /// Makes rows for the levels from 2^`lowest` to 2^(`lowest` + `octaves`).
+    /// Creates rows for the levels from 2^`lowest` to 2^(`lowest` + `octaves`).
     pub fn new(lowest: u32, octaves: u32) -> CapacityIndex {
         CapacityIndex { lowest, rows: vec![BitSet::default(); (octaves * STEPS) as usize], reached: Vec::new() }
     }

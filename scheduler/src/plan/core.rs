@@ -1,12 +1,12 @@
-//! The [`Core`]: the cluster as the scheduler knows it. It applies events and keeps its indexes up to date.
+//! [`Core`] is the scheduler's in-memory model of the cluster, like kube-scheduler's cache. This file applies watch
+//! events to it and maintains its indexes.
 //!
-//! A pod *counts on* a node when the core subtracts the pod's requests from the node's free amounts. There are three
-//! reasons: the pod is bound to the node, the scheduler has just chosen the node (the pod is *assumed* there), or
-//! preemption is making room for the pod there (the pod has a *promise*).
+//! A pod is *charged to* a node when its requests are subtracted from the node's free resources. That is the case if
+//! the pod is bound to the node, *assumed* there (its binding is in flight), or *nominated* for it by preemption.
 //!
-//! - A *class* is all pods with equal needs, such as the replicas of one application.
-//! - A *counter* holds the number of matching pods in each topology *domain*, for example in each zone.
-//! - A *partition* groups the nodes by size and by some domains, so that a search checks a rule once for each group.
+//! - A *class* is an equivalence class: all pods with identical scheduling requirements.
+//! - A *counter* holds the number of matching pods in each topology domain, for example in each zone.
+//! - A *partition* groups nodes by size and topology domain, so that a search checks a rule once per group.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -61,13 +61,13 @@ pub struct PodEntry {
     pub info: PodInfo,
     /// Id of the pod's class.
     pub class: u32,
-    /// The node on which the pod counts.
+    /// The node that the pod is charged to.
     pub node: Option<NodeId>,
     /// Position of the pod in the node's list of pods.
     slot: u32,
     /// Whether the scheduler has chosen the node, but no event has confirmed the binding yet.
     pub assumed: bool,
-    /// Whether the pod has only a promise for its node. Such a pod does not run yet, so preemption cannot end it.
+    /// Whether the pod is only nominated for its node. It is not running yet, so it cannot be a preemption victim.
     pub only_nominated: bool,
 }
 
@@ -103,17 +103,17 @@ impl ChangeLog {
 
 /// The cluster with its indexes.
 pub struct Core {
-    /// All nodes with their free amounts.
+    /// All nodes with their free resources.
     pub(super) nodes: Nodes,
-    /// The nodes that each pod may use, judging only by readiness, labels and taints.
+    /// The nodes that each pod may use, based only on readiness, labels and taints.
     pub(super) static_filter: StaticFilters,
     /// The number of pods in each topology domain.
     pub(super) topology: Topology,
     /// The number of pods of each owner and Service on each node and in each zone.
     pub(super) siblings: Siblings,
-    /// The nodes by their number of siblings, for a few large families.
+    /// Indexes that speed up the default topology spread for a few owners or Services with many pods.
     pub(super) spread_indexes: SpreadIndexes,
-    /// The classes: pods with equal needs.
+    /// The classes: pods with equal requirements.
     pub(super) classes: EquivalenceClasses,
     /// Pods by id.
     pub(super) pods: Vec<Option<PodEntry>>,
@@ -125,7 +125,7 @@ pub struct Core {
     pub(super) partitions: Vec<Partition>,
     /// Grows when partitions are dropped, so that every class chooses its partition again. Starts at 1.
     pub(super) partitions_version: u64,
-    /// The nodes that may have improved lately.
+    /// The nodes that may have improved recently.
     pub(super) log: ChangeLog,
     /// Nodes that are kept free for a pod or gang that has waited long.
     pub(super) reservation: Option<NodeReservation>,
@@ -135,9 +135,9 @@ pub struct Core {
     generation: u64,
     /// All disruption budgets, sorted by namespace.
     pub(super) budgets: Vec<Budget>,
-    /// Number of pods that count on a node, by priority.
+    /// Number of pods that are charged to a node, by priority.
     priorities: BTreeMap<i32, usize>,
-    /// Pods that have only a promise for their node, the lowest priority first.
+    /// Pods that are only nominated for their node, lowest priority first.
     pub(super) nominated_pods: BTreeSet<(i32, PodId)>,
     /// Cached results of simulated preemptions.
     pub(super) dry_run_cache: DryRunCache,
@@ -222,17 +222,17 @@ impl Core {
         self.generation
     }
 
-    /// Class of a pod: pods of one class have equal needs.
+    /// Class of a pod: pods of one class have equal requirements.
     pub fn class_of(&self, pod: PodId) -> Option<u32> {
         self.entry(pod).map(|entry| entry.class)
     }
 
-    /// The node on which a pod counts: bound, assumed or promised.
+    /// The node that a pod is charged to: as bound, assumed or nominated.
     pub fn node_of(&self, pod: PodId) -> Option<NodeId> {
         self.entry(pod).and_then(|entry| entry.node)
     }
 
-    /// Whether a pod counts on a node without an event that confirms its binding.
+    /// Whether a pod is charged to a node without an event that confirms its binding.
     pub fn is_assumed(&self, pod: PodId) -> bool {
         self.entry(pod).is_some_and(|entry| entry.assumed)
     }
@@ -257,7 +257,7 @@ impl Core {
         self.uids.len()
     }
 
-    /// The lowest priority among all pods that count on any node.
+    /// The lowest priority among all pods that are charged to any node.
     pub(super) fn lowest_priority(&self) -> Option<i32> {
         self.priorities.first_key_value().map(|(priority, _)| *priority)
     }
@@ -365,7 +365,7 @@ impl Core {
     // -------------------------------------------------------------------------------------------------------- pods
 
     /// Adds or updates a pod. If the pod is assumed on a node, it stays there until an event names another node.
-    /// Returns `None` if the pod has ended.
+    /// Returns `None` if the pod has terminated.
     pub fn upsert_pod(&mut self, mut info: PodInfo) -> Option<PodId> {
         if info.terminal {
             self.remove_pod(&info.uid);
@@ -379,7 +379,7 @@ impl Core {
             None => self.class_for(&info),
         };
 
-        // Pods with equal needs share one copy.
+        // Pods with equal requirements share one copy.
         info.requirements = Arc::clone(&self.classes.all[class as usize].requirements);
         let target = info.node.clone();
         let pod = match known {
@@ -478,15 +478,15 @@ impl Core {
         self.rebuild_if_mostly_idle();
     }
 
-    /// Counts a pod on the node that the scheduler has chosen, before an event confirms the binding. Does nothing if
-    /// the pod already counts on a node.
+    /// Charges a pod to the chosen node before a watch event confirms the binding. Does nothing if the pod is already
+    /// charged to a node.
     pub fn assume(&mut self, pod: PodId, node: NodeId) {
         if self.node_of(pod).is_none() && self.entry(pod).is_some() && self.nodes.alive.contains(node) {
             self.add_to_node(pod, node, true);
         }
     }
 
-    /// Undoes an assumption or a promise. A pod whose binding an event has confirmed stays on its node.
+    /// Undoes an assumption or an in-memory nomination. A pod with a confirmed binding stays on its node.
     pub fn forget(&mut self, pod: PodId) {
         if self.is_assumed(pod) {
             self.remove_from_node(pod);
@@ -518,7 +518,7 @@ impl Core {
         class
     }
 
-    /// Fills a new counter with the matching pods that already count on nodes.
+    /// Fills a new counter with the matching pods that are already charged to nodes.
     fn count_all(&mut self, counter: usize) {
         let counts = |class: &EquivalenceClass| class.pods > 0 && class.counted_by.contains(&counter);
         let by_class: Vec<bool> = self.classes.all.iter().map(counts).collect();
@@ -573,7 +573,7 @@ impl Core {
         self.log.push(node);
     }
 
-    /// Subtracts everything that a pod uses from the node's free amounts (`sign` 1), or gives it back (-1).
+    /// Subtracts everything that a pod uses from the node's free resources (`sign` 1), or gives it back (-1).
     fn charge(&mut self, pod: PodId, node: NodeId, sign: i64) {
         let Some(entry) = self.pods[pod as usize].as_ref() else { return };
         let class = &self.classes.all[entry.class as usize];

@@ -1,14 +1,15 @@
-//! Finds the best node for a *class*: pods with equal needs. Rules between pods, such as anti-affinity, depend on the
-//! number of matching pods in a node's topology *domain*, for example in its zone.
+//! Filtering and scoring: finds the best node for an equivalence class (pods with identical scheduling requirements).
+//! Inter-pod rules, such as anti-affinity, depend on the number of matching pods in a node's topology domain.
 //!
-//! A *tier* has all nodes with the same score for their labels and taints (see `statics`). A search goes through the
-//! tiers, the best first. The class's *partition* divides the nodes into *groups*. The nodes of a group have the same
-//! size and are in the same domains (see `order`). There are two methods to search a tier:
+//! A *tier* is all nodes with the same score for their labels and taints (see `static_filters`). The search tries the
+//! best tier first. A *partition* groups nodes of the same size and topology domains, and sorts each group by *rank*,
+//! the score for free CPU and memory. A pod's *siblings* are the other pods of its owner or Services; together they
+//! form a *spread group*. A tier is searched in one of two ways:
 //!
-//! - `walk` checks the rules about domains once for each group. Then it goes through the group's nodes, from the best
-//!   one down, until a node passes the other checks and has no sibling of the pod (see `siblings`).
-//! - `score_all` combines bitmaps to find the nodes with enough free resources, and scores each of them. It is needed
-//!   when a preference differs between the nodes of a group. It is also faster when many good nodes are full.
+//! - `walk` checks the topology rules once per node group. It then visits the group's nodes, best first, until one
+//!   passes the remaining filters and runs no sibling.
+//! - `score_all` intersects bitmaps to find the nodes with enough free resources, and scores each. It is needed when a
+//!   preference differs within a group, and is faster when many good nodes are full.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -161,17 +162,17 @@ pub(super) struct Search<'a> {
     partition: &'a Partition,
     checks: Vec<DomainCheck<'a>>,
     preferences: Vec<Preference<'a>>,
-    /// Nodes that this search must skip: a *hold* keeps them free for pods that have waited long.
+    /// Nodes to skip, because they are reserved for long-waiting pods.
     reserved_nodes: Option<&'a BitSet>,
-    /// The pod's siblings, if the default spread applies.
+    /// Penalizes nodes and zones with siblings of the pod, if the default topology spread applies.
     spread_scorer: Option<SpreadScorer<'a>>,
-    /// Whether `partition` is the order of the pod's family, whose groups have the number of siblings on their nodes.
+    /// Whether `partition` comes from a spread index, which also groups nodes by their number of siblings.
     has_spread_index: bool,
-    /// Whether `walk` has given up.
+    /// Whether `walk` reached its limit and fell back to `score_all`.
     walk_abandoned: Cell<bool>,
 }
 
-/// The score of the best candidate so far: domain score, rank and node id, compared in this order as in [`Score`].
+/// A node with its score within a tier. The fields are compared in order, as in [`Score`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     domain_score: DomainScore,
@@ -195,7 +196,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Lets the search keep away from a family, if there is one. `order` is the index of the family's order.
+    /// Applies the default topology spread, if the pod has a spread group. `spread_index` identifies the group's index.
     fn with_spread_group(mut self, spread_group: Option<&SpreadGroup>, spread_index: Option<usize>) -> Search<'a> {
         let core = self.core;
         self.spread_scorer = spread_group.map(|spread_group| SpreadScorer::new(core, spread_group));
@@ -206,7 +207,7 @@ impl<'a> Search<'a> {
         self
     }
 
-    /// The candidate with the crowding by siblings that `score_group` does not know. That never makes it better.
+    /// Adds the part of the sibling penalty that `score_group` cannot know. This never improves the candidate.
     fn with_siblings(&self, mut candidate: Candidate, node: NodeId) -> Candidate {
         let Some(spread_scorer) = &self.spread_scorer else { return candidate };
         let on_node = if self.has_spread_index { 0 } else { spread_scorer.on_node(node) };
@@ -251,8 +252,8 @@ impl<'a> Search<'a> {
         Some(domain_score)
     }
 
-    /// Checks everything that can differ between the nodes of a group: holds, free resources, ports, and the rules
-    /// about topology keys that the partition does not use.
+    /// Checks everything that can differ between the nodes of a group: reservations, free resources, ports, and the
+    /// rules about topology keys that the partition does not use.
     fn passes_node_checks(&self, node: NodeId) -> bool {
         let nodes = &self.core.nodes;
         self.reserved_nodes.is_none_or(|reserved_nodes| !reserved_nodes.contains(node))
@@ -403,8 +404,8 @@ impl Core {
             spread_group.as_ref().and_then(|spread_group| self.spread_indexes.find(spread_group, class, keys));
         let reserved_nodes = self.nodes_reserved_for_others(pod);
 
-        // A held node may be allowed for one pod of a class and forbidden for another. So during a hold, the class's
-        // cached `no_fit` is neither used nor set.
+        // A reserved node may be allowed for one pod of a class and forbidden for another. So while nodes are reserved,
+        // the class's cached `no_fit` marker is neither used nor set.
         let uses_marker = self.reservation.is_none();
         let versions = self.versions(class);
         let marker = class.no_fit.filter(|marker| uses_marker && marker.versions == versions);
@@ -443,12 +444,12 @@ impl Core {
         class.is_some_and(|class| self.static_filter.all[class.static_filter].score(node).is_some())
     }
 
-    /// Whether rules between pods limit where this pod may go: its own, or the anti-affinity of other pods against it.
+    /// Whether inter-pod rules limit where this pod may go: its own, or the anti-affinity of other pods against it.
     pub fn has_pod_rules(&self, pod: PodId) -> bool {
         self.entry(pod).is_some_and(|entry| !self.class(entry.class).checks.is_empty())
     }
 
-    /// The nodes that are held for other pods and that this pod may not use; `None` if there are none.
+    /// The reserved nodes that this pod may not use; `None` if there are none.
     pub(super) fn nodes_reserved_for_others(&self, pod: PodId) -> Option<&BitSet> {
         let reservation = self.reservation.as_ref()?;
         let entry = self.entry(pod)?;

@@ -1,8 +1,9 @@
-//! Classes: all pods with equal [`Requirements`] form a class, for example the replicas of one application. The scheduler
-//! prepares the search for a node once for each class, and all its pods share that work.
+//! Equivalence classes: pods with identical scheduling [`Requirements`], such as the replicas of one application. The
+//! scheduler prepares the node search once per equivalence class (`class` in the code), and all its pods share that
+//! work.
 //!
-//! Rules between pods work with *counters* (see `topology`). A counter holds the number of matching pods in each
-//! topology *domain*, for example the pods with `app=web` in each zone.
+//! Inter-pod rules (affinity, anti-affinity and topology spread) are evaluated with counters (see `topology`). A
+//! counter holds the number of matching pods in each topology domain, for example the pods with `app=web` in each zone.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub struct UnschedulableMarker {
 }
 
 /// The partition that a class has chosen for its searches. A partition is a grouping of the nodes, for example by zone,
-/// that speeds up searches (see `order`).
+/// that speeds up searches (see `partition`).
 #[derive(Debug, Clone, Default)]
 pub struct PartitionChoice {
     /// Index of the partition.
@@ -53,13 +54,13 @@ pub struct PartitionChoice {
     /// `Core::partitions_version` at the time of the choice. If the core has another version now, the choice is
     /// outdated.
     pub version: u64,
-    /// Whether pods of the class keep away from the zones of their siblings (see `siblings`).
+    /// Whether pods of the class avoid zones with other pods of the same owner or Service (see `siblings`).
     pub wants_zones: bool,
 }
 
-/// Pods with equal needs.
+/// Pods with equal requirements.
 pub struct EquivalenceClass {
-    /// The needs that all pods of the class have.
+    /// The requirements that all pods of the class have.
     pub requirements: Arc<Requirements>,
     /// The requests of one pod, each as the index of the resource and the amount.
     pub requests: Vec<(usize, i64)>,
@@ -78,9 +79,9 @@ pub struct EquivalenceClass {
     pub preferred_affinity: Vec<(usize, i64)>,
     /// Counters of soft spread constraints (`ScheduleAnyway`).
     pub soft_spreads: Vec<usize>,
-    /// The tallies of Services that count the pods of this class (see `siblings`).
+    /// Indexes of the per-Service `SiblingCounts` that include the pods of this class.
     pub service_counts: Vec<usize>,
-    /// The family of the class's pods that have no owner. `None` if no Service selects them.
+    /// The spread group (see `siblings`) of the class's pods that have no owner. `None` if no Service selects them.
     pub service_spread_group: Option<SpreadGroup>,
     /// `Services::version` at the time when `service_spread_group` was found.
     pub services_version: u64,
@@ -103,7 +104,7 @@ pub struct EquivalenceClasses {
 }
 
 impl EquivalenceClasses {
-    /// Id of the class with these needs, if there is one.
+    /// Id of the class with these requirements, if there is one.
     pub fn find(&self, requirements: &Requirements) -> Option<u32> {
         self.ids.get(requirements).copied()
     }
@@ -182,7 +183,7 @@ fn link_counter(class: &mut EquivalenceClass, index: usize, counter: &Counter, n
     }
 }
 
-/// Finds or makes the counters that a new class needs.
+/// Finds or creates the counters that a new class needs.
 struct CounterFinder<'a> {
     nodes: &'a Nodes,
     topology: &'a mut Topology,

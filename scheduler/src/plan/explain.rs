@@ -1,7 +1,7 @@
-//! Explains why a pod fits nowhere: the first reason against each node, with the exact shortfall.
+//! Explains why a pod is unschedulable: for each node, the first filter that fails, with the exact shortfall.
 //!
-//! A *topology key* is a node label that a rule between pods names, such as `zone`. A node's *domain* is all nodes with
-//! the same value of that label. A [`EquivalenceClass`] holds the needs that a set of equal pods share.
+//! A node's *domain* is all nodes with the same value for a topology key, such as `zone`. An [`EquivalenceClass`] holds
+//! the scheduling requirements that a set of identical pods share.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,15 +24,15 @@ const MAX_NAMED_NODES: usize = 8;
 pub enum Reason {
     /// The node is not ready, is marked unschedulable, or does not match the pod by its labels and taints.
     Static(StaticReason),
-    /// The data of one of the pod's volume claims is on this other node.
+    /// The data of one of the pod's PVCs is on this other node.
     DataOn(String),
-    /// The pod cannot have its volumes on the node. The text says why.
+    /// The pod's volumes are not available on the node. The string gives the reason.
     Volumes(String),
     /// The scheduler keeps the node free for a pod or pod group that has waited long.
     Reserved,
     /// Another pod uses this host port, as `port/protocol`.
     Port(String),
-    /// The node's gateway has this host port.
+    /// The node's gateway (minipod's built-in ingress proxy) listens on this host port.
     GatewayPort(i32),
     /// The node has too little of these resources free.
     Insufficient(Vec<Shortfall>),
@@ -139,7 +139,7 @@ impl Reason {
         vec![format!("node(s) {phrase}")]
     }
 
-    /// Whether the pod might fit if pods on the node ended.
+    /// Whether evicting pods from the node might make the pod fit.
     pub fn helps_to_evict(&self) -> bool {
         match self {
             Reason::Static(_)
@@ -159,7 +159,7 @@ impl Reason {
 pub struct NodeReason {
     /// Name of the node.
     pub node: String,
-    /// The reason against the node; `None` if the pod may go there.
+    /// The reason why the node is unsuitable; `None` if the pod may go there.
     pub reason: Option<Reason>,
 }
 
@@ -184,8 +184,8 @@ impl Explanation {
         self.nodes.iter().filter(|node| node.reason.is_none()).count()
     }
 
-    /// The message of the pod's condition and event. Kubernetes' summary stands before the reasons of the nodes,
-    /// because programs search the message for phrases such as `Insufficient cpu`.
+    /// The message for the pod's condition and event. It starts with Kubernetes' summary, because tools search it for
+    /// phrases such as `Insufficient cpu`.
     pub fn condition_message(&self) -> String {
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for phrase in self.nodes.iter().filter_map(|node| node.reason.as_ref()).flat_map(Reason::kubernetes_phrases) {
@@ -261,7 +261,7 @@ impl fmt::Display for Explanation {
 }
 
 impl Core {
-    /// Finds the first reason against each node, with the present state of the cluster.
+    /// Finds the first failed filter for each node, with the current state of the cluster.
     pub fn explain(&self, pod: PodId) -> Explanation {
         let Some(entry) = self.entry(pod) else { return Explanation::default() };
         let class = self.class(entry.class);
@@ -275,8 +275,8 @@ impl Core {
         self.nodes.alive.iter().collect()
     }
 
-    /// Finds the first reason against one node, with the present state of the cluster. `None` if the node or the pod is
-    /// gone.
+    /// Finds the first failed filter for one node, with the current state of the cluster. `None` if the node or the pod
+    /// is gone.
     pub(super) fn explain_on(&self, pod: PodId, node: NodeId) -> Option<NodeReason> {
         let class = self.class(self.entry(pod)?.class);
         self.nodes.alive.contains(node).then(|| self.evaluate_node(class, pod, node))
@@ -288,7 +288,8 @@ impl Core {
         NodeReason { node: self.nodes.name(node).to_owned(), reason }
     }
 
-    /// The first reason why a pod of the class cannot go to the node; `None` if there is none. Ignores holds.
+    /// The first reason why a pod of the class cannot go to the node; `None` if there is none. Ignores node
+    /// reservations.
     pub(super) fn reason(&self, class: &EquivalenceClass, node: NodeId) -> Option<Reason> {
         let info = self.nodes.info.get(node as usize).and_then(Option::as_ref)?;
         if let Some(other) = class.requirements.data_nodes.iter().find(|name| name.as_str() != &*info.name) {
@@ -323,7 +324,7 @@ impl Core {
         self.domain_reason(class, node)
     }
 
-    /// Finds the first reason against a node among the rules between pods.
+    /// Finds the first failed filter for a node among the inter-pod rules.
     pub(super) fn domain_reason(&self, class: &EquivalenceClass, node: NodeId) -> Option<Reason> {
         let topology = &self.topology;
         let no_pod_matches = Core::affinity_counters(class).all(|counter| topology.counters[counter].total == 0);

@@ -1,5 +1,5 @@
-//! Answers `minictl fit`, which asks where pods would run if they were created. The scheduler adds temporary pods to
-//! its own state, places them one after the other, and removes them again. A *copy* is one set of all given pods.
+//! Implements `minictl fit`, a scheduling dry run that shows where pods would run. The scheduler adds temporary pods to
+//! its in-memory state, places them one by one, and removes them again. A *copy* is one set of all the given pods.
 
 use super::PodId;
 use super::core::Core;
@@ -25,7 +25,7 @@ pub struct Unplaced {
     pub copy: usize,
     /// Index of the pod among the given pods.
     pub pod: usize,
-    /// The reason against each node.
+    /// The reason why each node is unsuitable.
     pub why: Explanation,
     /// For each node, a change that would make the pod fit there.
     pub remedies: Vec<Remedy>,

@@ -1,31 +1,35 @@
-//! The scheduler's decisions. These modules do no I/O and use no clock and no random numbers.
+//! The scheduler's decision logic. It is deterministic: no I/O, no clock and no random numbers.
 //!
-//! [`Core`] holds the state of the cluster as indexes and updates them with every event. [`Core::decide`] finds the
-//! best node for a pod, and [`Core::explain`] gives the reason against each node. Every decision considers all nodes:
-//! the indexes only leave out nodes that cannot win. [`Planner`] is the queue of pods.
+//! [`Planner`] is the scheduling queue. [`Core`] is the indexed model of the cluster: [`Core::decide`] finds the best
+//! node for a pod, and [`Core::explain`] reports why each node is unsuitable. Every decision considers all nodes; the
+//! indexes only skip nodes that cannot win.
 //!
-//! | module | what it holds |
+//! | module | purpose |
 //! |---|---|
-//! | `needs` | the properties of pods and nodes that matter for placement, read from the API's types |
-//! | `bits` | a set of nodes, with one bit for each |
-//! | `nodes` | all nodes with their free amounts by resource, and their ranks |
-//! | `levels` | bitmaps: which nodes have at least a given amount free |
-//! | `statics` | bitmaps: which nodes a pod's node selector, node affinity and tolerations allow |
-//! | `topology` | the number of pods in each topology domain, for (anti-)affinity and spread constraints |
-//! | `order` | nodes sorted by rank, in groups of similar nodes |
-//! | `services` | the selectors of Services |
-//! | `siblings` | the number of pods of one owner or Service on each node and in each zone, for the default spread |
-//! | `spread_index` | nodes sorted by their number of such pods, for owners and Services with many pods |
-//! | `core` | applies events and keeps the indexes up to date |
-//! | `class` | pods with equal needs, and the results that they share |
-//! | `decide` | the best node for a class |
-//! | `explain` | the first reason against each node |
-//! | `remedy` | changes that would make a pod fit |
-//! | `fit` | the nodes that new pods would get, before they are created |
-//! | `preempt` | the pods to end so that a pod of higher priority fits |
-//! | `promise` | room that is reserved for a pod until other pods there have ended |
-//! | `hold` | nodes kept free for a pod or gang that has waited long |
-//! | `planner` | the order of pods, and the handling of those that fit nowhere |
+//! | `planner` | the scheduling queue, retries and gang scheduling |
+//! | `core` | applies watch events and maintains the indexes |
+//! | `requirements` | the scheduling-relevant fields of pods and nodes |
+//! | `equivalence_class` | pods with identical requirements, which share precomputed results |
+//! | `decide` | filtering and scoring |
+//! | `preempt` | selects preemption victims |
+//! | `nomination` | sets resources aside for a preemptor while its victims terminate |
+//! | `reservation` | keeps nodes free for a long-waiting pod or gang |
+//! | `explain`, `remedy` | why a pod is unschedulable, and what would make it fit |
+//! | `fit` | scheduling dry runs |
+//!
+//! The indexes:
+//!
+//! | module | content |
+//! |---|---|
+//! | `nodes` | each node's free resources, and its score for them (*rank*) |
+//! | `bit_set` | a bitmap of node ids |
+//! | `capacity_index` | the nodes with at least a given amount free |
+//! | `static_filters` | the nodes that a node selector, node affinity and tolerations allow |
+//! | `topology` | pod counts per topology domain, for (anti-)affinity and spread constraints |
+//! | `partition` | groups of similar nodes, sorted by rank |
+//! | `services` | Service selectors |
+//! | `siblings` | pod counts of each owner or Service per node and zone, for the default spread |
+//! | `spread_index` | nodes grouped by those counts, for owners and Services with many pods |
 
 mod bit_set;
 mod capacity_index;

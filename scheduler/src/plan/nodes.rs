@@ -1,8 +1,8 @@
-//! All nodes with their free amounts. Each node has a small number as its id, and each resource has one array of
-//! amounts that this id indexes.
+//! The scheduler's table of nodes and their free resources. Node ids are small integers, which index one array
+//! (*column*) per resource.
 //!
-//! A node's *rank* says how good a place the node is for any pod: its free share of CPU plus its free share of memory,
-//! or the negative of this sum with the profile `pack`. The higher rank is better.
+//! A node's *rank* is its resource score: the free fraction of its CPU plus the free fraction of its memory, negated
+//! with the `pack` profile. Higher is better.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct Column {
     pub allocatable: Vec<i64>,
     /// Free amount of each node. It is negative if the node's pods request more than the node has.
     pub free: Vec<i64>,
-    /// For each node, the sum of the requests of the pods that never end by themselves.
+    /// For each node, the sum of the requests of the pods that never finish on their own.
     pub long_running: Vec<i64>,
     /// Finds nodes by their free amount.
     pub levels: CapacityIndex,
@@ -89,7 +89,7 @@ pub struct Nodes {
     pub shape: Vec<u32>,
     /// All shapes that nodes have had.
     pub shapes: Vec<Shape>,
-    /// For each shape: the largest gap so far between a node's real free amounts and its `score_free`, converted to a
+    /// For each shape: the largest gap so far between a node's real free resources and its `score_free`, converted to a
     /// rank. [`Nodes::rank_bound`] adds this margin, so that it never excludes a node on which the pod fits.
     pub slack: Vec<i64>,
     shape_ids: HashMap<Shape, u32>,
@@ -226,8 +226,8 @@ impl Nodes {
         column.levels.update(id, *free);
     }
 
-    /// Subtracts the requests of a pod from a node's free amounts (`sign` 1), or gives them back (-1). `weight` is the
-    /// pod's CPU and memory for scoring: its requests, or defaults if it has none.
+    /// Subtracts the requests of a pod from a node's free resources (`sign` 1), or gives them back (-1). `weight` is
+    /// the pod's CPU and memory for scoring: its requests, or defaults if it has none.
     pub fn charge(&mut self, id: NodeId, requests: &[(usize, i64)], weight: [i64; 2], sign: i64) {
         let mut requested = [0; 2];
         for (resource, amount) in requests {
@@ -248,8 +248,8 @@ impl Nodes {
         self.refresh_rank(id);
     }
 
-    /// Adds a pod's requests to the node's `lasting` amounts (`sign` 1), or subtracts them (-1). Call this, in addition
-    /// to [`Nodes::charge`], for pods that never end by themselves.
+    /// Adds a pod's requests to the node's `long_running` amounts (`sign` 1), or subtracts them (-1). Call this, in
+    /// addition to [`Nodes::charge`], for pods that never finish on their own.
     pub fn charge_long_running(&mut self, id: NodeId, requests: &[(usize, i64)], sign: i64) {
         for (resource, amount) in requests {
             self.columns[*resource].long_running[id as usize] += sign * amount;
@@ -299,7 +299,7 @@ impl Nodes {
         }
     }
 
-    /// Whether the node has room for the requests.
+    /// Whether the node has capacity for the requests.
     pub fn fits(&self, id: NodeId, requests: &[(usize, i64)]) -> bool {
         requests.iter().all(|(resource, amount)| self.columns[*resource].free[id as usize] >= *amount)
     }

@@ -1,7 +1,7 @@
-//! Promises: when preemption ends pods on a node, the scheduler promises their resources to the preempting pod. The API
-//! shows the promise as the pod's `status.nominatedNodeName`. From then on the pod *counts on* the node: its requests
-//! are subtracted from the node's free amounts, so that no other pod takes the resources. A pod of higher priority
-//! ignores the promise.
+//! In-memory nominations, like kube-scheduler's pod nominator. When preemption evicts pods from a node, the preemptor
+//! is nominated for it (`status.nominatedNodeName` in the API). From then on the pod is *charged to* the node: its
+//! requests are subtracted from the node's free resources, so that no other pod takes them. Higher-priority pods ignore
+//! the nomination.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub(super) struct RemovedPod {
 }
 
 impl Core {
-    /// Counts a pod on a node where other pods end to make room for it.
+    /// Charges a pod to the node on which its victims are terminating.
     pub fn assume_nominated(&mut self, pod: PodId, node: NodeId) {
         self.assume(pod, node);
         if self.is_assumed(pod) && self.node_of(pod) == Some(node) {
@@ -25,7 +25,7 @@ impl Core {
         }
     }
 
-    /// Marks a pod that counts on a node as one that has only a promise.
+    /// Marks a pod that is charged to a node as only nominated.
     pub(super) fn mark_nominated(&mut self, pod: PodId) {
         if let Some(entry) = self.pods.get_mut(pod as usize).and_then(Option::as_mut) {
             entry.only_nominated = true;
@@ -33,13 +33,13 @@ impl Core {
         }
     }
 
-    /// Whether a pod counts on its node only because of a promise.
+    /// Whether a pod is charged to its node only because it is nominated.
     pub fn is_nominated(&self, pod: PodId) -> bool {
         self.entry(pod).is_some_and(|entry| entry.only_nominated)
     }
 
-    /// Suspends the promises to all pods below `priority`, and returns these pods with their nodes. Call
-    /// [`Core::assume_nominated`] to restore a promise.
+    /// Suspends the nominations of all pods below `priority`, and returns these pods with their nodes. Call
+    /// [`Core::assume_nominated`] to restore one.
     pub fn suspend_nominations(&mut self, priority: i32) -> Vec<(PodId, NodeId)> {
         let below: Vec<PodId> = self.nominated_pods.range(..(priority, 0)).map(|(_, pod)| *pod).collect();
         let placed = below.into_iter().filter_map(|pod| Some((pod, self.node_of(pod)?)));
@@ -63,7 +63,7 @@ impl Core {
         self.add_to_node(removed.pod, removed.node, removed.assumed);
     }
 
-    /// Uids of the pods on a node that are ending and have a lower priority than `priority`.
+    /// Uids of the pods on a node that are terminating and have a lower priority than `priority`.
     pub(super) fn terminating_below(&self, node: NodeId, priority: i32) -> Vec<Arc<str>> {
         let pods = self.nodes.pods[node as usize].iter().filter_map(|pod| self.entry(*pod));
         let ending = pods.filter(|entry| entry.info.terminating && entry.info.requirements.priority < priority);

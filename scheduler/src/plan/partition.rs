@@ -20,7 +20,8 @@ pub struct NodeGroup {
     pub shape: u32,
     /// Domain of the nodes for each topology key of the partition.
     pub domains: Box<[u32]>,
-    /// In the order of a family (see `family_orders`): the number of siblings on each of the nodes. Otherwise 0.
+    /// In a spread index (see `spread_index`): the number of pods of the same owner or Service on each node. Otherwise
+    /// 0.
     pub siblings: i64,
     /// The nodes as pairs of the rank and the complement (`!`) of the id. The last pair is the best node. Among equal
     /// ranks, that is the node with the lowest id.
@@ -70,7 +71,7 @@ impl Partition {
         self.insert_with_siblings(node, 0, nodes, topology);
     }
 
-    /// As [`Partition::insert`], into a group of nodes with this number of siblings.
+    /// Like [`Partition::insert`], into a group of nodes with this number of siblings.
     pub fn insert_with_siblings(&mut self, node: NodeId, siblings: i64, nodes: &Nodes, topology: &Topology) {
         self.remove(node);
         let shape = nodes.shape[node as usize];

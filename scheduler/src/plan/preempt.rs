@@ -1,16 +1,14 @@
-//! Preemption: finds the pods to end so that a pod of higher priority fits.
+//! Preemption: selects the pods to evict so that a higher-priority pod fits.
 //!
-//! Each node gets a *trial*, as in Kubernetes. The trial first removes the node's pods of lower priority. If the
-//! preempting pod then fits, the trial puts back as many of the removed pods as possible: first those whose end would
-//! violate a disruption budget, then the rest by descending priority. The pods that cannot be put back are the
-//! *victims*. The node whose victims cost least wins.
+//! As in Kubernetes, each node gets a dry run. It first removes the node's lower-priority pods. If the preemptor then
+//! fits, it adds back as many of them as possible: first those whose eviction would violate a PodDisruptionBudget, then
+//! the rest by descending priority. The remaining pods are the victims. The node whose victims cost least wins.
 //!
-//! A pod may have a *promise* on the node: resources that an earlier preemption has reserved for it. Such a pod loses
-//! the resources to a pod of higher priority, but is never a victim, because it does not run yet. A trial works on
-//! copies and does not change the nodes in [`Core`].
+//! A pod that is only nominated for the node loses its resources to a higher-priority pod, but is never a victim,
+//! because it is not running yet. A dry run works on copies and does not change [`Core`].
 //!
-//! A [`EquivalenceClass`] stands for all pods with equal needs. Its *checks* are its rules about other pods. Each check limits the
-//! number of matching pods in the node's topology *domain*, for example in the node's zone.
+//! An [`EquivalenceClass`] represents all pods with identical requirements. Its *checks* are its inter-pod rules. Each
+//! limits the number of matching pods in the node's topology domain.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -31,14 +29,14 @@ use super::{NodeId, PodId};
 /// fewer kinds of waiting pods.
 const MAX_FIT_NOWHERE: usize = 16_384;
 
-/// A disruption budget: the number of pods that may end now.
+/// A PodDisruptionBudget, with the number of evictions that it currently allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Budget {
     /// Namespace of the pods.
     pub namespace: String,
     /// Selects the pods. An empty selector selects all of the namespace.
     pub selector: LabelSelector,
-    /// Number of these pods that may end now.
+    /// Number of these pods that may be evicted now.
     pub allowed: i64,
 }
 
@@ -57,14 +55,14 @@ impl Budget {
     }
 }
 
-/// A node and the pods to end there.
+/// A node and the pods to evict there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Preemption {
-    /// The node on which the preempting pod fits once the victims have ended.
+    /// The node on which the preempting pod fits once the victims have terminated.
     pub node: NodeId,
-    /// Pods to end, the most important one first.
+    /// Pods to evict, the most important one first.
     pub victims: Vec<PodId>,
-    /// Number of victims whose end violates a disruption budget.
+    /// Number of victims whose eviction violates a disruption budget.
     pub violations: usize,
 }
 
@@ -82,8 +80,8 @@ struct Cost {
     node: NodeId,
 }
 
-/// The needs of a pod that matter for preemption. Pods that differ only in their labels have equal values here, unless
-/// rules between pods apply to them.
+/// The requirements of a pod that matter for preemption. Pods that differ only in their labels have equal values here,
+/// unless inter-pod rules apply to them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct PreemptionRequirements {
     /// Index of the set of nodes that the pod's selectors and tolerations allow.
@@ -91,7 +89,7 @@ struct PreemptionRequirements {
     requests: Vec<(usize, i64)>,
     ports: Vec<HostPort>,
     priority: i32,
-    /// The pod's class, if it has rules about other pods.
+    /// The pod's class, if it has inter-pod rules.
     class_with_rules: Option<u32>,
 }
 
@@ -107,25 +105,25 @@ impl PreemptionRequirements {
     }
 }
 
-/// Results of earlier trials, so that a waiting pod does not repeat them.
+/// Results of earlier dry runs, so that a waiting pod does not repeat them.
 #[derive(Default)]
 pub(super) struct DryRunCache {
-    /// The needs of the last pod that was tried. `costs` is only valid for equal needs.
+    /// The requirements of the last pod that was tried. `costs` is only valid for equal requirements.
     requirements: Option<PreemptionRequirements>,
-    /// By node id: the node's version at its last trial, and the cost if preemption helped. A node is tried again only
-    /// after its version has changed.
+    /// By node id: the node's version at its last dry run, and the cost if preemption helped. A node is tried again
+    /// only after its version has changed.
     costs: Vec<(u64, Option<Cost>)>,
-    /// Needs that fit on no node even without all pods of lower priority. The value marks the moment of that trial, so
-    /// that only later changes need to be checked.
+    /// Requirements that fit on no node even without all pods of lower priority. The value marks the moment of that dry
+    /// run, so that only later changes need to be checked.
     fit_nowhere: HashMap<PreemptionRequirements, UnschedulableMarker>,
 }
 
-/// The free amounts, ports and counts of one node during a trial.
+/// The free resources, ports and counts of one node during a dry run.
 struct DryRun<'a> {
     core: &'a Core,
     class: &'a EquivalenceClass,
     node: NodeId,
-    /// Free amounts, in the order of the class's requests.
+    /// Free resources, in the order of the class's requests.
     free: Vec<i64>,
     ports: Vec<HostPort>,
     /// For each check of the class: the change of the count in the node's domain.
@@ -236,8 +234,7 @@ impl Core {
             return None;
         }
 
-        // With rules about other pods, a node's cost also depends on other nodes, so the costs must be calculated
-        // again.
+        // With inter-pod rules, a node's cost also depends on other nodes, so the costs must be calculated again.
         if requirements.class_with_rules.is_some() || cache.requirements.as_ref() != Some(&requirements) {
             cache.costs.clear();
         }
@@ -284,7 +281,7 @@ impl Core {
     }
 
     /// Whether a pod that preemption could not help still cannot be helped. Only nodes that have changed or lost a pod
-    /// need a new trial: an added pod never makes more room.
+    /// need a new dry run: an added pod never makes more room.
     fn still_fits_nowhere(&self, class: &EquivalenceClass, no_fit: &UnschedulableMarker) -> bool {
         // If the log has more changes than there are nodes, checking all nodes again is cheaper.
         let is_worth_it = self.log.end() - no_fit.at <= self.node_count() as u64;
@@ -298,7 +295,7 @@ impl Core {
         is_allowed && self.start_dry_run(class, i64::from(class.requirements.priority), node).0.fits()
     }
 
-    /// The pods to end on one node so that this pod fits there. `None` if ending pods there does not help or is not
+    /// The pods to evict on one node so that this pod fits there. `None` if evicting pods there does not help or is not
     /// needed.
     pub fn victims(&self, pod: PodId, node: NodeId) -> Option<Preemption> {
         let class = self.class(self.entry(pod)?.class);
@@ -306,12 +303,12 @@ impl Core {
         self.victims_below(class, i64::from(class.requirements.priority), node)
     }
 
-    /// Finds the pods to end on one node so that a pod of the class fits there. Only pods below `priority` qualify.
+    /// Finds the pods to evict on one node so that a pod of the class fits there. Only pods below `priority` qualify.
     pub(super) fn victims_below(&self, class: &EquivalenceClass, priority: i64, node: NodeId) -> Option<Preemption> {
         self.victims_on(class, priority, node).map(|(_, preemption)| preemption)
     }
 
-    /// Starts a trial of a node with all pods below `priority` removed. Returns the trial and the removed pods.
+    /// Starts a dry run of a node with all pods below `priority` removed. Returns the dry run and the removed pods.
     fn start_dry_run<'a>(
         &'a self,
         class: &'a EquivalenceClass,
@@ -331,7 +328,7 @@ impl Core {
         (dry_run, below)
     }
 
-    /// The pods below `priority` to end on one node, and the cost. `None` if ending pods does not help or is not
+    /// The pods below `priority` to evict on one node, and the cost. `None` if evicting pods does not help or is not
     /// needed.
     fn victims_on(&self, class: &EquivalenceClass, priority: i64, node: NodeId) -> Option<(Cost, Preemption)> {
         let (mut dry_run, below) = self.start_dry_run(class, priority, node);
@@ -375,9 +372,9 @@ impl Core {
         Some((cost, Preemption { node, victims, violations }))
     }
 
-    /// Indexes into `pods` of the pods that would violate a budget if all `pods` ended in this order.
+    /// Indexes into `pods` of the pods that would violate a budget if all `pods` were evicted in this order.
     fn over_budget(&self, pods: &[(PodId, &PodEntry)]) -> Vec<usize> {
-        // `disruptions` maps the index of a budget to the number of its pods that would end.
+        // `disruptions` maps the index of a budget to the number of its pods that would be evicted.
         let mut disruptions = HashMap::<usize, i64>::new();
         let mut violating = Vec::new();
 

@@ -1,9 +1,8 @@
-//! Remedies for `minictl why`, which asks why a pod has no node. An [`Explanation`] has the reason against each node.
-//! This module adds a change that would make the pod fit there: the end of other pods, free resources, or another
-//! label, toleration or affinity term.
+//! The suggested fixes (*remedies*) that `minictl why` shows for an unschedulable pod. An [`Explanation`] says why each
+//! node is unsuitable. This module adds a change that would make the pod fit there: evicting pods, freeing resources,
+//! or a different label, toleration or affinity term.
 //!
-//! Finding the pods to end takes a *trial*, a simulated preemption on one node. Trials are slow, so their number is
-//! limited.
+//! Finding the pods to evict takes a preemption dry run per node. Dry runs are slow, so their number is limited.
 
 use minipod_proto::resources::{Shortfall, amount_text};
 use minipod_proto::scheduling;
@@ -16,13 +15,13 @@ use super::requirements::{NodeInfo, Placement, Term, Who};
 use super::static_filters::StaticReason;
 use super::{NodeId, PodId};
 
-/// Maximum number of trials for one pod. A trial takes about a microsecond for each pod on the node and each rule.
+/// Maximum number of dry runs for one pod. A dry run takes about a microsecond for each pod on the node and each rule.
 const MAX_TRIED_NODES: usize = 2000;
-/// Maximum number of pods in all trials together. This many take tens of milliseconds. The first node with pods is
+/// Maximum number of pods in all dry runs together. This many take tens of milliseconds. The first node with pods is
 /// tried even if it alone exceeds the limit.
 const MAX_TRIED_PODS: usize = 20_000;
 
-/// A node on which the scheduler looks for pods to end. The nodes that lack the fewest resources sort first.
+/// A node on which the scheduler looks for pods to evict. The nodes that lack the fewest resources sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct EvictionCandidate {
     /// Missing amount of the scarcest resource, in thousandths of the request.
@@ -37,14 +36,14 @@ pub(super) struct EvictionCandidate {
 pub struct Remedy {
     /// The advice for users; empty if the scheduler has none.
     pub text: String,
-    /// The pods whose end would be enough, the most important one first.
+    /// The pods whose eviction would be enough, the most important one first.
     pub evict: Vec<PodId>,
-    /// Whether the scheduler may end these pods itself: all have a lower priority, and the pod may preempt.
+    /// Whether the scheduler may evict these pods itself: all have a lower priority, and the pod may preempt.
     pub by_preemption: bool,
 }
 
 impl Core {
-    /// Returns a remedy for every node of an explanation, and the number of nodes on which it looked for pods to end.
+    /// Returns a remedy for every node of an explanation, and the number of nodes on which it looked for pods to evict.
     pub fn remedies(&self, pod: PodId, explanation: &Explanation) -> (Vec<Remedy>, usize) {
         let mut all = Vec::with_capacity(explanation.nodes.len());
         let mut candidates = Vec::new();
@@ -64,7 +63,7 @@ impl Core {
         (all, candidates.len())
     }
 
-    /// Returns a remedy for one node, and a trial if ending pods there may help.
+    /// Returns a remedy for one node, and an eviction candidate if evicting pods there may help.
     pub(super) fn advise(&self, pod: PodId, index: usize, verdict: &NodeReason) -> (Remedy, Option<EvictionCandidate>) {
         let (Some(entry), Some(reason), Some(node)) = (self.entry(pod), &verdict.reason, self.node_id(&verdict.node))
         else {
@@ -77,7 +76,7 @@ impl Core {
         (Remedy { text, ..Remedy::default() }, candidate)
     }
 
-    /// Sorts the trials, the most promising first, and drops those beyond `MAX_TRIED_NODES` and `MAX_TRIED_PODS`.
+    /// Sorts the candidates, the most promising first, and drops those beyond `MAX_TRIED_NODES` and `MAX_TRIED_PODS`.
     pub(super) fn best_candidates(&self, mut candidates: Vec<EvictionCandidate>) -> Vec<EvictionCandidate> {
         candidates.sort_unstable();
         let mut pods = 0;
@@ -96,12 +95,12 @@ impl Core {
         self.nodes.pods.get(node as usize).map_or(0, |pods| pods.len())
     }
 
-    /// Looks for the pods to end on a node, and adds them to the remedy.
+    /// Looks for the pods to evict on a node, and adds them to the remedy.
     pub(super) fn find_victims(&self, pod: PodId, candidate: &EvictionCandidate, remedy: &mut Remedy) {
         let Some(entry) = self.entry(pod).filter(|_| self.nodes.alive.contains(candidate.node)) else { return };
         let class = self.class(entry.class);
 
-        // A priority above all real ones: the user may end any pod, not only those that preemption may end.
+        // A priority above all real ones: the user may evict any pod, not only those that preemption may.
         let Some(preemption) = self.victims_below(class, i64::from(i32::MAX) + 1, candidate.node) else { return };
         let lower =
             |pod: &PodId| self.pod(*pod).is_some_and(|info| info.requirements.priority < class.requirements.priority);
@@ -157,7 +156,7 @@ impl Core {
         }
     }
 
-    /// Names the first pod for which the scheduler holds nodes, and counts the others: `default/a and 3 more`.
+    /// Names the first pod for which the scheduler reserves nodes, and counts the others: `default/a and 3 more`.
     fn reservation_owner_names(&self) -> String {
         let keys = self.reservation_owners().iter().filter_map(|uid| self.pod_by_uid(uid));
         let mut keys = keys.map(super::requirements::PodInfo::key);

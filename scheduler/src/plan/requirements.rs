@@ -1,8 +1,7 @@
-//! The parts of pods and nodes that matter for placement: [`Requirements`] of a pod and [`NodeInfo`] of a node, read once from
-//! the API's types.
+//! The scheduling-relevant fields of pods ([`Requirements`]) and nodes ([`NodeInfo`]), parsed once from the API types.
 //!
-//! Pods with equal needs form one *class*, and share the preparation of the search for a node. A cluster of a hundred
-//! thousand pods typically has a few hundred classes.
+//! Pods with identical requirements form an equivalence class, and share the preparation of the node search. A cluster
+//! with a hundred thousand pods typically has a few hundred classes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,13 +19,13 @@ pub const GROUP: &str = "minipod.dev/pod-group";
 /// Annotation: how many pods of the group must be placed together for any of them to be placed.
 pub const GROUP_MIN_COUNT: &str = "minipod.dev/pod-group-min-count";
 
-/// Annotation that only the scheduler's own copy of a pod has: the nodes with the data of the pod's volume claims,
-/// separated by spaces. No stored pod can have an annotation with this name.
+/// Annotation that only the scheduler's own copy of a pod has: the nodes with the data of the pod's PVCs, separated by
+/// spaces. No stored pod can have an annotation with this name.
 pub const DATA_NODES: &str = "nodes with data";
 /// Another such annotation: the pod's [`VolumeConflicts`], as JSON.
 pub const VOLUME_CONFLICTS: &str = "nodes without volumes";
 
-/// The nodes on which a pod cannot have its volumes, each with the reason.
+/// The nodes on which a pod's volumes are unavailable, each with the reason.
 pub type VolumeConflicts = BTreeMap<String, String>;
 
 /// Larger amounts of a resource are capped at this limit. It is more than any node has, and the sum of two thousand
@@ -49,7 +48,7 @@ pub enum RequirementsError {
         /// The error in the quantity.
         source: ResourceError,
     },
-    /// A rule about other pods is invalid.
+    /// An inter-pod rule is invalid.
     #[error(transparent)]
     Rule(#[from] RuleError),
     /// The group's minimum count is not a whole number from 1 to 100,000.
@@ -62,7 +61,7 @@ pub enum RequirementsError {
     },
 }
 
-/// A port of the node that a pod takes.
+/// A host port that a pod uses.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct HostPort {
     /// TCP, UDP or SCTP.
@@ -97,9 +96,9 @@ pub struct Requirements {
     pub ports: Vec<HostPort>,
     /// The pod's node selector, node affinity and tolerations.
     pub placement: Placement,
-    /// The nodes with the data of the pod's volume claims, for explanations. `placement` already requires them.
+    /// The nodes with the data of the pod's PVCs, for explanations. `placement` already requires them.
     pub data_nodes: Vec<String>,
-    /// These are no part of `placement`, because spread constraints count the refused nodes too.
+    /// Nodes that the pod's volumes rule out. Kept apart from `placement`, because spread constraints still count them.
     pub volume_conflicts: Option<Arc<VolumeConflicts>>,
     /// Required affinity: the node's domains must have pods that match all of these terms.
     pub affinity: Vec<Term>,
@@ -137,11 +136,11 @@ pub struct PodInfo {
     pub revision: i64,
     /// The node that the pod is bound to.
     pub node: Option<Arc<str>>,
-    /// status.nominatedNodeName: the node on which other pods end to make room for this pod.
+    /// status.nominatedNodeName: the node on which pods are being preempted for this pod.
     pub nominated: Option<Arc<str>>,
     /// metadata.creationTimestamp, milliseconds since 1970.
     pub created_ms: i64,
-    /// Grows with the order in which the watch has shown the pods; 0 if unknown. The planner keeps a pod's first value.
+    /// The pod's sequence number in the watch; 0 if unknown. The planner keeps a pod's first value.
     pub arrival: u64,
     /// The uid of the pod's ReplicaSet, ReplicationController or StatefulSet.
     pub owner: Option<Arc<str>>,
@@ -150,21 +149,21 @@ pub struct PodInfo {
     pub started_ms: i64,
     /// Whether the pod is marked for deletion.
     pub terminating: bool,
-    /// Whether the pod has ended, and so uses no resources any more.
+    /// Whether the pod has succeeded or failed, and so uses no resources.
     pub terminal: bool,
-    /// Whether the pod never ends by itself: its containers always restart, and it has no deadline.
+    /// Whether the pod never finishes on its own: its containers always restart, and it has no deadline.
     pub long_running: bool,
     /// Names of the scheduling gates that still block the pod.
     pub gates: Vec<String>,
     /// The pod's gang, if it belongs to one.
     pub group: Option<PodGroup>,
-    /// Names of the pod's volume claims that have no data on any node yet. The first pod that is bound with such a
-    /// claim decides the node for all pods that use it.
+    /// Names of the pod's PVCs that have no data on any node yet. The first pod that is bound with such a PVC decides
+    /// the node for all pods that use it.
     pub unplaced_claims: Vec<String>,
-    /// The pod's needs. Pods of one class share them.
+    /// The pod's requirements. Pods of one class share them.
     pub requirements: Arc<Requirements>,
-    /// metadata.generation, if the needs follow from the spec and the labels alone. `None` if the status has a part in
-    /// them, as during a resize.
+    /// metadata.generation, if the requirements depend only on the spec and labels. `None` if they also depend on the
+    /// status, as during a resize.
     pub requirements_generation: Option<i64>,
 }
 
@@ -181,7 +180,7 @@ pub struct NodeInfo {
     pub unschedulable: bool,
     /// Whether the node is not marked for deletion, and its condition Ready is True or missing.
     pub ready: bool,
-    /// The TCP ports that the node's gateway has.
+    /// The TCP ports on which the node's gateway (the built-in ingress proxy) listens.
     pub gateway_ports: Vec<i32>,
     /// Allocatable amounts by resource name. CPU is in millicores.
     pub allocatable: Vec<(String, i64)>,
@@ -218,13 +217,13 @@ impl PodInfo {
     /// Reads a pod of the API.
     ///
     /// # Errors
-    /// When a quantity, a selector or the group's annotation is wrong.
+    /// When a quantity, a selector or the group's annotation is invalid.
     pub fn new(pod: &Pod) -> Result<PodInfo, RequirementsError> {
         PodInfo::with_requirements(pod, Arc::new(Requirements::new(pod)?))
     }
 
-    /// Reads the `new` state of a known pod. `known` holds the needs of the `old` state, and is reused where possible:
-    /// most changes (a binding, or a status report from the pod's node) do not affect the needs.
+    /// Parses the `new` state of this pod, reusing its requirements where possible: most updates (a binding, or a
+    /// status report from the node) do not affect them.
     ///
     /// # Errors
     /// As [`PodInfo::new`].
@@ -238,8 +237,8 @@ impl PodInfo {
         }
     }
 
-    /// The scheduler's watch skips routine changes of pods. If this function reads another part of the status, the API
-    /// server's `Standing` needs that part too.
+    /// The API server filters irrelevant pod status updates out of the scheduler's watch. If this function reads
+    /// another status field, add that field to the watch cache's `SchedulingStatus`.
     fn with_requirements(pod: &Pod, requirements: Arc<Requirements>) -> Result<PodInfo, RequirementsError> {
         let meta = pod.meta();
         let spec = pod.spec();
@@ -304,10 +303,10 @@ fn group(pod: &Pod) -> Result<Option<PodGroup>, RequirementsError> {
 }
 
 impl Requirements {
-    /// Reads the needs of a pod of the API.
+    /// Reads the requirements of a pod of the API.
     ///
     /// # Errors
-    /// When a quantity or a selector is wrong.
+    /// When a quantity or a selector is invalid.
     pub fn new(pod: &Pod) -> Result<Requirements, RequirementsError> {
         let spec = pod.spec();
         let requested = minipod_proto::resize::scheduled_requests(pod)
@@ -359,7 +358,7 @@ impl Requirements {
         Ok(())
     }
 
-    /// Whether pods with these needs match `who`. `namespaces` has the labels of the namespaces.
+    /// Whether pods with these requirements match the pod selector. `namespaces` holds the labels of each namespace.
     pub fn matches(&self, who: &Who, namespaces: &BTreeMap<String, BTreeMap<String, String>>) -> bool {
         static NONE: BTreeMap<String, String> = BTreeMap::new();
         let labels = || namespaces.get(&self.namespace).unwrap_or(&NONE);

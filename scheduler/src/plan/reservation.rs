@@ -1,13 +1,13 @@
-//! A *hold* keeps nodes free for one pod or *gang* (pods that must start together) that has waited long. Without a
-//! hold, a stream of small pods could take all resources as soon as they become free. The waiting pods are the hold's
-//! *owners*.
+//! Node reservations prevent starvation. A reservation keeps nodes free for one long-waiting pod or gang (pods that
+//! must start together), its *owners*. Without it, a stream of small pods could take all resources as soon as they are
+//! freed.
 //!
-//! A hold ends no pod. It only keeps new pods of the same or a lower priority away from the held nodes. This suits jobs
-//! that end by themselves within minutes: the nodes become free one after the other, and stay free. If a held node does
-//! not get emptier, the scheduler holds a different node. A hold cannot free the resources of pods that run for ever;
-//! only preemption can.
+//! A reservation evicts nothing. It only keeps new pods of the same or lower priority off the reserved nodes. This
+//! suits jobs that finish within minutes: the nodes drain one by one and stay free. If a reserved node does not drain,
+//! the scheduler reserves another. Only preemption can free the resources of long-running pods.
 //!
-//! There is one hold at a time, so the owners of two holds never wait for each other's nodes.
+//! There is one reservation at a time, so two reservations cannot deadlock. A `class` is an equivalence class: pods
+//! with identical scheduling requirements.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use super::equivalence_class::EquivalenceClass;
 use super::requirements::PodInfo;
 use super::{NodeId, PodId};
 
-/// A hold: the nodes that are kept free, and the pods that may use them.
+/// A reservation: the nodes that are kept free, and the pods that may use them.
 #[derive(Default)]
 pub struct NodeReservation {
-    /// The held nodes.
+    /// The reserved nodes.
     pub nodes: BitSet,
     /// Uids of the pods that may use the nodes.
     pub owners: Vec<Arc<str>>,
@@ -31,7 +31,7 @@ pub struct NodeReservation {
     pub priority: i32,
     /// The amounts that the owners will need on each node.
     planned: HashMap<NodeId, Amounts>,
-    /// Nodes that were held for these owners before and did not become free.
+    /// Nodes that were reserved for these owners before and did not become free.
     excluded: BitSet,
 }
 
@@ -39,7 +39,7 @@ pub struct NodeReservation {
 type Amounts = Vec<(usize, i64)>;
 
 impl NodeReservation {
-    /// Whether the nodes are held for this pod.
+    /// Whether the nodes are reserved for this pod.
     pub(super) fn is_for(&self, pod: &PodInfo) -> bool {
         match (&self.group, &pod.group) {
             (Some((namespace, name)), Some(group)) => group.name == *name && pod.namespace() == namespace,
@@ -57,8 +57,8 @@ impl NodeReservation {
 }
 
 impl Core {
-    /// Holds nodes on which all these pods would fit if all pods that end by themselves were gone. If there are no such
-    /// nodes, waiting does not help: the function returns `false` and changes nothing.
+    /// Reserves nodes on which all these pods would fit once only long-running pods remain. If there are none, waiting
+    /// does not help: returns `false` and changes nothing.
     pub fn reserve_nodes_for(&mut self, pods: &[PodId]) -> bool {
         self.reserve_nodes_except(pods, BitSet::default())
     }
@@ -74,7 +74,7 @@ impl Core {
         }
 
         let mut reservation = NodeReservation { priority: i32::MIN, excluded, ..NodeReservation::default() };
-        // A gang member's affinity may need another member, which has no node yet. So the rules between pods are only
+        // A gang member's affinity may need another member, which has no node yet. So the inter-pod rules are only
         // checked for a single pod.
         let checks_pod_rules = pods.len() == 1;
         for pod in pods {
@@ -102,14 +102,14 @@ impl Core {
         true
     }
 
-    /// A number that grows as the held nodes get emptier. It is a sum over all held nodes and resources. Each term says
-    /// how much of the amount that the owners need is free, in thousandths (0 to 1,000).
+    /// A number that grows as the reserved nodes get emptier. It is a sum over all reserved nodes and resources. Each
+    /// term says how much of the amount that the owners need is free, in thousandths (0 to 1,000).
     pub fn reservation_progress(&self) -> i64 {
         let Some(reservation) = &self.reservation else { return 0 };
         reservation.planned.iter().map(|(node, planned)| self.free_permille(*node, planned)).sum()
     }
 
-    /// Whether there is a hold, and its nodes have all the free resources that the owners need.
+    /// Whether there is a reservation, and its nodes have all the free resources that the owners need.
     pub fn is_reservation_free(&self) -> bool {
         let Some(reservation) = &self.reservation else { return false };
         reservation.planned.iter().all(|(node, planned)| self.is_free_for(*node, planned))
@@ -127,8 +127,8 @@ impl Core {
         shares.sum()
     }
 
-    /// Chooses the held nodes again, and excludes those that are not free enough yet. Ends the hold if no nodes
-    /// qualify.
+    /// Chooses the reserved nodes again, excluding those that have not drained enough. Releases the reservation if no
+    /// nodes qualify.
     pub fn reserve_other_nodes(&mut self) {
         let Some(reservation) = &self.reservation else { return };
         let mut excluded = reservation.excluded.clone();
@@ -145,9 +145,9 @@ impl Core {
         }
     }
 
-    /// Chooses the node to hold for one pod of the class. A node qualifies if the pod would fit once only the pods that
-    /// run for ever are left. Among the qualifying nodes, the one with the most free resources now wins. The amounts
-    /// `planned` for other owners count as used.
+    /// Chooses the node to reserve for one pod of the class. A node qualifies if the pod would fit once only
+    /// long-running pods remain. The qualifying node with the most free resources wins. Amounts `planned` for other
+    /// owners count as used.
     fn best_node_to_reserve(
         &self,
         class: &EquivalenceClass,
@@ -176,22 +176,22 @@ impl Core {
                 let free = self.nodes.columns[*resource].free[*node as usize] - planned_amount(*node, *resource);
                 i128::from(free) * 1000 / i128::from((*amount).max(1))
             });
-            // Among equal nodes, the one with the most changes wins, because its pods are likely to end soon.
+            // Ties go to the node with the most churn, because its pods are likely to finish soon.
             (shares.min(), self.nodes.version[*node as usize], std::cmp::Reverse(*node))
         })
     }
 
-    /// Ends the hold.
+    /// Releases the reserved nodes.
     pub fn release_reservation(&mut self) {
         self.reservation = None;
     }
 
-    /// Uids of the pods for which nodes are held; empty if there is no hold.
+    /// Uids of the pods for which nodes are reserved; empty if there is no reservation.
     pub fn reservation_owners(&self) -> &[Arc<str>] {
         self.reservation.as_ref().map_or(&[], |reservation| &reservation.owners)
     }
 
-    /// Names of the nodes that are held.
+    /// Names of the nodes that are reserved.
     pub fn reserved_nodes(&self) -> Vec<&str> {
         self.reservation
             .iter()

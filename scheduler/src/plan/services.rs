@@ -1,4 +1,4 @@
-//! The selectors of all Services, with an index that finds those that select a pod.
+//! The scheduler's index of Service selectors. It finds the Services of a pod, for the default topology spread.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,7 +16,7 @@ pub struct ServiceSelector {
 }
 
 impl ServiceSelector {
-    /// Whether the Service selects the pods with these needs.
+    /// Whether the Service selects the pods with these requirements.
     pub(super) fn selects(&self, requirements: &Requirements) -> bool {
         self.namespace == requirements.namespace
             && self.labels.iter().all(|(key, value)| requirements.labels.get(key) == Some(value))
@@ -40,8 +40,8 @@ pub struct Selection {
     pub selector: ServiceSelector,
     /// Number of Services with this selector.
     pub services: usize,
-    /// Index of the tally of the selected pods. The core makes the tally when a decision first needs it, and keeps it
-    /// until the next rebuild.
+    /// Index of the `SiblingCounts` for the selected pods. They are created on first use, and kept until the next
+    /// rebuild.
     pub sibling_counts: Option<usize>,
 }
 
@@ -51,7 +51,7 @@ pub struct Services {
     /// The selector of each Service, by `namespace/name`.
     selectors: HashMap<Arc<str>, ServiceSelector>,
     index: HashMap<u64, Vec<Selection>>,
-    /// Grows with every change of a selector. 0 until the first Service has come.
+    /// Incremented whenever a selector changes; 0 until the first Service is added.
     pub version: u64,
 }
 
@@ -91,7 +91,7 @@ impl Services {
         }
     }
 
-    /// Calls `visit` for each selection that has the pods with these needs.
+    /// Calls `visit` for each selector that matches pods with these requirements.
     pub fn visit(&mut self, requirements: &Requirements, mut visit: impl FnMut(&mut Selection)) {
         for (key, value) in &requirements.labels {
             let Some(bucket) = self.index.get_mut(&label_hash(&requirements.namespace, key, value)) else { continue };
@@ -101,7 +101,7 @@ impl Services {
         }
     }
 
-    /// The same Services without tallies, for a core that rebuilds its indexes.
+    /// The same Services without their pod counts, for a core that rebuilds its indexes.
     pub fn without_sibling_counts(self) -> Services {
         let mut fresh = Services::default();
         for (key, selector) in self.selectors {

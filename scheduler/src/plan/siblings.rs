@@ -1,9 +1,10 @@
-//! The default spread: a pod prefers the nodes and zones that have few of its *siblings*. The siblings are the other
-//! pods of its ReplicaSet, ReplicationController or StatefulSet. A pod without such an owner has the pods of its
-//! Services as siblings. A pod and its siblings are a *family*.
+//! The scheduler's default topology spread: a pod prefers nodes and zones with few of its *siblings*, the other pods of
+//! its ReplicaSet, ReplicationController or StatefulSet. Without such an owner, the siblings are the pods of its
+//! Services. A pod and its siblings form a *spread group*.
 //!
-//! The counters of `topology` do not suit this: each has an entry for every node, and each new class is compared with
-//! every counter. A cluster has thousands of families, so a *tally* has entries only for the nodes that have a sibling.
+//! The counters in `topology` do not suit this: each has an entry for every node, and each new equivalence class (pods
+//! with identical requirements) is matched against every counter. A cluster has thousands of spread groups, so
+//! `SiblingCounts` is sparse: it has entries only for nodes with a sibling.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -21,17 +22,18 @@ pub const ZONE: &str = "topology.kubernetes.io/zone";
 /// Index of [`ZONE`] among the topology keys. A new core adds this key first.
 pub const ZONE_KEY: usize = 0;
 
-/// Names a family.
+/// Identifies a set of pods that the default topology spread keeps apart.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum SpreadGroup {
     /// The pods of the owner with this uid.
     Owner(Arc<str>),
-    /// The pods of the Services with these tallies. A pod counts once for each of the tallies that has it.
+    /// The pods of some Services, given as indexes into `Siblings::of_services`. A pod counts once per entry that
+    /// includes it.
     Services(Arc<[usize]>),
 }
 
-/// The pods of one owner or Service that count on a node and are not being deleted. A search looks up
-/// each zone. Most tallies have few entries, so a tree is faster than a hash map.
+/// The number of placed, non-terminating pods of one owner or Service. A search looks up every zone. Most maps have few
+/// entries, so a B-tree is faster than a hash map.
 #[derive(Default)]
 struct SiblingCounts {
     by_node: BTreeMap<NodeId, i64>,
@@ -51,10 +53,10 @@ impl SiblingCounts {
     }
 }
 
-/// The tallies of all families.
+/// The pod counts of all spread groups.
 #[derive(Default)]
 pub struct Siblings {
-    /// By the owner's uid. No tally here is empty.
+    /// By the owner's uid. No entry is empty.
     of_owners: HashMap<Arc<str>, SiblingCounts>,
     of_services: Vec<SiblingCounts>,
     /// The selectors of the Services.
@@ -62,7 +64,8 @@ pub struct Siblings {
 }
 
 impl Siblings {
-    /// Adds a pod on this node to its tallies (`sign` 1), or removes it (-1). `class` is the pod's class.
+    /// Adds a pod on this node to the counts of its owner and Services (`sign` 1), or removes it (-1). `class` is the
+    /// pod's class.
     pub fn count(&mut self, info: &PodInfo, class: &EquivalenceClass, node: NodeId, zones: &TopologyKey, sign: i64) {
         if info.terminating {
             return;
@@ -82,14 +85,14 @@ impl Siblings {
         }
     }
 
-    /// Tells a new class which of the existing tallies count its pods.
+    /// Links a new class to the existing Service counts that include its pods.
     pub fn link(&mut self, class: &mut EquivalenceClass) {
         if !self.of_services.is_empty() {
             self.services.visit(&class.requirements, |selection| class.service_counts.extend(selection.sibling_counts));
         }
     }
 
-    /// The family's tallies that are not empty.
+    /// The spread group's non-empty counts.
     fn group_counts<'a>(&'a self, spread_group: &SpreadGroup) -> impl Iterator<Item = &'a SiblingCounts> {
         let (of_owner, indexes) = match spread_group {
             SpreadGroup::Owner(uid) => (self.of_owners.get(uid), &[][..]),
@@ -99,25 +102,25 @@ impl Siblings {
         of_owner.into_iter().chain(of_services).filter(|sibling_counts| !sibling_counts.by_node.is_empty())
     }
 
-    /// Number of the family's pods on a node.
+    /// Number of the spread group's pods on a node.
     pub fn on_node(&self, spread_group: &SpreadGroup, node: NodeId) -> i64 {
         self.group_counts(spread_group).filter_map(|sibling_counts| sibling_counts.by_node.get(&node)).sum()
     }
 }
 
-/// How the siblings of a pod crowd the nodes and zones, for one search. The weights are those of a soft spread
-/// constraint for nodes and one for zones, which Kubernetes gives such a pod by default.
+/// Computes the penalty for a pod's siblings during one search. The weights match Kubernetes' default soft spread
+/// constraints: one for nodes and one for zones.
 pub struct SpreadScorer<'a> {
     group_counts: Vec<&'a SiblingCounts>,
     zones: &'a TopologyKey,
-    /// The crowding of one sibling on the same node.
+    /// Penalty per sibling on the same node.
     pub node_weight: i64,
-    /// The crowding of one sibling in the same zone; 0 in a cluster without zones.
+    /// Penalty per sibling in the same zone; 0 in a cluster without zones.
     zone_weight: i64,
 }
 
 impl<'a> SpreadScorer<'a> {
-    /// The present crowd of a family.
+    /// Creates a scorer from the spread group's current counts.
     pub fn new(core: &'a Core, spread_group: &SpreadGroup) -> SpreadScorer<'a> {
         let zones = &core.topology.keys[ZONE_KEY];
         let zone_weight = if zones.domain_count() == 0 { 0 } else { soft_weight(zones.domain_count()) };
@@ -130,27 +133,27 @@ impl<'a> SpreadScorer<'a> {
         }
     }
 
-    /// The crowding by the siblings on a node.
+    /// The penalty for the siblings on a node.
     pub fn on_node(&self, node: NodeId) -> i64 {
         self.node_weight
             * self.group_counts.iter().filter_map(|sibling_counts| sibling_counts.by_node.get(&node)).sum::<i64>()
     }
 
-    /// The crowding by the siblings in a zone.
+    /// The penalty for the siblings in a zone.
     pub fn in_zone(&self, zone: u32) -> i64 {
         self.zone_weight
             * self.group_counts.iter().filter_map(|sibling_counts| sibling_counts.by_zone.get(&zone)).sum::<i64>()
     }
 
-    /// The crowding by the siblings in the zone of a node.
+    /// The penalty for the siblings in a node's zone.
     pub fn in_zone_of(&self, node: NodeId) -> i64 {
         self.in_zone(self.zones.domain(node))
     }
 }
 
 impl Core {
-    /// The family from which a pod keeps away. `None` if no sibling has a node, if the pod has spread constraints of
-    /// its own, or if the scheduler packs.
+    /// The pod's spread group. `None` if no sibling has a node, if the pod has its own spread constraints, or with the
+    /// `pack` profile.
     pub(super) fn spread_group_of(&mut self, pod: PodId) -> Option<SpreadGroup> {
         let entry = self.entry(pod)?;
         let class_id = entry.class;
@@ -177,7 +180,7 @@ impl Core {
         Some(spread_group)
     }
 
-    /// Finds the Services of a pod's class, and makes the tallies that they lack.
+    /// Finds the Services of a pod's class, and creates their counts if they are missing.
     fn find_services(&mut self, pod: PodId, class_id: u32) {
         let requirements = Arc::clone(&self.class(class_id).requirements);
         let Siblings { of_services, services, .. } = &mut self.siblings;
@@ -203,7 +206,7 @@ impl Core {
         }
     }
 
-    /// Links the new tally of a Service to the classes that the Service selects, and counts their pods. The Service
+    /// Links the new counts of a Service to the classes that the Service selects, and counts their pods. The Service
     /// selects `pod`.
     fn fill_sibling_counts(&mut self, sibling_counts: usize, selector: &ServiceSelector, pod: PodId) {
         let mut selected_pods = 0;
@@ -212,7 +215,7 @@ impl Core {
             selected_pods += class.pods;
         }
 
-        // Saves the pass over all pods when the first pod of a new Service arrives.
+        // Saves the scan of all pods when the first pod of a new Service arrives.
         if selected_pods == 1 && self.node_of(pod).is_none() {
             return;
         }

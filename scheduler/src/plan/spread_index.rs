@@ -1,9 +1,10 @@
-//! Keeps the search for the pods of a large family short (see `siblings`).
+//! Speeds up the scheduler's node search for large *spread groups*: the pods of one owner or Service (*siblings*),
+//! which the default topology spread keeps apart.
 //!
-//! A search goes through the nodes by their rank, until it finds one without a sibling. If the best nodes all have
-//! siblings, the search has to score every node. A family for which this happens repeatedly gets an *order*: a
-//! partition of the nodes that have room for its next pod, which also groups the nodes by their number of siblings. An
-//! order affects how long a decision takes, never its result.
+//! A search visits nodes best first until it finds one without a sibling. If the best nodes all have siblings, it has
+//! to score every node. A group that causes such full scans repeatedly gets a *spread index*: the nodes with capacity
+//! for its next pod, also partitioned by their number of siblings. An index affects how long a decision takes, never
+//! its result.
 
 use std::collections::HashMap;
 
@@ -16,16 +17,16 @@ use super::siblings::{Siblings, SpreadGroup};
 use super::static_filters::StaticFilters;
 use super::topology::Topology;
 
-/// Maximum number of orders, because each placed pod costs an update of all of them.
+/// Maximum number of spread indexes. Each placed pod costs an update of all of them.
 const MAX_SPREAD_INDEXES: usize = 16;
-/// A family gets an order after this many searches that scored every node. Making the order costs about as much.
+/// A spread group is indexed after this many full scans. Building the index costs about as much.
 const SCANS_BEFORE_INDEXING: u32 = 8;
-/// An order is dropped after this many updates without a search. So the other pods pay for it only for a short time.
+/// An index is dropped after this many updates without a search, which limits its cost for other pods.
 const MAX_IDLE_UPDATES: u32 = 1024;
-/// Maximum number of families whose scans are counted. Beyond that, the counts begin again.
+/// Maximum number of spread groups whose full scans are counted. Beyond that, the counts are reset.
 const MAX_TRACKED_GROUPS: usize = 4096;
 
-/// The indexes from which an order takes the state of a node.
+/// The cluster state from which a spread index reads a node's properties.
 struct Indexes<'a> {
     nodes: &'a Nodes,
     static_filter: &'a StaticFilters,
@@ -33,8 +34,8 @@ struct Indexes<'a> {
     siblings: &'a Siblings,
 }
 
-/// The order for the pods of a family that have the same placement and requests. The pods of a StatefulSet have
-/// different labels, and so different classes, but they share an order.
+/// The index for the pods of a spread group that have the same node constraints and requests. StatefulSet pods have
+/// different labels, and so different equivalence classes, but they share an index.
 struct SpreadIndex {
     spread_group: SpreadGroup,
     static_filter: usize,
@@ -55,16 +56,16 @@ impl SpreadIndex {
     }
 }
 
-/// All orders.
+/// All spread indexes.
 #[derive(Default)]
 pub struct SpreadIndexes {
     entries: Vec<SpreadIndex>,
-    /// Number of searches that scored every node, for the families without an order.
+    /// Number of full scans for each spread group without an index.
     scans: HashMap<SpreadGroup, u32>,
 }
 
 impl SpreadIndexes {
-    /// Index of the order for a pod of this family and class, whose searches group the nodes by `keys`.
+    /// Finds the spread index for a pod of this group and equivalence class, whose searches partition nodes by `keys`.
     pub fn find(&mut self, spread_group: &SpreadGroup, class: &EquivalenceClass, keys: &[usize]) -> Option<usize> {
         let index = self.entries.iter().position(|spread_index| {
             spread_index.spread_group == *spread_group
@@ -76,19 +77,19 @@ impl SpreadIndexes {
         Some(index)
     }
 
-    /// The partition of an order. The index is valid until the next change of a node or of its pods.
+    /// The partition of a spread index. `index` is valid until a node or its pods change.
     pub fn partition(&self, index: usize) -> &Partition {
         &self.entries[index].partition
     }
 }
 
 impl Core {
-    /// Number of families that have an order at present.
+    /// Number of spread indexes.
     pub fn spread_index_count(&self) -> usize {
         self.spread_indexes.entries.len()
     }
 
-    /// Records that a search for a pod of this family and class, which has no order, has scored every node.
+    /// Records that a search without a spread index had to score every node.
     pub(super) fn record_full_scan(&mut self, spread_group: SpreadGroup, class_id: u32) {
         let SpreadIndexes { entries, scans } = &mut self.spread_indexes;
         if scans.len() >= MAX_TRACKED_GROUPS {
@@ -124,7 +125,7 @@ impl Core {
         entries.push(spread_index);
     }
 
-    /// Updates all orders after a change of a node or of its pods.
+    /// Updates all spread indexes after a node or its pods have changed.
     pub(super) fn update_spread_indexes(&mut self, node: NodeId) {
         let indexes = Indexes {
             nodes: &self.nodes,

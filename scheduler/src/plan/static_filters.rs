@@ -1,6 +1,6 @@
-//! The *static* checks, which do not depend on other pods: a node's readiness, labels and taints. They are checked
-//! against a pod's [`Placement`]: its node selector, node affinity and tolerations. Pods with equal placements share
-//! one set of bitmaps of the allowed nodes.
+//! The scheduler's *static* filters, which do not depend on other pods. They check a node's readiness, labels and
+//! taints against a pod's [`Placement`]: its node selector, node affinity and tolerations. Pods with equal placements
+//! share one set of bitmaps of the allowed nodes.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -37,7 +37,7 @@ pub enum StaticReason {
 /// Checks whether pods with this placement may run on the node, and returns the node's score.
 ///
 /// # Errors
-/// The first reason against the node.
+/// The first failed filter for the node.
 pub fn evaluate(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, StaticReason> {
     let spec = &placement.spec;
     if !node.ready {

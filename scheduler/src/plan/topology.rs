@@ -19,8 +19,8 @@ use super::requirements::{Inclusion, NodeInfo, Who};
 pub const NO_DOMAIN: u32 = u32::MAX;
 /// The label whose domains are single nodes.
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// A key with more domains than this is *fine* (fine-grained), and so is `HOSTNAME`. Other keys are *coarse*. Searches
-/// check the rules about fine keys for each node, not for groups of nodes.
+/// A key with more domains than this has high cardinality, and so does `HOSTNAME`. Rules on such keys are checked per
+/// node, not per node group.
 const MAX_PARTITION_DOMAINS: usize = 512;
 
 /// Weight of one pod for a soft spread constraint: `ln(domains + 2)`, in thousandths. The more domains there are, the
@@ -114,7 +114,7 @@ pub struct Counter {
     pub total: i64,
     /// Number of domains with a count other than 0.
     pub nonzero: usize,
-    /// Grows with every change.
+    /// Incremented on every change.
     pub version: u64,
     /// For each domain, the number of nodes that the spread constraint includes (spread only).
     included: Vec<u32>,

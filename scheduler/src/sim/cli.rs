@@ -80,10 +80,10 @@ struct Common {
     /// Which nodes minipod's core prefers: pack or spread.
     #[arg(long, default_value = "spread")]
     profile: Profile,
-    /// Write all figures to this file.
+    /// Write all results to this file.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Write charts (SVG) to this directory, which is made if need be.
+    /// Write SVG charts to this directory, creating it if necessary.
     #[arg(long, value_name = "DIR")]
     plots: Option<PathBuf>,
 }
@@ -130,7 +130,7 @@ struct Mix {
 
 #[derive(Debug, Args)]
 struct TwoNode {
-    /// Numbers of pairs that come at the same moment.
+    /// Numbers of pairs that arrive at the same time.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 2, 4], value_parser = clap::value_parser!(u16).range(1..=100))]
     pairs: Vec<u16>,
     /// Number of runs, each with a random order of events, for each strategy and number of pairs.

@@ -12,7 +12,7 @@ pub trait Strategy {
     /// Name of the strategy, for tables.
     fn name(&self) -> String;
 
-    /// Handles an event. The strategy may claim resources on nodes, start units, and give resources back.
+    /// Handles an event. The strategy may allocate resources on nodes, start units, and give resources back.
     fn handle(&mut self, event: WorldEvent, world: &mut World);
 }
 
@@ -42,7 +42,7 @@ impl DecisionTime {
 pub struct Span {
     /// Time at which the run ends at the latest, microseconds.
     pub end_us: u64,
-    /// Whether the run ends before `end_us` once all jobs have ended.
+    /// Whether the run ends before `end_us` once all jobs have finished.
     pub stop_when_done: bool,
     /// Number of equal time intervals into which the run is divided. The mean use of the nodes is recorded for each.
     pub intervals: usize,
@@ -54,7 +54,7 @@ impl Span {
         Span { end_us: workload.last_submit_us().max(SECOND_US), stop_when_done: false, intervals: 200 }
     }
 
-    /// The run ends when all jobs have ended, or after `limit_us`.
+    /// The run ends when all jobs have finished, or after `limit_us`.
     pub fn drain(limit_us: u64) -> Span {
         Span { end_us: limit_us, stop_when_done: true, intervals: 200 }
     }

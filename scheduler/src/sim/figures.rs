@@ -1,5 +1,4 @@
-//! Draws the charts of the scheduling simulator. Each public function shows the results of one experiment of
-//! [`super::study`].
+//! Draws the charts of the scheduling simulator. Each public function plots one experiment of [`super::study`].
 
 use super::chart::{self, Axis, Bars, COLOURS, Chart, FREE, Series};
 use super::outcome::Outcome;

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `job` | amounts of resources, jobs, and workloads |
 //! | `rng` | random numbers, and the distributions that the workloads need |
-//! | `world` | the simulated nodes, the resources that jobs have claimed, and a record of how the capacity was used |
+//! | `world` | the simulated nodes, the resources that jobs have allocated, and a record of how the capacity was used |
 //! | `engine` | the trait that all strategies implement, and the event loop |
 //! | `strategy` | the strategies: hoarding, optimistic with rollback, atomic, and minipod's own planner |
 //! | `workload` | generated workloads: parallel jobs, a mix of services and batch jobs, the two-node case |

@@ -69,7 +69,7 @@ pub struct Outcome {
     pub started: usize,
     /// Number of jobs whose units have all ended.
     pub finished: usize,
-    /// The time when a unit last started or ended, in seconds. Only set if the run ended stuck: jobs were still
+    /// The time when a unit last started or finished, in seconds. Only set if the run ended stuck: jobs were still
     /// waiting, and nothing was running.
     pub stuck_since_s: Option<f64>,
     /// The resource with the highest load.

@@ -169,7 +169,7 @@ pub fn lower_bound(pods: &[Amounts], node: Amounts) -> usize {
     (0..RESOURCES).map(need).max().unwrap_or(0).max(1) as usize
 }
 
-/// Offers the pods to the nodes in a random order, again and again, until the offered requests exceed 1.5 times the
+/// Offers the pods to the nodes in a random order, repeatedly, until the offered requests exceed 1.5 times the
 /// capacity. Also measures, separately, how many nodes are needed to place every pod once.
 pub fn fill(filler: PlacementAlgorithm, pods: &[Amounts], nodes: &[Amounts], seed: u64) -> Packing {
     let mut rng = Rng::new(seed);

@@ -5,7 +5,7 @@
 pub struct Rng([u64; 4]);
 
 impl Rng {
-    /// Makes a generator. The same seed gives the same numbers.
+    /// Creates a generator. The same seed gives the same numbers.
     pub fn new(seed: u64) -> Rng {
         let mut state = seed;
         let mut next = || {

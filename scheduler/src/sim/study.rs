@@ -14,7 +14,7 @@ use super::workload;
 /// The strategies to compare, with their options.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    /// The name of each strategy, and the function that makes it.
+    /// The name of each strategy, and the function that creates it.
     pub strategies: Vec<(String, StrategyFactory)>,
     /// The options of all strategies.
     pub options: Options,
@@ -48,11 +48,11 @@ pub struct TwoNode {
     pub pairs: usize,
     /// Number of runs.
     pub runs: u64,
-    /// Number of runs in which a pair had not ended at the time limit.
+    /// Number of runs in which a pair had not finished at the time limit.
     pub stuck: u64,
     /// Mean number of pairs that ran to their end.
     pub ran: f64,
-    /// Mean time until all pairs had ended, seconds, over the runs in which they did.
+    /// Mean time until all pairs had finished, seconds, over the runs in which they did.
     pub done_s: Option<f64>,
     /// Mean share of memory that was held without being used.
     pub idle_or_wasted: f64,
@@ -127,8 +127,8 @@ pub fn packing(pods: &[Amounts], nodes: &[Amounts], runs: u64, seed: u64) -> Vec
     PlacementAlgorithm::ALL.iter().filter_map(mean).collect()
 }
 
-/// Makes pods for the packing study. Most are units of the workload `mix`. About one in twenty is a large pod instead,
-/// which takes 20 to 100 % of a node.
+/// Creates pods for the packing study. Most are units of the workload `mix`. About one in twenty is a large pod
+/// instead, which takes 20 to 100 % of a node.
 pub fn pods_to_pack(count: usize, node: Amounts, seed: u64) -> Vec<Amounts> {
     let mut rng = Rng::new(seed);
     let jobs = workload::mix(1, count, seed).jobs;

@@ -24,7 +24,7 @@ fn columns(head: &[&str], rows: &[Vec<String>]) -> String {
     text
 }
 
-/// A column of a table: its heading, and the function that makes its cell for a row.
+/// A column of a table: its heading, and the function that creates its cell for a row.
 type Column<'a, Row> = (&'a str, fn(&Row) -> String);
 
 fn table<Row>(rows: &[Row], layout: &[Column<Row>]) -> String {

@@ -1,10 +1,9 @@
-//! The simulated cluster in virtual time: its nodes, the jobs' claims on them, and a record of how the capacity was
-//! used.
+//! The simulated cluster in virtual time: its nodes, the jobs' allocations on them, and a record of capacity usage.
 //!
 //! A *job* consists of equal *units* (pods), and a unit consists of *parts* (containers), which must share a node. The
-//! scheduling *strategy* under test *claims* resources on a node for the parts. A unit is *placed* when all its parts
-//! have their resources. It starts when enough units of its job are placed. Until then its resources are *held*, and
-//! idle. Resources that a job gives back before the unit has started count as *wasted*.
+//! scheduling strategy under test allocates resources for the parts. A unit is *placed* when all its parts have
+//! resources, and starts when enough units of its job are placed. Until then its resources are *held*: allocated but
+//! idle. Resources released before the unit starts count as *wasted*.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -26,7 +25,7 @@ pub enum WorldEvent {
     Timer(u64),
 }
 
-/// The reason why a claim fails.
+/// The reason why an allocation fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AllocationError {
     /// The node has too few free resources.
@@ -35,7 +34,7 @@ pub enum AllocationError {
     /// The unit's first part is on another node, and all parts must be on one.
     #[error("the unit's first part is on another node")]
     Elsewhere,
-    /// The unit is running, has ended, or has already claimed resources for all its parts.
+    /// The unit is running, has finished, or has already allocated resources for all its parts.
     #[error("the unit claims nothing any more")]
     NotOpen,
 }
@@ -43,11 +42,11 @@ pub enum AllocationError {
 /// The state of a unit.
 #[derive(Debug, Clone)]
 enum Unit {
-    /// The unit has not started. `since` has the time of each part's claim, microseconds.
+    /// The unit has not started. `since` has the time of each part's allocation, microseconds.
     Open { node: u32, since: Vec<u64> },
     /// The unit has been running since this time, microseconds.
     Running { node: u32, since: u64 },
-    /// The unit has ended.
+    /// The unit has finished.
     Done,
 }
 
@@ -107,11 +106,11 @@ impl Decisions {
     }
 }
 
-/// The use of the most loaded resource over time, as means over *stretches*: intervals of equal length.
+/// Usage of the most loaded resource over time, averaged over intervals of equal length.
 #[derive(Debug, Clone)]
 struct Series {
     width_us: u64,
-    /// For each stretch: the amount that running units used and the amount that was held, each multiplied by
+    /// For each interval: the amount that running units used and the amount that was held, each multiplied by
     /// microseconds.
     sums: Vec<[i128; 2]>,
 }
@@ -132,7 +131,7 @@ impl Series {
     }
 }
 
-/// The simulated cluster with its jobs, at the present virtual time.
+/// The simulated cluster with its jobs, at the current virtual time.
 pub struct World {
     jobs: Vec<Job>,
     progress: Vec<Progress>,
@@ -156,7 +155,7 @@ pub struct World {
 }
 
 impl World {
-    /// The cluster at the beginning of a workload. `stretches` is the number of equal stretches until `end_us` for
+    /// The cluster at the beginning of a workload. `intervals` is the number of equal intervals until `end_us` for
     /// which [`World::series`] records means.
     pub fn new(workload: &Workload, seed: u64, end_us: u64, intervals: usize) -> World {
         let progress = workload.jobs.iter().map(|job| Progress {
@@ -196,7 +195,7 @@ impl World {
 
     // --------------------------------------------------------------------------------------------------------- time
 
-    /// The present virtual time, microseconds.
+    /// The current virtual time, microseconds.
     pub fn now_us(&self) -> u64 {
         self.now_us
     }
@@ -286,12 +285,12 @@ impl World {
         self.progress[job as usize].complete_us
     }
 
-    /// Whether all units of the job have ended.
+    /// Whether all units of the job have finished.
     pub fn is_finished(&self, job: JobId) -> bool {
         self.progress[job as usize].ended == self.job(job).count
     }
 
-    /// Time when a unit last started or ended, microseconds.
+    /// Time when a unit last started or finished, microseconds.
     pub fn last_progress_us(&self) -> u64 {
         self.last_progress_us
     }
@@ -301,7 +300,7 @@ impl World {
         self.running_total == Amounts::default()
     }
 
-    /// The use of the main resource over time. For each stretch: its middle in seconds, the share of the capacity that
+    /// The use of the main resource over time. For each interval: its middle in seconds, the share of the capacity that
     /// running units used, and the share that was held.
     pub fn series(&self) -> Vec<(f64, [f64; 2])> {
         let width_us = self.series.width_us as f64;
@@ -311,12 +310,12 @@ impl World {
         intervals.map(|(index, sums)| (middle(index), sums.map(|sum| sum as f64 / capacity_time))).collect()
     }
 
-    // -------------------------------------------------------------------------------------------------------- claims
+    // --------------------------------------------------------------------------------------------------- allocations
 
-    /// Claims resources on a node for the next `parts` parts of a unit.
+    /// Allocates resources on a node for the next `parts` parts of a unit.
     ///
     /// # Errors
-    /// When the node has too few free resources, or the unit cannot claim resources there. Then nothing changes.
+    /// When the node has too few free resources, or the unit cannot allocate resources there. Then nothing changes.
     pub fn allocate(&mut self, job: JobId, unit: u32, node: u32, parts: usize) -> Result<(), AllocationError> {
         let all_parts = &self.jobs[job as usize].parts;
         let now_us = self.now_us;
@@ -346,7 +345,7 @@ impl World {
         Ok(())
     }
 
-    /// Claims resources on a node for a whole unit.
+    /// Allocates resources on a node for a whole unit.
     ///
     /// # Errors
     /// As [`World::allocate`].

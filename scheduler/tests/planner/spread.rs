@@ -1,4 +1,5 @@
-//! Tests of the default spread: a pod keeps away from the other pods of its owner or of its Services.
+//! Tests the default topology spread: a pod avoids its *siblings*, the other pods of its owner or Services. `Core` is
+//! the scheduler's node selection engine.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -156,7 +157,7 @@ impl Model {
         siblings.filter_map(|other| self.nodes.get(other.node_name()?)).collect()
     }
 
-    /// The crowding of a node by siblings on the nodes `homes`, counted pod by pod.
+    /// The spread penalty of a node, computed naively from the nodes of all siblings.
     fn spread_penalty(&self, sibling_nodes: &[&NodeInfo], node: &str) -> i64 {
         let weight = |domains: usize| (((domains + 2) as f64).ln() * 1000.0).round() as i64;
         let zone = self.nodes[node].labels.get(ZONE);
@@ -167,7 +168,8 @@ impl Model {
         sibling_nodes.iter().copied().map(of_home).sum()
     }
 
-    /// Places a pod, and checks that it gets the node with the best score, and that the scores have the right crowding.
+    /// Places a pod, and checks that it gets the node with the best score, and that the scores have the right spread
+    /// penalty.
     fn place(&mut self, mut pod: Pod, case: &str) {
         let id = self.core.upsert_pod(PodInfo::new(&pod).unwrap()).unwrap();
         let chosen = self.core.decide(id);

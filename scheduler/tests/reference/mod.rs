@@ -1,8 +1,8 @@
 //! The reference: a slow and simple scheduler. Tests compare it with the *core*, the real scheduler's fast code for
 //! choosing nodes.
 //!
-//! It only has lists of nodes and pods, and goes through all of them for each question. It shares no code with the
-//! core: selectors, tolerations, requests and ranks are written again here, as directly as possible.
+//! It only has lists of nodes and pods, and goes through all of them for each query. It shares no code with the core:
+//! selectors, tolerations, requests and ranks are written again here, as directly as possible.
 #![allow(dead_code)]
 
 mod order;

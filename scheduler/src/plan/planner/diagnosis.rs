@@ -1,10 +1,8 @@
-//! Answers users' questions about pods: `minictl why` asks why a pod waits, and `minictl fit` asks which nodes new pods
-//! would get.
+//! The planner's side of `minictl why` (why a pod is pending) and `minictl fit` (where new pods would run).
 //!
-//! In a large cluster, an answer for `minictl why` takes so long that other pods would have to wait. So the planner
-//! divides the work into slices of a few milliseconds. Between two slices it handles new events and decides on pods. An
-//! [`DiagnosisTask`] keeps the results of the slices so far. The verdict on each node is therefore true for the moment of its
-//! slice.
+//! In a large cluster, a diagnosis for `minictl why` takes long enough to delay scheduling. So the work is divided into
+//! time slices of a few milliseconds, between which the planner handles events and schedules pods. A [`DiagnosisTask`]
+//! holds the partial results. Each node's result therefore reflects the moment of its slice.
 
 use std::sync::Arc;
 
@@ -16,10 +14,10 @@ use crate::plan::{FitResult, NodeId, PodId, Remedy};
 
 /// Maximum number of nodes that one slice checks, which takes a millisecond or two.
 const SLICE_NODES: usize = 500;
-/// A slice that looks for pods to end stops once it has considered this many pods, which takes a millisecond or two.
+/// A slice that looks for pods to evict stops once it has considered this many pods, which takes a millisecond or two.
 const SLICE_PODS: usize = 1_000;
 
-/// The state of a pod, which is the answer to [`Planner::start_diagnosis`].
+/// The state of a pod, which is the result of [`Planner::start_diagnosis`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PodState {
     /// The pod has a node, or is about to get one. The text says which node.
@@ -31,17 +29,17 @@ pub enum PodState {
 /// Why a pod has no node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnosis {
-    /// The reason against each node.
+    /// The reason why each node is unsuitable.
     pub why: Explanation,
     /// For each node, a change that would make the pod fit there.
     pub remedies: Vec<Remedy>,
-    /// Number of nodes on which the planner looked for pods to end.
+    /// Number of nodes on which the planner looked for pods to evict.
     pub tried: usize,
     /// The last message about the pod's group; empty if there is none.
     pub note: String,
 }
 
-/// A question about one pod, with the results so far.
+/// A diagnosis in progress, with its partial results.
 #[derive(Debug)]
 pub struct DiagnosisTask {
     uid: Arc<str>,
@@ -51,32 +49,32 @@ pub struct DiagnosisTask {
 /// The three stages of the work, in their order. Each one takes one or more slices.
 #[derive(Debug)]
 enum Stage {
-    /// Finds the reason against each node. `nodes` has the nodes that are not checked yet.
+    /// Finds the reason why each node is unsuitable. `nodes` has the nodes that are not checked yet.
     Reasons { nodes: std::vec::IntoIter<NodeId>, reasons: Vec<NodeReason> },
     /// Finds, for each node, a change that would make the pod fit there.
     Remedies { why: Explanation, remedies: Vec<Remedy>, candidates: Vec<EvictionCandidate> },
-    /// Looks for pods to end, on the nodes that lack the fewest resources. `tried` is the total number of these nodes,
-    /// and `trials` has the nodes that are not checked yet.
+    /// Looks for pods to evict, on the nodes that lack the fewest resources. `tried` is the total number of these
+    /// nodes, and `candidates` has the nodes that are not checked yet.
     Victims { why: Explanation, remedies: Vec<Remedy>, candidates: std::vec::IntoIter<EvictionCandidate>, tried: usize },
 }
 
 /// The result of one slice.
 #[derive(Debug)]
 pub enum DiagnosisProgress {
-    /// The work is not finished: pass the inquiry to [`Planner::continue_diagnosis`] again.
+    /// The work is not finished: pass the task to [`Planner::continue_diagnosis`] again.
     More(DiagnosisTask),
-    /// The answer; `None` if the planner does not know the pod.
+    /// The result; `None` if the planner does not know the pod.
     Done(Option<PodState>),
 }
 
 impl Planner {
-    /// Starts a question about the pod with this uid. [`Planner::continue_diagnosis`] does the work, slice by slice.
+    /// Starts a diagnosis of the pod with this uid. [`Planner::continue_diagnosis`] does the work, slice by slice.
     pub fn start_diagnosis(&self, uid: &str) -> DiagnosisTask {
         let stage = Stage::Reasons { nodes: self.core.alive().into_iter(), reasons: Vec::new() };
         DiagnosisTask { uid: uid.into(), stage }
     }
 
-    /// Does the next slice of the work. If the pod has got a node in the meantime, or is gone, answers that at once.
+    /// Runs the next time slice. Finishes at once if the pod has been placed or deleted in the meantime.
     pub fn continue_diagnosis(&self, task: DiagnosisTask) -> DiagnosisProgress {
         let DiagnosisTask { uid, stage } = task;
         let Some(pod) = self.core.pod_id(&uid) else { return DiagnosisProgress::Done(None) };
@@ -132,7 +130,7 @@ impl Planner {
         DiagnosisProgress::More(DiagnosisTask { uid, stage })
     }
 
-    /// Answers a question in one call, however long it takes. `None` if the planner does not know the pod.
+    /// Diagnoses a pod in one call, however long it takes. `None` if the planner does not know the pod.
     pub fn pod_state(&self, uid: &str) -> Option<PodState> {
         let mut task = self.start_diagnosis(uid);
         loop {
@@ -143,7 +141,7 @@ impl Planner {
         }
     }
 
-    /// The answer for a pod that is bound to a node or has resources reserved there; `None` for other pods.
+    /// The result for a pod that is bound to a node or has resources reserved there; `None` for other pods.
     fn placed(&self, pod: PodId, info: &PodInfo) -> Option<PodState> {
         let node = self.core.node_name(self.core.node_of(pod)?);
         Some(PodState::Placed(match self.pending_preemptions.get(&info.uid) {

@@ -1,12 +1,12 @@
-//! Gangs: pod groups that start together. At least the group's *minimum count* of pods must have a node, or none of its
-//! pods starts. The API server binds them in one transaction.
+//! Gang scheduling: at least the *minimum count* of a pod group must get nodes, or none of its pods starts. The API
+//! server binds them in one transaction.
 //!
-//! A *trial* places the members one by one in the scheduler's model of the cluster (`Core::assume`), and takes them
-//! back (`Core::forget`) if too few fit. The gang may then preempt other pods, its *victims*. While the victims end,
-//! each member has a *claim* in the planner and a *promise* of resources on its node (see `claims`).
+//! A scheduling attempt places the members one by one in the in-memory model of the cluster (`Core::assume`), and rolls
+//! them back (`Core::forget`) if too few fit. The gang may then preempt other pods. While the victims terminate, each
+//! member is nominated for its node (see `preemption`).
 //!
-//! A *new volume claim* has nothing to do with those claims: it is a PersistentVolumeClaim that has no data on any node
-//! yet.
+//! An *unplaced* PersistentVolumeClaim (PVC) is a node-local volume that has no node yet. A `class` is an equivalence
+//! class: pods with identical scheduling requirements.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use super::{BindOutcome, Binding, Planner, QueuePosition, Step, queue_position};
 use crate::plan::requirements::{AMOUNT_LIMIT, PodInfo, Requirements};
 use crate::plan::{NodeId, PodId};
 
-/// Minimum time between two trials of a gang, in milliseconds. A trial is costly: it searches a node for every member.
+/// Minimum time between two scheduling attempts for a gang, in milliseconds. An attempt is costly: it searches a node
+/// for every member.
 const RETRY_MS: i64 = 100;
 
 /// Namespace and name of a group.
@@ -35,13 +36,13 @@ pub(super) struct Gang {
     min_counts: HashMap<Arc<str>, usize>,
     /// Uids of the members that are bound, or whose binding the planner has proposed.
     placed: BTreeSet<Arc<str>>,
-    /// Time since which the gang has fitted nowhere.
+    /// Time since which the gang has been unschedulable.
     pub(super) waits_since_ms: Option<i64>,
-    /// Whether the gang needs another trial, usually because an event has come since the last trial.
+    /// Whether the gang needs another attempt, usually because an event has come since the last attempt.
     needs_retry: bool,
-    /// Earliest time of the next trial.
+    /// Earliest time of the next attempt.
     try_at_ms: i64,
-    /// Time of the last trial.
+    /// Time of the last attempt.
     tried_ms: i64,
     /// The planner tries no preemption for the gang before this time.
     preempt_at_ms: i64,
@@ -68,7 +69,7 @@ impl Gang {
         !self.pending.is_empty() && self.pending.len() >= self.missing()
     }
 
-    /// Whether the last trial was at `time_ms` or later.
+    /// Whether the last attempt was at `time_ms` or later.
     pub(super) fn was_tried_since(&self, time_ms: i64) -> bool {
         self.tried_ms >= time_ms
     }
@@ -78,7 +79,7 @@ impl Gang {
         self.message.is_empty() || self.explain_at_ms <= now_ms
     }
 
-    /// Time of the next trial; `None` if the gang needs none before the next event.
+    /// Time of the next attempt; `None` if the gang needs none before the next event.
     pub(super) fn due_ms(&self) -> Option<i64> {
         (self.waits_since_ms.is_some() && self.needs_retry).then_some(self.try_at_ms)
     }
@@ -119,7 +120,7 @@ impl Planner {
         gang.filter(|gang| gang.waits_since_ms.is_some()).map_or_else(String::new, |gang| gang.message.to_string())
     }
 
-    /// Resets the waiting time of these pods' gangs, so that other pods and gangs get the next hold (see `holds`).
+    /// Resets the waiting time of these pods' gangs, so that others get the next node reservation (see `reservations`).
     pub(super) fn requeue_gangs(&mut self, uids: &[Arc<str>], now_ms: i64) {
         let keys: BTreeSet<GangKey> = uids.iter().filter_map(|uid| self.gang_of(uid)).collect();
         for key in keys {
@@ -142,7 +143,7 @@ impl Planner {
         }
     }
 
-    /// Puts the waiting gangs that are due for another trial back into the queue. `changed` says whether the cluster
+    /// Puts the waiting gangs that are due for another attempt back into the queue. `changed` says whether the cluster
     /// has changed since the last call.
     pub(super) fn wake_gangs(&mut self, changed: bool, now_ms: i64) {
         for gang in self.gangs.values_mut().filter(|gang| gang.waits_since_ms.is_some()) {
@@ -186,7 +187,8 @@ impl Planner {
         let binds_minimum_only = gang.binds_minimum_only;
         let mut pending: Vec<QueuePosition> = gang.pending.iter().cloned().collect();
 
-        // A gang waits until all its victims have ended. Members beyond the minimum wait only for their own victims.
+        // A gang waits until all its victims have terminated. Members beyond the minimum wait only for their own
+        // victims.
         let waits =
             |uid: &str| self.pending_preemptions.get(uid).is_some_and(|preemption| !preemption.victims.is_empty());
         if missing > 0 && pending.iter().any(|QueuePosition { uid, .. }| waits(uid)) {
@@ -210,7 +212,7 @@ impl Planner {
             }
 
             if complete {
-                // Victims from before a restart of this scheduler may still be ending.
+                // Victims from before a restart of this scheduler may still be terminating.
                 let restored_preemptions = pods.iter().filter(|pod| self.restore_preemption(**pod, now_ms)).count();
                 if restored_preemptions == 0
                     && let Some(step) = self.preempt_for_gang(key, &pods, missing, now_ms)
@@ -298,8 +300,8 @@ impl Planner {
         None
     }
 
-    /// Checks whether the gang may try preemption now. If so, blocks its next attempt for `PREEMPT_INTERVAL_MS`. If not,
-    /// schedules a trial for the time when it may.
+    /// Checks whether the gang may try preemption now. If so, blocks its next attempt for `PREEMPT_INTERVAL_MS`. If
+    /// not, schedules an attempt for the time when it may.
     fn may_preempt_now(&mut self, key: &GangKey, now_ms: i64) -> bool {
         let Some(gang) = self.gangs.get_mut(key) else { return false };
         if gang.preempt_at_ms > now_ms {
@@ -335,8 +337,8 @@ impl Planner {
     /// Places as many of these pods as fit, in their order. Returns the placed pods with their nodes, and the first pod
     /// that fits nowhere.
     ///
-    /// The gang takes resources that are promised to pods of lower priority only if `missing` pods then fit. A hopeless
-    /// trial ends early, unless a report is due: the report must say how many pods fit.
+    /// The gang takes the resources of lower-priority nominated pods only if `missing` pods then fit. A hopeless
+    /// attempt ends early, unless a report is due: the report must say how many pods fit.
     fn try_gang(
         &mut self,
         pods: &[PodId],
@@ -367,8 +369,7 @@ impl Planner {
         (placed, refused)
     }
 
-    /// The node of a placed member that shares a new volume claim with this pod. All pods of a claim must go to one
-    /// node.
+    /// The node of a placed member that shares an unplaced PVC with this pod. All pods of a PVC must go to one node.
     fn node_of_shared_claim(&self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
         let own = &self.core.pod(pod)?.unplaced_claims;
         if own.is_empty() {
@@ -391,9 +392,9 @@ impl Planner {
         }
     }
 
-    /// Finds a node on which this pod fits together with all members that share a new volume claim with it. The first
-    /// of these pods to be placed decides the node for all of them. `None` if no other member shares such a claim, or
-    /// if no node has enough free resources.
+    /// Finds a node on which this pod fits together with all members that share an unplaced PVC with it. The first of
+    /// these pods to be placed decides the node for all of them. `None` if no other member shares such a PVC, or if no
+    /// node has enough free resources.
     fn node_for_claim_users(&mut self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
         let info = self.core.pod(pod).filter(|info| !info.unplaced_claims.is_empty())?;
         let shares = |other: &&PodInfo| other.unplaced_claims.iter().any(|claim| info.unplaced_claims.contains(claim));
@@ -442,7 +443,7 @@ impl Planner {
                         self.core.assume(pod, node);
                         placed.push((pod, node));
                     }
-                    // Rules between pods may allow this member once more members are placed.
+                    // Inter-pod rules may allow this member once more members are placed.
                     None if self.core.has_pod_rules(pod) => second_pass.push(pod),
                     None => unplaceable += 1,
                 }
@@ -462,9 +463,9 @@ impl Planner {
         (placed, refused)
     }
 
-    /// Preempts for a whole gang: either `missing` members get nodes, or no pod ends. Each member is tried as if the
-    /// victims of the members before it were gone. Members that need no victims get promises too, so that all members
-    /// start together.
+    /// Preempts for a whole gang: either `missing` members get nodes, or no pod is evicted. Each member is tried as if
+    /// the victims of the earlier members were gone. Members that need no victims are nominated too, so that all start
+    /// together.
     fn preempt_for_gang(&mut self, key: &GangKey, pods: &[PodId], missing: usize, now_ms: i64) -> Option<Step> {
         if !self.may_preempt_now(key, now_ms) {
             return None;
@@ -549,7 +550,7 @@ impl Planner {
             gang.explain_at_ms = explain_at_ms;
         }
 
-        // Members with a claim keep the message about their victims.
+        // Members with a pending preemption keep the message about their victims.
         let uids: Vec<Arc<str>> = gang
             .pending
             .iter()

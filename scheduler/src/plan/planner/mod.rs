@@ -1,20 +1,20 @@
-//! The planner: the queue of pods. It chooses the next pod, proposes a node for it, and keeps the pods that fit
-//! nowhere. It has no clock: callers pass the time.
+//! The planner is the scheduling queue. It picks the next pod, proposes a node for it, and tracks unschedulable pods.
+//! It has no clock: callers pass in the time.
 //!
-//! A pod without a node is in one of these states:
+//! A pending pod is in one of these states:
 //!
-//! - *ready*: the next call of `plan` decides on it. Pods of higher priority come first, then older ones.
-//! - *in flight*: the planner has proposed to bind the pod to a node. An event of the watch confirms the binding.
-//! - *delayed*: the API server has refused the binding. After a delay the pod is ready again.
-//! - *waiting*: the pod fits nowhere. It becomes ready again when a change in the cluster may let it fit. Instead of
-//!   waiting, a pod may preempt other pods. Then it has a claim on their node (see `claims`).
+//! - *ready*: in the active queue, ordered by priority and then age. The next call of `plan` schedules it.
+//! - *in flight*: its binding has been proposed, and no watch event has confirmed it yet.
+//! - *delayed*: backing off after the API server rejected its binding.
+//! - *waiting*: unschedulable until a change in the cluster may let it fit. Instead of waiting, a pod may preempt
+//!   others (see `preemption`).
 //!
-//! Pods wait by *class*: all pods with equal needs. After a change in the cluster the planner tries one pod of each
-//! class. If that pod still fits nowhere, the others of its class do not either. An *explanation* is the text that
-//! tells users why a class fits on no node.
+//! Waiting pods are grouped by equivalence class (`class`): pods with identical requirements. After a change, the
+//! planner retries one pod per class, because if that pod does not fit, neither do the others. An *explanation* is the
+//! message that says why, and a *report* writes a message to a pod's `PodScheduled` condition.
 //!
-//! The [`Core`] is the model of the cluster, and chooses the nodes. A *gang* is a group of pods that must start
-//! together. A *hold* keeps nodes free for a pod or gang that has waited long. A *nomination* is a preempting pod's
+//! [`Core`] models the cluster and chooses the nodes. A *gang* is a group of pods that must start together. A
+//! *reservation* keeps nodes free for a long-waiting pod or gang. A *nomination* is a preemptor's
 //! `status.nominatedNodeName`.
 
 use std::cmp::Reverse;
@@ -45,19 +45,18 @@ const MAX_REPORTS: usize = 256;
 /// Initial back-off after a rejected binding. It doubles with each failure.
 const MIN_RETRY_DELAY_MS: i64 = 10;
 const MAX_RETRY_DELAY_MS: i64 = 5_000;
-/// After this many refusals (a few seconds) the planner reports the reason on the pod. Fewer can be plain races with
+/// After this many rejected bindings (a few seconds), the reason is reported on the pod. Fewer may just be races with
 /// other schedulers.
 const REPORTED_FAILURES: u32 = 8;
-/// If no event has confirmed a binding for this many milliseconds, the planner decides on the pod again. A second
-/// binding is harmless, because the API server's transaction binds a pod only once.
+/// If no event has confirmed a binding for this many milliseconds, the planner retries the pod. A second binding is
+/// harmless, because the API server's transaction binds a pod only once.
 const CONFIRM_MS: i64 = 30_000;
 /// Minimum time between two explanations for a waiting class, milliseconds.
 const EXPLAIN_MS: i64 = 5_000;
-/// Minimum pause between explanations, in milliseconds per waiting pod: 1,000 pods give 10 s. Each new text costs one
-/// write to the store per pod, and the numbers in the text change all the time. The pause limits the writes to 100 a
-/// second.
+/// Minimum interval between explanations, in milliseconds per waiting pod: 1,000 pods give 10 s. Each new message costs
+/// one datastore write per pod, and the numbers in it change constantly. This limits the writes to 100 per second.
 const EXPLAIN_POD_MS: i64 = 10;
-/// Explaining checks each waiting class against each node. The pause between explanations is at least 1 ms per this
+/// Explaining checks each waiting class against each node. The interval between explanations is at least 1 ms per this
 /// many checks, so that explanations take about a tenth of the scheduler's time.
 const EXPLAIN_CHECKS_PER_MS: usize = 100;
 
@@ -68,14 +67,14 @@ const EXPLAIN_NODES: usize = 10_000;
 /// The settings of one scheduler.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    /// The scheduler takes care of the pods with this `schedulerName`.
+    /// The scheduler handles the pods with this `schedulerName`.
     pub name: String,
-    /// The scheduler takes care of the pods of this shard only (index, number of shards). The pod's group decides the
-    /// shard, so that one scheduler has the whole gang. For a pod without a group, the uid decides.
+    /// The scheduler handles the pods of this shard only (index, number of shards). The pod's group decides the shard,
+    /// so that one scheduler has the whole gang. For a pod without a group, the uid decides.
     pub shard: (u32, u32),
     /// Whether the scheduler prefers emptier or fuller nodes.
     pub profile: Profile,
-    /// The planner holds nodes for a pod or gang that has waited this long, milliseconds.
+    /// The planner reserves nodes for a pod or gang that has waited this long, milliseconds.
     pub reserve_after_ms: i64,
 }
 
@@ -104,7 +103,7 @@ pub enum Step {
     Bind(Vec<Binding>),
     /// Bind all of these pods or none.
     BindAll(Vec<Binding>),
-    /// End pods so that another pod, or a gang, fits.
+    /// Evict pods so that another pod, or a gang, fits.
     Evict(PreemptRequest),
     /// Report why these pods wait.
     Report(Vec<Report>),
@@ -117,16 +116,17 @@ pub enum BindOutcome {
     Bound,
     /// The pod has been bound elsewhere, deleted or changed. The watch reports that.
     Superseded,
-    /// The API server refused the binding, because the planner's data was old.
+    /// The API server rejected the binding, because the planner's view was stale.
     Refused,
     /// The request failed, so it is unknown whether the pod is bound.
     Unknown,
 }
 
-/// A pod's position in the queue: priority (highest first), then creation time and arrival (oldest first), then uid.
+/// A pod's sort key in the queue: priority (highest first), then creation time and arrival in the watch (oldest first),
+/// then uid.
 ///
-/// Several schedulers decide on the same new pods, and the first binding of each pod wins. With the arrival, they all
-/// take the pods in one order, however the watch divides them. Otherwise each might give another replica the best node.
+/// Several schedulers race for the same new pods, and the first binding wins. `arrival` makes them all process the pods
+/// in one order, however the watch events are batched. Otherwise each might give the best node to a different replica.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct QueuePosition {
     priority: Reverse<i32>,
@@ -175,26 +175,26 @@ pub struct Planner {
     /// Messages for single pods that the planner has not reported yet, by uid. The explanations of classes are in
     /// `waiting`.
     unsent_messages: BTreeMap<Arc<str>, Arc<str>>,
-    /// Time since which a pod has fitted nowhere, by uid.
+    /// Time since which a pod has been unschedulable, by uid.
     waits_since: HashMap<Arc<str>, i64>,
-    /// The claims of the preempting pods that wait for their victims to end, by uid.
+    /// The preemptors that are waiting for their victims to terminate, by uid.
     pending_preemptions: HashMap<Arc<str>, PendingPreemption>,
     /// Pods whose nomination may be outdated, by uid, with the nomination that the planner saw last. `None` if the
-    /// planner itself has ended the pod's claim.
+    /// planner itself has cleared the pod's pending preemption.
     stale_nominations: HashMap<Arc<str>, Option<Arc<str>>>,
     gangs: HashMap<GangKey, Gang>,
-    /// Time of the next check of the hold.
+    /// Time of the next check of the reservation.
     reservation_check_ms: i64,
-    /// Time at which the present hold ends at the latest.
+    /// Deadline of the current reservation.
     reservation_until_ms: i64,
-    /// The highest value of [`Core::reservation_progress`] for the nodes that are held now.
+    /// The highest value of [`Core::reservation_progress`] for the nodes that are reserved now.
     reservation_progress: i64,
     /// Time at which `reservation_progress` was last set.
     reservation_progress_ms: i64,
-    /// Time since which the held nodes have had all the free resources that the holders need.
+    /// Time since which the reserved nodes have had all the free resources that the owners need.
     reservation_free_ms: Option<i64>,
-    /// The next search for a pod that needs a hold begins after this queue position. With `None` it begins at the
-    /// front.
+    /// The next search for a pod that needs a reservation begins after this queue position. With `None` it begins at
+    /// the front.
     reservation_search_cursor: Option<QueuePosition>,
     /// Whether an event has come since the planner last tried the waiting classes.
     changed: bool,
@@ -306,7 +306,7 @@ impl Planner {
         });
 
         if before.is_some_and(|before| before.requirements_generation != info.requirements_generation) {
-            // The pod's condition says which generation the scheduler has judged, so an equal message is news too.
+            // The pod's condition records the observed generation, so even an unchanged message must be reported again.
             self.reported.remove(&uid);
         }
 
@@ -332,12 +332,13 @@ impl Planner {
         let position = queue_position(&info);
         self.core.apply(Event::Pod(info));
 
-        // The planner's own reports come back as events with unchanged needs. They are no reason to try the pod again.
+        // The planner's own reports come back as events with unchanged requirements. They are no reason to try the pod
+        // again.
         if unchanged || gated {
             return;
         }
 
-        // A pod with a claim still waits for its victims, and so does its gang.
+        // A preemptor keeps waiting for its victims, and so does its gang.
         let pending = self.pending_preemptions.get(&uid);
         let may_be_queued = pending.map_or(!placed, |pending| pending.victims.is_empty());
         let waits = pending.is_some() || !placed;
@@ -467,7 +468,7 @@ impl Planner {
     }
 
     /// Whether a scheduling gate blocks the pod. Users cannot add gates to an existing pod. But the scheduler adds a
-    /// gate for a missing volume claim, so a queued pod can become gated.
+    /// gate for a missing PVC, so a queued pod can become gated.
     fn is_gated(&self, pod: PodId) -> bool {
         self.core.pod(pod).is_some_and(|info| !info.gates.is_empty())
     }
@@ -578,7 +579,7 @@ impl Planner {
         }
     }
 
-    /// Reports on a waiting pod that the API server refused its binding because of a rule between pods.
+    /// Reports on a waiting pod that the API server refused its binding because of an inter-pod rule.
     pub fn report_broken_rule(&mut self, uid: &str, why: &str) {
         self.report_if_waiting(uid, || {
             format!("pods that were bound meanwhile stand against the decision, it is made anew: {why}")
@@ -677,9 +678,9 @@ impl Planner {
 
     /// The nomination that the next report should remove from the pod; empty if none.
     ///
-    /// If this planner has ended the pod's claim, the nomination is returned at once. Otherwise another scheduler may
-    /// have just made the nomination and not evicted the victims yet. So the first call only records the nomination,
-    /// and the second call returns it.
+    /// If this planner has cleared the pod's pending preemption, the nomination is returned at once. Otherwise another
+    /// scheduler may have just made the nomination and not evicted the victims yet. So the first call only records the
+    /// nomination, and the second call returns it.
     fn check_stale_nomination(&mut self, uid: &Arc<str>) -> String {
         let Some(nominated) = self.core.pod_by_uid(uid).and_then(|info| info.nominated.clone()) else {
             self.stale_nominations.remove(uid);
@@ -783,8 +784,7 @@ fn shard_of(info: &PodInfo, shards: u32) -> u32 {
     }
 }
 
-/// The number of the shard for a text. The hash is FNV-1a, which gives the same result in every scheduler and every
-/// build.
+/// The shard for a string. FNV-1a gives the same hash in every scheduler and every build.
 fn shard(text: &str, shards: u32) -> u32 {
     let hash = fnv1a(text.bytes());
     (hash % u64::from(shards)) as u32

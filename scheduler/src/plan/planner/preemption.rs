@@ -1,11 +1,11 @@
-//! Tracks preemptions from the eviction to the binding. The pods that must end are the *victims*. Until they have ended
-//! and the preempting pod is placed, that pod has three things:
+//! Tracks the scheduler's preemptions from the eviction to the binding. While its victims terminate, a preemptor is
+//! recorded in three places:
 //!
-//! - a *claim* in the planner, which lists the remaining victims (this is not a volume claim);
-//! - a *promise* in `Core`, the scheduler's model of the cluster, which reserves the resources on the node;
-//! - a *nomination* in the API (`status.nominatedNodeName`), which tells other schedulers.
+//! - a `PendingPreemption` in the planner (the scheduling queue), which lists the remaining victims;
+//! - an in-memory nomination in `Core`, the model of the cluster, which sets the node's resources aside;
+//! - `status.nominatedNodeName` in the API, which informs other schedulers.
 //!
-//! A pod is *ready* when it is in the planner's queue. A *gang* is a group of pods that must start together.
+//! A pod is *ready* when it is in the planner's active queue. A *gang* is a group of pods that must start together.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,21 +18,21 @@ use super::{Planner, Step, queue_position};
 use crate::plan::requirements::PodInfo;
 use crate::plan::{NodeId, PodId};
 
-/// Maximum duration of a claim, milliseconds. After that, the planner decides on the pod again. The victims keep their
-/// own grace periods, which may be longer.
+/// How long a pod waits for its victims before it is scheduled again. The victims keep their own grace periods, which
+/// may be longer.
 pub(super) const PREEMPTION_TIMEOUT_MS: i64 = 10 * 60_000;
 /// While a pod waits for its victims, the planner checks whether it fits on another node. This is the minimum time
 /// between two such checks, in milliseconds.
 const SEARCH_INTERVAL_MS: i64 = 1_000;
-/// Time between two attempts at preemption for pods with equal needs, milliseconds.
+/// Time between two attempts at preemption for pods with equal requirements, milliseconds.
 pub(super) const PREEMPT_INTERVAL_MS: i64 = 1_000;
 
-/// The state of a preempting pod while its victims end.
+/// The state of a preemptor while its victims terminate.
 #[derive(Debug)]
 pub(super) struct PendingPreemption {
-    /// Uids of the victims that have not ended. When there are none left, the pod waits for its turn in the queue.
+    /// Uids of the victims that have not terminated. When there are none left, the pod waits for its turn in the queue.
     pub(super) victims: BTreeSet<Arc<str>>,
-    /// Time at which the claim ends at the latest.
+    /// Deadline of the preemption.
     pub(super) until_ms: i64,
     /// Time of the next check whether the pod fits on another node.
     search_at_ms: i64,
@@ -48,19 +48,19 @@ impl PendingPreemption {
     }
 }
 
-/// The result of a preemption trial.
+/// The result of a preemption attempt.
 pub(super) enum PreemptionResult {
     /// Preemption does not help, or is not allowed now.
     NotPossible,
-    /// The victims of an earlier preemption are still ending.
+    /// The victims of an earlier preemption are still terminating.
     WaitingForVictims,
-    /// Pods to end now.
+    /// Pods to evict now.
     Evict(Step),
 }
 
 impl Planner {
-    /// Finds the best node for a pod. The pod may take resources that are promised to a pod of lower priority. The pod
-    /// of lower priority then returns to the queue.
+    /// Finds the best node for a pod. It may displace a nominated pod of lower priority, which then returns to the
+    /// queue.
     pub(super) fn find_node(&mut self, pod: PodId) -> Option<NodeId> {
         if let Some(node) = self.core.decide(pod) {
             return Some(node);
@@ -77,8 +77,8 @@ impl Planner {
         node
     }
 
-    /// Restores suspended promises, except on the nodes that a pod of higher priority has taken (`is_taken`). Pods that
-    /// lose their promise return to the queue.
+    /// Restores suspended nominations, except on nodes that a higher-priority pod has taken (`is_taken`). Displaced
+    /// pods return to the queue.
     pub(super) fn restore_nominations(&mut self, suspended: Vec<(PodId, NodeId)>, is_taken: impl Fn(NodeId) -> bool) {
         for (other, assumed_node) in suspended {
             if !is_taken(assumed_node) {
@@ -87,7 +87,7 @@ impl Planner {
             }
 
             let Some(info) = self.core.pod(other) else { continue };
-            // A pod of another scheduler has no claim here. Its scheduler will see the binding and decide again.
+            // Another scheduler's pod has no pending preemption here. That scheduler will see the binding and retry.
             let uid = Arc::clone(&info.uid);
             let position = queue_position(info);
             if self.pending_preemptions.remove(&uid).is_some() {
@@ -118,11 +118,12 @@ impl Planner {
         let message = format!("{} pods of lower priority are ended on {node} to make room", victims.len());
         let nominee = self.nominate(pod, preemption.node, &victims, &message.into(), now_ms);
 
-        // A victim may still wait for its own binding and have no process yet. The API server ends it like the others.
+        // A victim may itself be waiting for its binding and have no process yet. The API server evicts it like the
+        // others.
         PreemptionResult::Evict(self.eviction(preemptor, nominee.into_iter().collect(), preemption.victims))
     }
 
-    /// Promises a node to a pod, records the claim, and queues `message` as a report on the pod.
+    /// Nominates a node for a pod, records the pending preemption, and queues `message` as the pod's status report.
     pub(super) fn nominate(
         &mut self,
         pod: PodId,
@@ -151,8 +152,8 @@ impl Planner {
         pods.filter_map(|pod| Some(Arc::clone(&self.core.pod(pod)?.uid))).collect()
     }
 
-    /// The request to end pods. The API server nominates the preempting pods before it ends a victim, so that other
-    /// schedulers do not take the freed resources. `preemptor` is the `namespace/name` of the pod or the pod group.
+    /// Builds the eviction request. The API server writes the nominations before it evicts a victim, so that other
+    /// schedulers do not take the freed resources. `preemptor` is the `namespace/name` of the pod or pod group.
     pub(super) fn eviction(&self, preemptor: String, nominees: Vec<Nominee>, victims: Vec<PodId>) -> Step {
         let victims = victims.into_iter().filter_map(|pod| self.core.pod(pod)).map(|info| Victim {
             namespace: info.namespace().to_owned(),
@@ -163,15 +164,15 @@ impl Planner {
         Step::Evict(PreemptRequest { preemptor, nominees, victims: victims.collect(), scheduler })
     }
 
-    /// Restores a pod's claim from its nomination, if pods of lower priority are still ending on that node. The
-    /// nomination may come from another scheduler, or from before a restart. As in Kubernetes, the pod preempts no more
-    /// pods meanwhile. Returns whether there is a claim now.
+    /// Restores a pending preemption from `status.nominatedNodeName`, if lower-priority pods are still terminating on
+    /// that node. The nomination may come from another scheduler, or from before a restart. As in Kubernetes, the pod
+    /// preempts no more pods meanwhile. Returns whether a preemption was restored.
     pub(super) fn restore_preemption(&mut self, pod: PodId, now_ms: i64) -> bool {
         let Some(info) = self.core.pod(pod) else { return false };
         let node = info.nominated.as_ref().and_then(|name| self.core.node_id(name));
 
-        // The pod gets no claim on a node that no longer admits it. That node's agent may be unreachable, and then the
-        // victims would never end.
+        // Do not wait on a node that no longer admits the pod. Its agent may be unreachable, and then the victims would
+        // never terminate.
         let Some(node) = node.filter(|node| self.core.is_allowed(pod, *node)) else { return false };
         let victims: BTreeSet<Arc<str>> =
             self.core.terminating_below(node, info.requirements.priority).into_iter().collect();
@@ -188,8 +189,8 @@ impl Planner {
         true
     }
 
-    /// Handles the end of a pod. If it was the last victim of a claim, the preempting pod becomes ready. The preempting
-    /// pod keeps its promise until the planner decides on it.
+    /// Handles a terminated pod. If it was a preemptor's last victim, the preemptor becomes ready. It stays nominated
+    /// until the planner schedules it.
     pub(super) fn victim_gone(&mut self, uid: &str) {
         for (preemptor, pending) in &mut self.pending_preemptions {
             if pending.victims.remove(uid)
@@ -201,7 +202,7 @@ impl Planner {
         }
     }
 
-    /// Ends a pod's claim and promise, so that the planner can choose a node for the pod again.
+    /// Drops a pod's pending preemption and in-memory nomination, so that the planner can choose a node again.
     pub(super) fn clear_preemption(&mut self, uid: &str) {
         let Some((uid, _)) = self.pending_preemptions.remove_entry(uid) else { return };
         if let Some(pod) = self.core.pod_id(&uid) {
@@ -211,7 +212,7 @@ impl Planner {
         self.stale_nominations.insert(uid, None);
     }
 
-    /// Ends a pod's claim and makes the pod ready.
+    /// Drops a pod's pending preemption and requeues the pod.
     fn cancel_preemption(&mut self, uid: &Arc<str>) {
         self.clear_preemption(uid);
         let Some(pod) = self.core.pod_id(uid) else { return };
@@ -222,7 +223,7 @@ impl Planner {
         }
     }
 
-    /// Handles a failed eviction: the planner decides on the preempting pod again after a delay.
+    /// Handles a failed eviction: the planner retries the preempting pod after a delay.
     pub fn eviction_failed(&mut self, uid: &str, now_ms: i64) {
         if self.pending_preemptions.remove(uid).is_some() {
             self.retry_later(uid, now_ms);
@@ -230,7 +231,7 @@ impl Planner {
     }
 
     pub(super) fn expire_preemptions(&mut self, now_ms: i64) {
-        // A claim also ends when its node is gone or no longer admits the pod.
+        // A preemption is also cancelled when its node is deleted or no longer admits the pod.
         let has_usable_node = |pod| self.core.node_of(pod).is_some_and(|node| self.core.is_allowed(pod, node));
         let lost = |uid: &str| !self.core.pod_id(uid).is_some_and(has_usable_node);
         let mut expired: Vec<Arc<str>> = self
@@ -240,7 +241,7 @@ impl Planner {
             .map(|(uid, _)| Arc::clone(uid))
             .collect();
 
-        // The members of a gang are placed together, so all their claims end together.
+        // Gang members are placed together, so their preemptions are cancelled together.
         let gangs: BTreeSet<GangKey> = expired.iter().filter_map(|uid| self.gang_of(uid)).collect();
         if !gangs.is_empty() {
             let members =
@@ -253,8 +254,8 @@ impl Planner {
         }
     }
 
-    /// Ends the claims of pods that now fit on another node, because the grace periods of their victims may be long.
-    /// Gang members keep their claims: a gang waits for all its victims.
+    /// Stops waiting for victims if a pod now fits on another node, because grace periods can be long. Gang members are
+    /// exempt: a gang waits for all its victims.
     pub(super) fn search_other_nodes(&mut self, now_ms: i64) {
         let mut due = Vec::new();
         for (uid, pending) in &mut self.pending_preemptions {
@@ -267,8 +268,8 @@ impl Planner {
         for uid in due {
             let Some(pod) = self.core.pod_id(&uid) else { continue };
 
-            // Only a pod whose nomination is stored in the API may give up its claim. If the other node is full again
-            // by the pod's turn, `restore_preemption` needs the nomination to restore the claim.
+            // Only a pod whose nomination is stored in the API may stop waiting. If the other node is full again when
+            // the pod is dequeued, `restore_preemption` needs that nomination.
             let may_move = |info: &PodInfo| info.group.is_none() && info.nominated.is_some();
             if !self.core.pod(pod).is_some_and(may_move) {
                 continue;

@@ -1,25 +1,25 @@
-//! Decides when a hold starts, moves and ends. A *hold* keeps new pods off some nodes, so that these nodes become free
-//! for a pod or *gang* (pods that must start together) that has waited long: the *holder*. There is one hold at a time.
-//! `plan/hold.rs` chooses the nodes to hold.
+//! Decides when the scheduler starts, moves and releases a node reservation. A reservation prevents starvation: it
+//! keeps new pods off some nodes until they have drained for its *owner*, a long-waiting pod or gang (pods that must
+//! start together). There is one reservation at a time. `plan/reservation.rs` chooses the nodes.
 
 use std::sync::Arc;
 
 use super::{Planner, QueuePosition, gang, queue_position};
 use crate::plan::PodId;
 
-/// Maximum duration of a hold, in milliseconds. After that, another pod or gang can become the holder.
+/// Maximum duration of a reservation, in milliseconds. After that, another pod or gang can become the owner.
 const MAX_RESERVATION_MS: i64 = 10 * 60_000;
-/// Time between two searches for a holder, milliseconds.
+/// Time between two searches for an owner, milliseconds.
 const RESERVATION_CHECK_MS: i64 = 1_000;
-/// Maximum number of pods and gangs that one search considers. The first of them that a hold can help becomes the
-/// holder.
+/// Maximum number of pods and gangs that one search considers. The first of them that a reservation can help becomes
+/// the owner.
 const CANDIDATES: usize = 16;
-/// A search checks each candidate pod against each node. If it finds no holder, the next search is delayed by 1 ms per
+/// A search checks each candidate pod against each node. If it finds no owner, the next search is delayed by 1 ms per
 /// this many checks. So searches take about a tenth of the scheduler's time, even with large gangs.
 const NODE_CHECKS_PER_MS: usize = 500;
 
 impl Planner {
-    /// Starts, moves or ends the hold.
+    /// Starts, moves or releases the reservation.
     pub(super) fn manage_reservation(&mut self, now_ms: i64) {
         if now_ms < self.reservation_check_ms {
             return;
@@ -38,7 +38,7 @@ impl Planner {
                 return;
             }
 
-            // Reset the former holder's waiting time, so that other pods and gangs get the next hold.
+            // Reset the former owner's waiting time, so that other pods and gangs get the next reservation.
             self.requeue_gangs(&reservation_owners, now_ms);
             for uid in reservation_owners {
                 self.waits_since.entry(uid).and_modify(|since| *since = now_ms);
@@ -54,8 +54,8 @@ impl Planner {
     /// Reserves nodes for the first long-waiting pod or gang that a reservation can help.
     fn start_reservation(&mut self, now_ms: i64) {
         let waiters = self.long_waiters(now_ms);
-        // The next search begins after these candidates, so that candidates that no hold can help do not block the
-        // rest.
+        // The next search begins after these candidates, so that candidates that no reservation can help do not block
+        // the rest.
         let last = waiters.get(CANDIDATES - 1).and_then(|pods| pods.first());
         self.reservation_search_cursor = last.and_then(|pod| self.core.pod(*pod)).map(queue_position);
 
@@ -81,9 +81,9 @@ impl Planner {
         self.reservation_check_ms += (node_checks / NODE_CHECKS_PER_MS) as i64;
     }
 
-    /// Checks whether the holders still wait although the held nodes have enough free resources, and the planner has
-    /// tried the holders since. Then the holders lack something else, for example a pod that their affinity needs, and
-    /// the hold may even keep that pod away. Also records when the resources became free.
+    /// Checks whether the owners still wait although the reserved nodes have enough free resources, and the planner has
+    /// tried the owners since. Then the owners lack something else, for example a pod that their affinity needs, and
+    /// the reservation may even keep that pod away. Also records when the resources became free.
     fn check_reservation_useless(&mut self, now_ms: i64) -> bool {
         if !self.core.is_reservation_free() {
             self.reservation_free_ms = None;
@@ -91,7 +91,7 @@ impl Planner {
         }
 
         let Some(since_ms) = self.reservation_free_ms else {
-            // The planner tries the holders again before it ends the hold.
+            // Try the owners once more before releasing the reservation.
             self.reservation_free_ms = Some(now_ms);
             self.changed = true;
             return false;
@@ -109,7 +109,7 @@ impl Planner {
         delayed || is_ready || gang.is_some_and(|gang| !gang.was_tried_since(since_ms))
     }
 
-    /// Holds other nodes if the held ones have not become emptier for `reserve_after_ms`.
+    /// Reserves other nodes if the reserved ones have not drained any further for `reserve_after_ms`.
     fn move_reservation(&mut self, now_ms: i64) {
         let progress = self.core.reservation_progress();
         if progress > self.reservation_progress {
@@ -123,8 +123,8 @@ impl Planner {
         }
     }
 
-    /// Up to `CANDIDATES` pods and gangs that have waited long enough for a hold, in the order of the queue. The list
-    /// begins after the candidates of the last search. Each entry has one pod, or the pending members of one gang.
+    /// Up to `CANDIDATES` pods and gangs that have waited long enough for a reservation, in the order of the queue. The
+    /// list begins after the candidates of the last search. Each entry has one pod, or the pending members of one gang.
     fn long_waiters(&self, now_ms: i64) -> Vec<Vec<PodId>> {
         let has_waited_long = |since: i64| since.saturating_add(self.settings.reserve_after_ms) <= now_ms;
         let gangs = self

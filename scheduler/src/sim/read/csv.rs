@@ -183,7 +183,7 @@ pub fn pods(text: &str) -> Result<Vec<Job>, ReadError> {
 }
 
 impl Nodes {
-    /// Makes a workload of these nodes and `jobs`, without the jobs that fit on no node. Also returns the number of
+    /// Creates a workload of these nodes and `jobs`, without the jobs that fit on no node. Also returns the number of
     /// jobs that were left out.
     pub fn workload(self, jobs: Vec<Job>) -> (Workload, usize) {
         let name = format!("{} pods of a trace, {} nodes", jobs.len(), self.nodes.len());

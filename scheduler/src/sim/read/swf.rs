@@ -1,5 +1,5 @@
 //! Reads logs of parallel computers in the Standard Workload Format (SWF), version 2. Each line is a job with 18
-//! fields, separated by blanks. Comments and the header begin with `;`. Feitelson's Parallel Workloads Archive
+//! fields, separated by spaces. Comments and the header begin with `;`. Feitelson's Parallel Workloads Archive
 //! describes the format: <https://www.cs.huji.ac.il/labs/parallel/workload/swf.html>.
 
 use super::{Problem, ReadError, into_result};
@@ -114,7 +114,7 @@ fn record(line: usize, text: &str) -> Result<Record, Vec<Problem>> {
 }
 
 impl Swf {
-    /// Makes a workload with one simulated node for each processor. `nodes` is the number of nodes. With `None`, the
+    /// Creates a workload with one simulated node for each processor. `nodes` is the number of nodes. With `None`, the
     /// number comes from the header, or else from the size of the largest job. Also returns the number of jobs that are
     /// left out because they did not run or need more nodes than there are.
     pub fn workload(&self, nodes: Option<u32>) -> (Workload, usize) {

@@ -28,13 +28,13 @@ pub struct Atomic {
     time: DecisionTime,
     core: Core,
     waiting: VecDeque<JobId>,
-    /// The job whose decision time is not over yet. It has already claimed its resources, and starts when the time is
+    /// The job whose decision time is not over yet. It has already allocated its resources, and starts when the time is
     /// over.
     binding: Option<JobId>,
 }
 
 impl Atomic {
-    /// Makes the strategy for the workload's nodes.
+    /// Creates the strategy for the workload's nodes.
     pub fn new(workload: &Workload, order: Order, options: Options) -> Atomic {
         let mut core = Core::new(options.profile);
         for (node, amounts) in workload.nodes.iter().enumerate() {
@@ -109,7 +109,8 @@ impl Atomic {
         world.decisions.spend(0, cost_us);
         world.decisions.transactions += 1;
         for (unit, _, node) in placed {
-            // The claim cannot fail: the core has the same nodes as the world, and no other scheduler places units.
+            // The allocation cannot fail: the core has the same nodes as the world, and no other scheduler places
+            // units.
             let allocated = world.allocate_unit(job, unit, node);
             debug_assert_eq!(allocated, Ok(()));
         }

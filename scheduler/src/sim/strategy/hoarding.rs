@@ -2,7 +2,7 @@
 //! 2011).
 //!
 //! A simulated *job* consists of equal *units* (pods). Each unit has *parts* (containers). A job gets *offers*: each
-//! offer is the free resources of one node. The job claims the resources that it can use, and holds them. It starts
+//! offer is the free resources of one node. The job allocates the resources that it can use, and holds them. It starts
 //! when it holds resources for all units that must start together. While a job decides on an offer, no other job gets
 //! an offer of that node.
 //!
@@ -20,8 +20,8 @@ use crate::sim::world::{JobId, World, WorldEvent};
 pub enum HoardingPolicy {
     /// The job holds its resources without a time limit. The offers go to the jobs in random order.
     Endless,
-    /// The job gives everything back if it still waits this many microseconds after its first claim. Then it takes no
-    /// offers for a random back-off time, which doubles with each failure.
+    /// The job gives everything back if it still waits this many microseconds after its first allocation. Then it takes
+    /// no offers for a random back-off time, which doubles with each failure.
     Timeout(u64),
     /// The job holds its resources without a time limit. The oldest job gets all offers first, and younger jobs get the
     /// rest.
@@ -51,7 +51,7 @@ struct Framework {
     holds_resources: bool,
     /// Number of times that the job has given back its resources.
     failures: u32,
-    /// Whether the job takes no offers at present.
+    /// Whether the job is currently declining offers.
     is_backing_off: bool,
 }
 
@@ -65,13 +65,13 @@ pub struct Hoarding {
     offered: BTreeSet<u32>,
     /// The purposes of all timers. A timer's number is the index.
     timers: Vec<Timer>,
-    /// Whether an [`Timer::Offer`] is set. That alarm fires after all other events with the same virtual time, so that
-    /// jobs which arrive together take turns at getting offers.
+    /// Whether a [`Timer::Offer`] is set. It fires after all other events with the same virtual time, so that jobs
+    /// which arrive together take turns at getting offers.
     offer_is_due: bool,
 }
 
 impl Hoarding {
-    /// Makes the strategy. `time` is how long a job takes to decide on an offer.
+    /// Creates the strategy. `time` is how long a job takes to decide on an offer.
     pub fn new(policy: HoardingPolicy, time: DecisionTime) -> Hoarding {
         let waiting = BTreeMap::new();
         let offered = BTreeSet::new();
@@ -166,7 +166,7 @@ impl Hoarding {
         nodes.map(|(node, _)| node as u32).filter(|node| !self.offered.contains(node)).collect()
     }
 
-    /// Offers a node to a job, which claims the resources that it can use. Returns `false` if it can use none.
+    /// Offers a node to a job, which allocates the resources that it can use. Returns `false` if it can use none.
     fn offer_node(&mut self, job: JobId, node: u32, world: &mut World) -> bool {
         let Some(framework) = self.waiting.get(&job).copied() else { return false };
         let mut free = world.free()[node as usize];
@@ -193,7 +193,7 @@ impl Hoarding {
         }
 
         for (unit, count) in &wanted {
-            // The claim cannot fail: the loop above has counted only parts that fit.
+            // The allocation cannot fail: the loop above has counted only parts that fit.
             let allocated = world.allocate(job, *unit, node, *count);
             debug_assert_eq!(allocated, Ok(()));
         }

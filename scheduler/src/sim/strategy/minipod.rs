@@ -1,8 +1,8 @@
-//! A simulated scheduling strategy: minipod's real [`Planner`]. Younger jobs that fit may overtake older ones, but a
-//! *hold* keeps nodes free for a job that has waited long.
+//! A simulated scheduling strategy: minipod's real [`Planner`]. Younger jobs that fit may overtake older ones, but
+//! nodes are reserved for a job that has waited long.
 //!
-//! Several planners may work at the same time, each with its own view of the cluster. In a *turn*, a planner reads its
-//! events and proposes nodes for pods. After a simulated *decision time*, the pods that still fit are bound.
+//! Several planners may run at once, each with its own view of the cluster. In each cycle, a planner reads its events
+//! and proposes nodes for pods. After a simulated *decision time*, the pods that still fit are bound.
 
 use super::Options;
 use super::objects::{node_info, node_name, pod_info, unit_of};
@@ -12,15 +12,15 @@ use crate::sim::job::Workload;
 use crate::sim::world::{JobId, World, WorldEvent};
 
 /// While pods wait, the simulation calls a planner at least once in this many microseconds, so that the planner can
-/// begin and end holds.
+/// start and release node reservations.
 const CHECK_US: u64 = 30_000_000;
-/// A planner may ask to be called again after a delay (for the next trial of a gang, or a retry after a conflict). The
-/// simulation respects delays up to this many microseconds. It ignores longer delays, because those calls would only
-/// refresh the explanations for users.
+/// A planner may ask to be called again after a delay (for the next attempt of a gang, or a retry after a conflict).
+/// The simulation respects delays up to this many microseconds. It ignores longer delays, because those calls would
+/// only refresh the explanations for users.
 const MAX_DELAY_US: u64 = 1_000_000;
 
-/// Each scheduler has two timer numbers. `TURN_TIMER_BASE + index` starts its turn, after all other events with the
-/// same virtual time. `index` alone ends its decision time, or its wait for the next turn.
+/// Each scheduler has two timer numbers. `CYCLE_TIMER_BASE + index` starts its cycle, after all other events with the
+/// same virtual time. `index` alone ends its decision time, or its wait for the next cycle.
 const CYCLE_TIMER_BASE: u64 = 1 << 32;
 
 /// A proposal whose result the planner does not know yet.
@@ -28,7 +28,7 @@ struct Proposal {
     bindings: Vec<Binding>,
     /// Whether all pods must be bound or none.
     together: bool,
-    /// Decision time from the start of the turn up to and including this proposal, in microseconds.
+    /// Decision time from the start of the cycle up to and including this proposal, in microseconds.
     cost_us: u64,
 }
 
@@ -37,15 +37,15 @@ struct Scheduler {
     planner: Planner,
     /// Events that came while the scheduler was deciding.
     inbox: Vec<Event>,
-    /// The results of the last turn. They are committed when the decision time is over.
+    /// The results of the last cycle. They are committed when the decision time is over.
     proposals: Vec<Proposal>,
-    /// Time at which the decision time, or the wait for the next turn, ends; microseconds.
+    /// Time at which the decision time, or the wait for the next cycle, ends; microseconds.
     due_us: Option<u64>,
     /// Number of the scheduler's pods without a node.
     waiting: usize,
     /// The job on which the scheduler has decided last.
     last_job: Option<JobId>,
-    /// Whether a timer for the scheduler's turn is set. The turn comes after all other events with the same virtual
+    /// Whether a timer for the scheduler's cycle is set. The cycle comes after all other events with the same virtual
     /// time, because the pods of a job end together and the planner should see all of them gone.
     is_cycle_scheduled: bool,
 }
@@ -57,7 +57,7 @@ pub struct Minipod {
 }
 
 impl Minipod {
-    /// Makes the strategy for the workload's nodes.
+    /// Creates the strategy for the workload's nodes.
     pub fn new(workload: &Workload, options: Options) -> Minipod {
         let all = options.schedulers.max(1);
         let schedulers = (0..all).map(|index| {
@@ -98,7 +98,7 @@ impl Minipod {
         self.schedulers[index].waiting += spec.count as usize;
     }
 
-    /// Starts a scheduler's turn, unless it is still deciding.
+    /// Starts a scheduler's cycle, unless it is still deciding.
     fn start_cycle(&mut self, index: usize, world: &mut World) {
         let scheduler = &mut self.schedulers[index];
         if !scheduler.proposals.is_empty() {
@@ -148,7 +148,7 @@ impl Minipod {
         }
     }
 
-    /// Sets the timer for the scheduler's next turn or for the end of its decision time.
+    /// Sets the timer for the scheduler's next cycle or for the end of its decision time.
     fn set_wakeup(&mut self, index: usize, due_us: u64, world: &mut World) {
         let scheduler = &mut self.schedulers[index];
         let sooner = scheduler.due_us.is_none_or(|known| due_us < known || known <= world.now_us());

@@ -25,7 +25,7 @@ pub struct Options {
     pub time: DecisionTime,
     /// With `hoard-timeout`, a waiting job gives back its resources after this many microseconds.
     pub hoard_timeout_us: u64,
-    /// minipod's planner holds nodes for a pod that has waited this long, milliseconds.
+    /// minipod's planner reserves nodes for a pod that has waited this long, milliseconds.
     pub reserve_after_ms: i64,
     /// Whether minipod's core prefers emptier or fuller nodes.
     pub profile: Profile,
@@ -43,10 +43,10 @@ impl Default for Options {
     }
 }
 
-/// Makes a strategy for a workload.
+/// Creates a strategy for a workload.
 pub type StrategyFactory = fn(&Workload, Options) -> Box<dyn Strategy>;
 
-/// All strategies: the name, a description for `--help`, and the function that makes the strategy.
+/// All strategies: the name, a description for `--help`, and the function that creates the strategy.
 pub const ALL: [(&str, &str, StrategyFactory); 10] = [
     ("hoard", "offers are held until the set is whole, without end", |_, options| {
         Box::new(Hoarding::new(HoardingPolicy::Endless, options.time))

@@ -43,7 +43,7 @@ struct Attempt {
 #[derive(Debug, Default)]
 struct Scheduler {
     queue: VecDeque<JobId>,
-    /// Jobs that did not fit. The scheduler tries them again when a unit has ended.
+    /// Jobs that did not fit. The scheduler tries them again when a unit has finished.
     parked: Vec<JobId>,
     attempt: Option<Attempt>,
 }
@@ -56,15 +56,15 @@ pub struct Optimistic {
     schedulers: Vec<Scheduler>,
     /// Whether the first scheduler handles only services.
     has_service_scheduler: bool,
-    /// Number of units that have ended.
+    /// Number of units that have finished.
     ended_units: u64,
     /// Number of jobs that were assigned to the schedulers that are not reserved for services, for round-robin.
     batch_jobs: usize,
 }
 
 impl Optimistic {
-    /// Makes the strategy with `options.schedulers` schedulers. If there are several and the workload has services, the
-    /// first scheduler handles only services, as in Omega.
+    /// Creates the strategy with `options.schedulers` schedulers. If there are several and the workload has services,
+    /// the first scheduler handles only services, as in Omega.
     pub fn new(workload: &Workload, conflict: Conflict, commit: Commit, options: Options) -> Optimistic {
         let schedulers: Vec<Scheduler> = (0..options.schedulers.max(1)).map(|_| Scheduler::default()).collect();
         let has_service_scheduler = schedulers.len() > 1 && workload.jobs.iter().any(|job| job.service);
@@ -123,7 +123,7 @@ impl Optimistic {
         let job = attempt.job;
         let is_stale = |node: u32, version: u64| self.conflict == Conflict::Sequence && world.version(node) != version;
 
-        // All versions are compared first, because the claims below change them.
+        // All versions are compared first, because the allocations below change them.
         let mut fresh = attempt.proposals.clone();
         fresh.retain(|&(_, node, version)| !is_stale(node, version));
         let mut conflicts = attempt.proposals.len() - fresh.len();

@@ -135,11 +135,11 @@ struct Arrivals {
     class: Class,
     /// The weight of each half hour of the day. The mean is 1.
     weights: [f64; SLOTS],
-    /// The present half hour of the day.
+    /// The current half hour of the day.
     slot: usize,
-    /// The part of the present half hour's weight that is used up.
+    /// The part of the current half hour's weight that is used up.
     used_weight: f64,
-    /// Start of the present half hour, in seconds.
+    /// Start of the current half hour, in seconds.
     slot_begin_s: f64,
 }
 

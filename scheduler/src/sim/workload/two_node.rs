@@ -10,7 +10,7 @@ const NODE_A: Amounts = Amounts([4000, 1280, 0]);
 const NODE_B: Amounts = Amounts([4000, 2048, 0]);
 
 /// Generates `pairs` pairs that arrive at the same moment and run for a minute each. For each pair, it is random which
-/// container claims its resources first.
+/// container allocates its resources first.
 pub fn two_node(pairs: usize, seed: u64) -> Workload {
     let mut rng = Rng::new(seed);
     let pair = |_| {
