@@ -1,7 +1,7 @@
-//! Splits bindings of pods to nodes into *batches*, each small enough for one transaction of the store. No I/O.
+//! Splits pod bindings into *batches*, each small enough for one datastore transaction. No I/O.
 //!
-//! A binding writes the pod, perhaps its volume claims, and the node's *ledger* (the record of its resources in use).
-//! So three pods without claims on one node take four keys.
+//! A binding writes the pod, possibly its PersistentVolumeClaims (PVCs), and the node's resource *ledger* (the record
+//! of its resources in use). So three pods without PVCs on one node need four keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +20,13 @@ pub struct TransactionLimits {
 pub struct BindingLoad<'a> {
     /// The proposed node.
     pub node: &'a str,
-    /// The number of keys of the pod and its volume claims.
+    /// The number of keys of the pod and its PVCs.
     pub keys: usize,
     /// Bytes of the pod, and of its share of the node's ledger.
     pub bytes: usize,
 }
 
-/// Makes batches that keep the order of the items.
+/// Creates batches that keep the order of the items.
 pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
     let mut batches = Vec::<Vec<T>>::new();
     let mut nodes = BTreeSet::new();
@@ -53,7 +53,7 @@ pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limit
     batches
 }
 
-/// Makes batches that keep the pods of a node together. Only if a node has too many pods for one transaction are they
+/// Creates batches that keep the pods of a node together. Only if a node has too many pods for one transaction are they
 /// spread over several batches.
 pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
     let mut nodes: BTreeMap<String, Vec<T>> = BTreeMap::new();
@@ -159,11 +159,11 @@ mod tests {
         check("by node", keys(6), mixed, "bdac e");
         check("by node", keys(3), "a:n:1 b:n:1 c:n:1", "ab c");
 
-        // Claims count as keys too.
+        // PVCs count as keys too.
         check("in order", keys(4), "a:n:1 b:n:1:2 c:n:1 d:n:1:9 e:n:1", "ab c d e");
         check("by node", keys(4), "a:n:1 b:n:1:2 c:n:1 d:n:1:9 e:n:1", "ab c d e");
 
-        // An item that is too large for any transaction gets one of its own, and the store refuses it.
+        // An item that is too large for any transaction gets one of its own, and the datastore refuses it.
         check("in order", keys(100), "a:n:600 b:n:600 c:m:400 d:m:1001 e:m:1", "a bc d e");
         check("by node", keys(100), "a:n:600 b:n:600 c:m:400 d:m:1001 e:m:1", "c d ea b");
         check("in order", keys(1), "a:n:1 b:n:1", "a b");

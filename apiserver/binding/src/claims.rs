@@ -1,8 +1,9 @@
-//! Checks the PersistentVolumeClaims of a *batch*: the pods that one transaction binds to nodes. A directory is on
-//! one node. The first pod that is bound with a claim chooses that node, in the transaction that binds the pod.
+//! Checks the PersistentVolumeClaims (PVCs) of a *batch*: the pods that one transaction binds. minipod's built-in
+//! volumes are node-local directories. The first pod bound with such a PVC determines its node, in the same
+//! transaction.
 //!
-//! Only one pod may use a claim with the access mode ReadWriteOncePod. Each binding with such a claim also writes the
-//! claim. So if the claim's revision has not changed, no other pod has been bound with the claim in the meantime.
+//! Only one pod may use a ReadWriteOncePod PVC. Each binding with such a PVC also writes it, so an unchanged revision
+//! proves that no other pod has been bound with it in the meantime.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,18 +18,18 @@ use super::{
     volumes::{NodeSelection, Volumes},
 };
 
-/// A claim in the store.
+/// A PVC in the datastore.
 #[derive(Debug, Clone)]
 pub struct ClaimState {
-    /// The revision of the claim's last write.
+    /// The revision of the PVC's last write.
     pub revision: i64,
-    /// The claim itself.
+    /// The PVC itself.
     pub claim: PersistentVolumeClaim,
-    /// For a ReadWriteOncePod claim: the pod that uses it, if any.
+    /// For a ReadWriteOncePod PVC: the pod that uses it, if any.
     pub user: Option<ClaimUser>,
 }
 
-/// A pod that uses a claim, or wants to.
+/// A pod that uses a PVC, or wants to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClaimUser {
     /// The pod's `metadata.uid`.
@@ -37,27 +38,27 @@ pub struct ClaimUser {
     pub name: String,
 }
 
-/// The claims of a batch, and the nodes that they allow.
+/// The PVCs of a batch, and the nodes that they allow.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// The claims by `namespace/name`. A claim that does not exist has no entry.
+    /// The PVCs by `namespace/name`. A PVC that does not exist has no entry.
     known: BTreeMap<String, ClaimState>,
-    /// Each pod with the keys of its claims, in the order of the batch.
+    /// Each pod with the keys of its PVCs, in the order of the batch.
     pod_claims: Vec<(ClaimUser, Vec<String>)>,
-    /// The node of each claim that the transaction writes, by the claim's key. The transaction writes a claim that gets
-    /// its first node, and a claim that only one pod may use.
+    /// The node of each PVC that the transaction writes, by the PVC's key. The transaction writes a PVC that gets its
+    /// first node, and a PVC that only one pod may use.
     nodes_to_write: BTreeMap<String, String>,
-    /// `None` if the batch has only directories.
+    /// `None` if the batch uses only node-local directories.
     volumes: Option<Volumes>,
 }
 
 impl Claims {
-    /// `pod_claims` has the pods of the batch, each with the keys of its claims. `known` has the claims that exist.
+    /// `pod_claims` has the pods of the batch, each with the keys of its PVCs. `known` has the PVCs that exist.
     pub fn new(pod_claims: Vec<(ClaimUser, Vec<String>)>, known: BTreeMap<String, ClaimState>) -> Claims {
         Claims { known, pod_claims, nodes_to_write: BTreeMap::new(), volumes: None }
     }
 
-    /// Checks whether the claims of the pod at `position` in the batch allow this node.
+    /// Checks whether the PVCs of the pod at `position` in the batch allow this node.
     ///
     /// # Errors
     /// The reason, if they do not.
@@ -95,13 +96,14 @@ impl Claims {
         self.volumes.as_ref().map_or(Ok(()), |volumes| volumes.admits(position, node))
     }
 
-    /// Whether the pod at `position` has claims, and several nodes may use each of them.
+    /// Whether the pod at `position` has PVCs, and several nodes may use each of them.
     pub(super) fn are_shared(&self, position: usize) -> bool {
         let is_shared = |key: &String| self.known.get(key).is_some_and(|known| known.claim.is_for_many_nodes());
         self.pod_claims.get(position).is_some_and(|(_, keys)| !keys.is_empty() && keys.iter().all(is_shared))
     }
 
-    /// Whether the pod at `position` has a claim that fails over, and no claim that would keep it on a lost node.
+    /// Whether the pod at `position` has a PVC that fails over to a standby copy on another node, and none that would
+    /// pin it to a lost node.
     pub(super) fn fail_over(&self, position: usize) -> bool {
         let keys = self.pod_claims.get(position).map_or(&[][..], |(_, keys)| keys);
         let claims = keys.iter().filter_map(|key| self.known.get(key)).map(|known| &known.claim);
@@ -114,7 +116,7 @@ impl Claims {
         self.volumes.as_mut().map(|volumes| std::mem::take(&mut volumes.selections)).unwrap_or_default()
     }
 
-    /// Records that the pod at `position` is placed on `node`. Claims of the pod that have no node yet get this node.
+    /// Records that the pod at `position` is placed on `node`. PVCs of the pod that have no node yet get this node.
     pub fn place(&mut self, position: usize, node: &str) {
         let Some((pod, keys)) = self.pod_claims.get(position) else { return };
         if let Some(volumes) = &mut self.volumes {
@@ -133,13 +135,13 @@ impl Claims {
         }
     }
 
-    /// Guards that make the transaction fail if a claim has changed since it was read: for example, if the claim was
+    /// Guards that make the transaction fail if a PVC has changed since it was read: for example, if the PVC was
     /// deleted, or got a node or another pod.
     pub(super) fn guards(&self) -> impl Iterator<Item = Guard> {
         self.known.iter().map(|(key, known)| Guard::new(keys::object(Kind::PersistentVolumeClaim, key), known.revision))
     }
 
-    /// The claims that the transaction writes, by key, in their new state.
+    /// The PVCs that the transaction writes, by key, in their new state.
     pub(super) fn placed(&self) -> impl Iterator<Item = (&str, PersistentVolumeClaim)> {
         self.nodes_to_write.iter().filter_map(|(key, node)| {
             let mut claim = self.known.get(key)?.claim.clone();
@@ -153,7 +155,7 @@ impl Claims {
 }
 
 impl Binder {
-    /// Reads the claims of a batch from the store. Most batches have no claims and need no read.
+    /// Reads the PVCs of a batch from the datastore. Most batches have no PVCs and need no read.
     pub(super) async fn claims(&self, batch: &[Candidate]) -> Result<Claims, StoreError> {
         let mut all: Vec<&String> = batch.iter().flat_map(|candidate| &candidate.requirements.claims).collect();
         let has_own_storage = batch.iter().any(|candidate| candidate.requirements.has_own_storage);
@@ -167,7 +169,7 @@ impl Binder {
         let items = self.registry.storage.get_many(store_keys).await?;
         let known = all.into_iter().zip(items).filter_map(|(key, item)| {
             let item = item?;
-            // A claim that cannot be decoded counts as missing.
+            // A PVC that cannot be decoded counts as missing.
             let mut claim = <PersistentVolumeClaim as prost::Message>::decode(item.value.as_ref()).ok()?;
             claim.meta_mut().resource_version = item.revision.to_string();
             if claim.is_directory()
@@ -175,7 +177,7 @@ impl Binder {
                 && let Some(volume) =
                     volumes::reserved_for(&claim, &self.registry.storage_index(), &*self.registry.cache)
             {
-                // The claim is about to get this name, so it must get no directory.
+                // The PVC is about to be bound to this PersistentVolume, so it must not get a node-local directory.
                 claim.spec.get_or_insert_default().volume_name = volume;
             }
             Some((key.clone(), ClaimState { revision: item.revision, claim, user: None }))
@@ -184,8 +186,8 @@ impl Binder {
         let has_volumes = has_own_storage || known.values().any(|known| !known.claim.is_directory());
 
         if has_volumes || known.values().any(|known| known.claim.is_for_one_pod()) {
-            // The checks search the server's cache, which may lag. So wait until the cache has the store's current
-            // revision. It then shows every pod that was bound, or had ended, when the claims were read.
+            // The checks search the server's cache, which may lag. So wait until the cache has the datastore's current
+            // revision. It then shows every pod that was bound, or had terminated, when the PVCs were read.
             self.wait_for_revision(self.registry.storage.revision().await?).await?;
             for (key, known) in known.iter_mut().filter(|(_, known)| known.claim.is_for_one_pod()) {
                 known.user = self.user_of(key)?;
@@ -202,7 +204,7 @@ impl Binder {
         Ok(Claims { volumes, ..Claims::new(batch.iter().map(pod).collect(), known) })
     }
 
-    /// The pod that uses a claim: a bound pod that has not ended.
+    /// The pod that uses a PVC: a bound pod that has not terminated.
     fn user_of(&self, key: &str) -> Result<Option<ClaimUser>, StoreError> {
         let (namespace, name) = key.split_once('/').unwrap_or(("", key));
         let filter = Filter::parse(Kind::Pod, namespace, "", "");

@@ -1,10 +1,9 @@
-//! Creates pods that name their node (`spec.nodeName`). No scheduler takes part: the transaction that creates the pod
-//! also binds it.
+//! Creates pods that set `spec.nodeName`. No scheduler is involved: the transaction that creates the pod also binds it.
 //!
-//! As in Kubernetes, the node may be cordoned or not ready, and the pod's rules about other pods are not checked. In
-//! Kubernetes the kubelet refuses a pod that does not fit, and a failed pod remains. Here the API server knows the free
-//! resources of the node and refuses the pod at once. Only a taken host port gives a failed pod, as in Kubernetes: the
-//! pod that has the port may be about to end, and controllers replace a failed pod.
+//! As in Kubernetes, the node may be cordoned or not ready, and inter-pod rules are not checked. In Kubernetes, the
+//! kubelet rejects a pod that does not fit, which leaves a failed pod. Here the API server knows the node's free
+//! resources and rejects the request. Only a host port conflict produces a failed pod, as in Kubernetes: the pod that
+//! uses the port may be about to terminate, and controllers replace failed pods.
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
@@ -33,7 +32,7 @@ impl Binder {
         }
 
         // The transaction fails unless the namespace has the revision that the cache shows. So wait until the cache has
-        // caught up with the store.
+        // caught up with the datastore.
         self.wait_for_revision(self.registry.storage.revision().await?).await?;
         let namespace = self.registry.namespace_guard(kind, &key).await?;
         if dry_run {
@@ -73,8 +72,8 @@ impl Binder {
         CreatedObject::new(kind, key, object, result.revision)
     }
 
-    /// The binding leaves out the claims of a new pod's ephemeral volumes. If a directory has such a name already, it
-    /// is somebody else's, and the node must not mount it.
+    /// The binding ignores the PVCs of a new pod's ephemeral volumes. If a directory-backed PVC with such a name
+    /// already exists, it belongs to someone else, and the node must not mount it.
     fn check_ephemeral_claims(&self, pod: &Pod) -> Result<(), ApiError> {
         for name in claims::all_of_pod(pod) {
             let stored = self.registry.cache.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
@@ -90,7 +89,7 @@ impl Binder {
     }
 }
 
-/// The pod as a kubelet leaves it when a host port is taken. A failed pod uses nothing of its node.
+/// The pod as a kubelet would leave it after a host port conflict. A failed pod uses no node resources.
 fn failed(pod: &Pod, taken: &str) -> Pod {
     let mut pod = pod.clone();
     let status = pod.status_mut();
@@ -108,8 +107,8 @@ fn no_node(node: &str) -> ApiError {
 fn outcome(result: &BindResult, key: &str, node: &str) -> Result<(), ApiError> {
     let message = &result.message;
     match result.code() {
-        // `AlreadyBound` means that an earlier attempt created the pod, but the store's answer was lost. A different
-        // pod with the same name has another uid, and leads to the next arm.
+        // `AlreadyBound` means that an earlier attempt created the pod, but the datastore's response was lost. A
+        // different pod with the same name has another uid, and leads to the next arm.
         Code::Bound | Code::AlreadyBound => Ok(()),
         Code::PodGone | Code::PodTerminating | Code::PodChanged => {
             Err(ApiError::Exists { kind: Kind::Pod, key: key.to_owned() })
@@ -125,8 +124,8 @@ fn outcome(result: &BindResult, key: &str, node: &str) -> Result<(), ApiError> {
     }
 }
 
-/// The reason why a node refuses a pod that names it, apart from resources. It checks what a kubelet checks: the node
-/// selector, the node affinity and the taints with the effect NoExecute.
+/// Why the node in `spec.nodeName` rejects a pod, apart from resources. Checks what a kubelet checks: the node
+/// selector, node affinity and NoExecute taints.
 fn refusal(pod: &Pod, node: &Node) -> Option<String> {
     let spec = pod.spec();
     let name = node.name();

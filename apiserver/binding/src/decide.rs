@@ -1,6 +1,6 @@
-//! Decides which pods of a batch may be bound to the nodes that a scheduler has proposed. A proposal is a node, with
-//! the resources that the pod would take there ([`Charge`]). It must fit the node's [`Ledger`], the record of its
-//! resources in use. No I/O: the caller passes in the state and writes the result.
+//! Decides which of a scheduler's proposed bindings the API server accepts. The resources that a pod would use
+//! ([`Charge`]) must fit the node's resource [`Ledger`], the record of what is allocatable and in use. A *batch* is the
+//! bindings of one transaction. No I/O: the caller passes in the state and writes the result.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,14 +16,14 @@ use minipod_proto::{
 
 use super::claims::Claims;
 
-/// The needs of a pod. They do not depend on the node.
+/// The requirements of a pod. They do not depend on the node.
 #[derive(Debug, Clone)]
 pub struct PodRequirements {
     /// The pod's resource requests and host ports.
     pub charge: Charge,
-    /// The pod's rules about other pods, if it has any.
+    /// The pod's inter-pod rules, if it has any.
     pub pod_rules: Option<Arc<PodRules>>,
-    /// The keys of the pod's volume claims, as `namespace/name`.
+    /// The keys of the pod's PVCs, as `namespace/name`.
     pub claims: Vec<String>,
     /// Whether the pod has a volume of the type `nfs`, `csi` or `ephemeral`.
     pub has_own_storage: bool,
@@ -79,16 +79,16 @@ pub fn check_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodRequire
     requirements_of(pod, &entry.key)
 }
 
-/// Whether a refusal stays true whatever is written later: a binding and a deletion mark are never undone.
+/// Whether no later write can invalidate a rejection: a binding and a `deletionTimestamp` are never undone.
 pub fn is_final(result: &BindResult) -> bool {
     matches!(result.code(), Code::AlreadyBound | Code::PodTerminating)
 }
 
-/// The needs of a pod.
+/// The requirements of a pod.
 ///
 /// # Errors
 /// The refusal to send to the scheduler, if the pod's requests or rules are invalid. Validation normally keeps such a
-/// pod out of the store.
+/// pod out of the datastore.
 pub fn requirements_of(pod: &Pod, key: &str) -> Result<PodRequirements, Box<BindResult>> {
     let invalid = |message: String| Box::new(result(Code::PodChanged, message));
     let charge =
@@ -96,7 +96,7 @@ pub fn requirements_of(pod: &Pod, key: &str) -> Result<PodRequirements, Box<Bind
     let pod_rules =
         PodRules::of(pod).map_err(|error| invalid(format!("the rules of pod {key} cannot be understood: {error}")))?;
 
-    // A pod that names its node is bound at its creation, before it can own a claim.
+    // A pod that sets `spec.nodeName` is bound at its creation, before it can own a PVC.
     let mut names = claims::all_of_pod(pod);
     names.retain(|name| pod.node_name().is_none() || !claims::is_ephemeral(pod, name));
     let claims = names.into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect();
@@ -127,7 +127,7 @@ pub struct BatchDecision {
 }
 
 impl BatchDecision {
-    /// Whether a rule between pods refused any proposal.
+    /// Whether an inter-pod rule refused any proposal.
     pub fn rules_refuse(&self) -> bool {
         self.refused.iter().any(|(_, result)| result.code() == Code::RuleBroken)
     }
@@ -136,7 +136,7 @@ impl BatchDecision {
 /// Goes through the proposals in order, and grants each one that still fits.
 ///
 /// - `ledger_of` returns the known ledger of a node.
-/// - `batch_rules` has the rules between pods, such as anti-affinity; `None` if no rule concerns the batch.
+/// - `batch_rules` has the inter-pod rules, such as anti-affinity; `None` if no rule concerns the batch.
 /// - `claims` knows the nodes that have the data of the pods' volumes.
 /// - With `all_or_none`, one refused proposal makes the plan refuse all the others too.
 pub fn plan<'a, 'l>(

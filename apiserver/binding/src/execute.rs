@@ -1,12 +1,12 @@
-//! Carries out bindings: reads the state, asks [`super::decide`] for a plan, and writes it in a transaction. If the
-//! state has changed meanwhile, the transaction fails, and the server plans again.
+//! Executes bindings with optimistic concurrency: reads the state, gets a plan from [`super::decide`], and commits it
+//! in a transaction. If the state has changed in the meantime, the transaction fails and the API server plans again.
 //!
 //! - An *item* is a scheduler's request to bind one pod to one node. A *batch* is the items of one transaction.
-//! - A node's *ledger* is the store's record of its resources in use.
-//! - A *guard* makes the transaction fail if a key has changed since it was read: the transaction *compares* the key.
-//! - A *conflict key* stands for rules between pods, such as anti-affinity. All bindings that a rule concerns compare
-//!   and write its key, so only one of two concurrent bindings succeeds.
-//! - The *cache* is this server's copy of the store, and may lag.
+//! - A node's resource *ledger* is the stored record of its allocatable and used resources.
+//! - A *guard* is an etcd compare: it fails the transaction if a key has changed since it was read.
+//! - A *conflict key* serializes the bindings that an inter-pod rule, such as anti-affinity, affects. They all compare
+//!   and write that key, so only one of two concurrent bindings succeeds.
+//! - The *cache* is this server's watch cache, which may lag behind the datastore.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,8 +51,8 @@ pub(super) const MAX_ATTEMPTS: u32 = 16;
 /// Transient datastore errors are retried only during this many initial attempts.
 const MAX_STORE_ERROR_RETRIES: u32 = 3;
 
-/// Maximum number of transactions that one call runs concurrently. This is enough to keep the store's disk busy while
-/// other transactions wait for their answers.
+/// Maximum number of transactions that one call runs concurrently. This is enough to keep the datastore's disk busy
+/// while other transactions wait for their responses.
 const MAX_IN_FLIGHT: usize = 4;
 
 /// Maximum number of bytes of pods and ledgers in one transaction: half of etcd's limit for a request, as in
@@ -68,7 +68,7 @@ pub(super) struct Candidate {
     /// The item's position in the request.
     index: usize,
     item: Arc<Item>,
-    /// The pod's state in the store. A pod that does not exist yet has the revision 0.
+    /// The pod's state in the datastore. A pod that does not exist yet has the revision 0.
     pub(super) pod: Arc<CachedObject>,
     pub(super) requirements: PodRequirements,
     /// For a new pod: a guard that fails the transaction if the namespace has been deleted meanwhile.
@@ -76,7 +76,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// A new pod that names its node.
+    /// A new pod that sets `spec.nodeName`.
     pub(super) fn new(
         pod: CachedObject,
         node: &str,
@@ -105,8 +105,8 @@ impl Candidate {
     }
 }
 
-/// Batches that are written one after the other, because each may change the decision on the next. Different lanes are
-/// written concurrently.
+/// Batches that are written one after the other, because each may change the decision on the next. Different sequences
+/// are written concurrently.
 pub(super) struct BatchSequence {
     pub(super) batches: Vec<Vec<Candidate>>,
     pub(super) conflict_keys: ConflictKeys,
@@ -139,7 +139,7 @@ impl Binder {
             let rest = sequences.iter().flat_map(|sequence| sequence.batches.iter().flatten());
             done.extend(rest.map(|candidate| (candidate.index, decide::gang_refusal())));
         } else {
-            // The lanes may end in any order, because each result carries its position.
+            // The sequences may finish in any order, because each result carries its position.
             let running = stream::iter(sequences).map(|sequence| self.bind_sequence(sequence, all_or_none));
             done.extend(running.buffer_unordered(MAX_IN_FLIGHT).concat().await);
         }
@@ -152,7 +152,7 @@ impl Binder {
     }
 
     /// Returns the items that may still be bound, and the refusals of the other items, for example for a deleted pod.
-    /// The cache may lag, so a refusal whose reason could change is first checked against the store.
+    /// The cache may lag, so a refusal whose reason could change is first checked against the datastore.
     async fn candidates(&self, items: &[Arc<Item>], keys: &[String]) -> Result<(Vec<Candidate>, Results), ApiError> {
         let cached = self.registry.cache.get_many(Kind::Pod, keys.iter().map(String::as_str));
 
@@ -182,9 +182,9 @@ impl Binder {
         Ok((candidates, done))
     }
 
-    /// Distributes items over lanes. Pods that are not affected by any rule between pods may be written concurrently.
-    /// The other pods share one lane and keep the scheduler's order, because the scheduler chose each pod's node as if
-    /// the earlier pods were already placed.
+    /// Distributes items over sequences. Pods that are not affected by any inter-pod rule may be written concurrently.
+    /// The other pods share one sequence and keep the scheduler's order, because the scheduler chose each pod's node as
+    /// if the earlier pods were already placed.
     fn sequences(&self, candidates: Vec<Candidate>) -> Vec<BatchSequence> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
@@ -198,8 +198,8 @@ impl Binder {
             if pod_keys == 0 { without_rules.push(candidate) } else { with_rules.push(candidate) }
         }
 
-        // Some keys of each transaction are reserved for the rules between pods: one for the store's list of all rules,
-        // and the conflict keys if a rule applies.
+        // Some keys of each transaction are reserved for the inter-pod rules: one for the datastore's list of all
+        // rules, and the conflict keys if a rule applies.
         let limits =
             |reserved_keys: usize| TransactionLimits { keys: limit.saturating_sub(reserved_keys), bytes: BATCH_BYTES };
         let mut sequences: Vec<BatchSequence> = batches::by_node(without_rules, load, limits(1))
@@ -208,7 +208,7 @@ impl Binder {
             .collect();
         if !with_rules.is_empty() {
             let batches = batches::in_order(with_rules, load, limits(1 + registered_rules::CONFLICT_KEYS));
-            // This lane takes longest, so it starts first.
+            // This sequence takes longest, so it starts first.
             sequences.insert(0, BatchSequence { batches, conflict_keys });
         }
 
@@ -243,9 +243,9 @@ impl Binder {
     pub(super) async fn bind_sequence(&self, sequence: BatchSequence, all_or_none: bool) -> Results {
         let mut done = Results::new();
 
-        // A lane locks its conflict keys before its nodes, each in a fixed order, so that two lanes cannot deadlock.
-        // Correctness needs neither kind of lock. The locks only keep the calls of one server from making each other's
-        // transactions fail.
+        // A sequence locks its conflict keys before its nodes, each in a fixed order, so that two sequences cannot
+        // deadlock. Correctness needs neither kind of lock. The locks only keep the calls of one server from making
+        // each other's transactions fail.
         let mut locks = Vec::new();
         for conflict_key in registered_rules::numbers(sequence.conflict_keys) {
             if let Some(lock) = self.conflict_key_locks.get(conflict_key) {
@@ -355,8 +355,8 @@ impl Binder {
             }
         }
 
-        // In Kubernetes only the scheduler checks rules between pods, and no scheduler handles a pod that names its
-        // node. So such a pod is bound without the check. Its own rules do count for later pods.
+        // In Kubernetes only the scheduler checks inter-pod rules, and no scheduler handles a pod that sets
+        // `spec.nodeName`. So such a pod is bound without the check. Its own rules do count for later pods.
         let batch_rules = if batch.iter().any(Candidate::is_new) { None } else { rule_snapshot.batch_rules.take() };
 
         let mut claims = self.claims(batch).await?;
@@ -365,7 +365,7 @@ impl Binder {
         let mut plan = decide::plan(proposals, ledger_of, (batch_rules, &mut claims), all_or_none);
 
         // The cache may lag. It may still show a deleted pod that breaks a rule, or lack a new pod that a rule needs.
-        // So a refusal by a rule is final only if the cache has reached the revision that the store had during this
+        // So a refusal by a rule is final only if the cache has reached the revision that the datastore had during this
         // call.
         if plan.rules_refuse() && min_revision.final_refusal.is_none_or(|needed| rule_snapshot.revision < needed) {
             let store_revision = self.registry.storage.revision().await?;
@@ -413,8 +413,8 @@ impl Binder {
                     self.refresh_ledger(known, node, item);
                 }
 
-                // In `present`, the claims follow the keys of the rules. The claims are ignored here, because every
-                // attempt reads them again.
+                // In `present`, the PVCs follow the keys of the rules. The PVCs are ignored here, because every attempt
+                // reads them again.
                 let rule_items: Vec<_> = present.take(rule_snapshot.guards.len()).collect();
                 let conflict_revision = rule_snapshot.conflict_revision(&rule_items);
                 min_revision.next_attempt = min_revision.next_attempt.max(conflict_revision);
@@ -485,8 +485,8 @@ impl Binder {
         known.insert(node, KnownLedger { ledger, revision });
     }
 
-    /// Writes the selections. Their pods go back to the scheduler, with a result that names the node. The next attempt
-    /// binds the other pods, and a new pod that names its node.
+    /// Writes the selected node to PVCs that wait for their first consumer. Their pods go back to the scheduler, with
+    /// the node in the result. The next attempt binds the other pods, and a new pod that sets `spec.nodeName`.
     async fn select_nodes(
         &self,
         selections: Vec<NodeSelection>,
@@ -524,8 +524,8 @@ impl Binder {
         cached.filter(|(at, pod)| pod.as_ref().is_some_and(|pod| pod.revision > known(*at))).collect()
     }
 
-    /// Handles a plan that grants nothing. If the store still has the known ledgers, the refusals are final. Otherwise
-    /// `known` gets the newer ledgers for the next attempt.
+    /// Handles a plan that grants nothing. If the datastore still has the known ledgers, the refusals are final.
+    /// Otherwise `known` gets the newer ledgers for the next attempt.
     async fn confirm_refusals(
         &self,
         batch: &mut Vec<Candidate>,
@@ -690,8 +690,8 @@ fn load(candidate: &Candidate) -> BindingLoad<'_> {
     BindingLoad { node: candidate.node(), keys, bytes: candidate.pod.inner.len() + BINDING_BYTES }
 }
 
-/// Sets `spec_revision`, the revision of the last change of the spec, in a pod that was just read. The store only knows
-/// the last write of any field. If `known` has the same uid and generation, the spec is unchanged, so
+/// Sets `spec_revision`, the revision of the last change of the spec, in a pod that was just read. The datastore only
+/// knows the last write of any field. If `known` has the same uid and generation, the spec is unchanged, so
 /// `known.spec_revision` is still correct.
 fn with_known_spec_revision(mut read: CachedObject, known: Option<&CachedObject>) -> CachedObject {
     if let Some(known) = known {
@@ -704,7 +704,7 @@ fn with_known_spec_revision(mut read: CachedObject, known: Option<&CachedObject>
     read
 }
 
-/// The bound pod, as the store keeps it.
+/// The bound pod, as the datastore keeps it.
 fn bound_pod(object: &Object, node: &str, now: minipod_proto::v1::Time) -> Option<Pod> {
     let mut pod = object.as_pod()?.clone();
     pod.metadata.get_or_insert_default().resource_version.clear();

@@ -1,24 +1,26 @@
-//! Binds pods to nodes. Any number of schedulers propose nodes for pods. This crate accepts or refuses each proposal.
+//! The API server's pod binder. Any number of schedulers propose nodes for pods, and this crate accepts or rejects each
+//! proposal.
 //!
-//! A binding writes the pod and the node's ledger (its resources in use, see `minipod_apiserver_storage::ledger`) in
-//! one transaction. The transaction also compares the revisions of all keys that the decision depends on. If one of
-//! them has changed, nothing is written, and the server decides again with the new state. So a proposal fails only if
-//! the pod does not fit, not because another server wrote first.
+//! A binding writes the pod and the node's resource ledger (its allocatable and used resources, see
+//! `minipod_apiserver_storage::ledger`) in one transaction, which compares the revisions of all keys that the decision
+//! depends on. If one has changed, nothing is written and the server decides again. So a proposal fails only if the pod
+//! does not fit, not because another server wrote first.
 //!
-//! | file | what it does |
+//! Two servers that bind concurrently do not see each other's pods, and could together violate an inter-pod rule
+//! (affinity, anti-affinity or topology spread). *Conflict keys* prevent this: each rule maps to a datastore key that
+//! both transactions compare and write, so the second one fails and is retried (see
+//! `minipod_apiserver_cache::rules::registered_rules`).
+//!
+//! | module | purpose |
 //! |---|---|
-//! | `execute.rs` | reads pods and ledgers, writes the transactions, and tries again |
-//! | `decide.rs` | decides which pods fit their proposed nodes; pure |
-//! | `batches.rs` | spreads the items of a call over transactions; pure |
-//! | `rule_snapshot.rs` | collects the rules between pods that a batch could break, and their conflict keys |
-//! | `hold.rs` | lets a server whose cache lags go first |
-//! | `claims.rs` | keeps a pod on the node that has the data of its volume claims |
-//! | `volumes.rs` | checks PersistentVolumes, and selects the node of claims that wait for their first pod |
-//! | `create.rs` | creates and binds pods that name their node, without a scheduler |
-//!
-//! Two servers that bind at the same moment do not see each other's pods, and could break a rule between pods together.
-//! *Conflict keys* prevent this: each rule has a key in the store, which both transactions compare and write. So the
-//! second transaction fails, and its server decides again (`minipod_apiserver_cache::rules::registered_rules`).
+//! | `execute` | reads pods and ledgers, commits the transactions, and retries; start here |
+//! | `decide` | decides which pods fit their proposed nodes, without I/O |
+//! | `batches` | splits a request into transactions, without I/O |
+//! | `rule_snapshot` | collects the inter-pod rules that a batch could violate, and their conflict keys |
+//! | `reservation` | keeps a server with a lagging watch cache from starving on conflict keys |
+//! | `claims` | keeps a pod on the node that has the data of its PersistentVolumeClaims (PVCs) |
+//! | `volumes` | checks PersistentVolumes, and selects the node for `WaitForFirstConsumer` PVCs |
+//! | `create` | creates and binds pods that set `spec.nodeName` |
 #![forbid(unsafe_code)]
 
 mod batches;
@@ -54,8 +56,8 @@ use minipod_proto::v1::{
     bind_result::Code,
 };
 
-/// Maximum number of items in one call. So many items fill a few transactions, and the answer stays well below the size
-/// limit of a message.
+/// Maximum number of items in one call. This many items fill a few transactions, and the response stays well below the
+/// size limit of a message.
 const ITEMS_LIMIT: usize = 4_096;
 
 /// Binds pods to nodes.
@@ -70,7 +72,7 @@ pub struct Binder {
     /// server writes the key again.
     last_writes: Mutex<[i64; CONFLICT_KEYS]>,
     counter_cache: Mutex<CounterCache>,
-    /// Set once the store lists the rules of all pods that existed at this server's start.
+    /// Set once the datastore lists the rules of all pods that existed at this server's start.
     caught_up: tokio::sync::OnceCell<()>,
     metrics: Arc<Metrics>,
     retries: Arc<Counter>,

@@ -1,15 +1,15 @@
-//! Reserves conflict keys for an API server whose transactions keep failing on them.
+//! Keeps a slow API server from starving on conflict keys.
 //!
-//! A *conflict key* is a key in the store that stands for rules between pods. A transaction that binds a batch of pods
-//! writes the keys of their rules. It fails if one of these keys is newer than the server's cache of the store shows.
+//! A *conflict key* is a datastore key that serializes the bindings affected by an inter-pod rule, such as
+//! anti-affinity. A binding transaction writes the keys of its rules, and fails if one is newer than the server's watch
+//! cache shows.
 //!
-//! When another server writes the same conflict key all the time, the transactions of a server whose cache lags always
-//! fail: before the cache shows one write, the next write has happened. So after [`CONFLICTS_BEFORE_RESERVING`] failures the lagging server
-//! writes its id into the keys. This is called a *hold*. Servers that see the hold wait for up to [`RESERVATION_TTL`], which is
-//! enough if the cache lags by less than that time. If the holder has died, the other servers continue after that time.
+//! If another server writes the same key constantly, a server with a lagging cache always fails: the next write happens
+//! before its cache shows the previous one. So after [`CONFLICTS_BEFORE_RESERVING`] failures, it *reserves* the keys by
+//! writing its id into them. Other servers then wait for up to [`RESERVATION_TTL`], which is enough if the lag is
+//! shorter. The time limit also covers an owner that has crashed. Metrics call a reservation a `hold`.
 //!
-//! A hold only lets its holder go first. The comparison of the keys protects the rules, so a server that does not wait
-//! breaks no rule.
+//! Reservations only provide fairness. The key comparison enforces the rules, so ignoring a reservation is safe.
 
 use std::time::{Duration, Instant};
 
@@ -20,22 +20,22 @@ use minipod_apiserver_cache::{
 };
 use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, StoreError, keys};
 
-/// Number of failed transactions after which a server holds the conflict keys.
+/// Number of failed transactions after which a server reserves the conflict keys.
 const CONFLICTS_BEFORE_RESERVING: u32 = 3;
 
-/// How long other servers wait, from when they see the hold.
+/// How long other servers wait, from when they see the reservation.
 const RESERVATION_TTL: Duration = Duration::from_secs(2);
 
-/// The failed transactions and the holds of a batch.
+/// A batch's failed transactions and its reservation.
 #[derive(Debug, Default)]
 pub(super) struct Contention {
     losses: u32,
-    /// The conflict keys that are held for the batch, and the revision at which the hold was written.
+    /// The conflict keys that are reserved for the batch, and the revision at which the reservation was written.
     reserved: Option<(ConflictKeys, i64)>,
 }
 
 impl Contention {
-    /// Records that the batch's transaction has written these keys. That write has ended the hold on them.
+    /// Records that the batch's transaction has written these keys, which releases their reservation.
     pub(super) fn note_written(&mut self, conflict_keys: ConflictKeys) {
         self.reserved = self
             .reserved
@@ -45,13 +45,13 @@ impl Contention {
 }
 
 impl Binder {
-    /// Waits while another server holds one of these conflict keys. Returns whether it had to wait.
+    /// Waits while another server has reserved one of these conflict keys. Returns whether it had to wait.
     pub(super) async fn wait_for_reservations(&self, rule_keys: &RuleKeys, conflict_keys: ConflictKeys) -> bool {
         let mut rule_keys = rule_keys.clone();
         let mut has_waited = false;
         while let Some(until) = reserved_until(&rule_keys, conflict_keys, self.id.as_bytes(), Instant::now()) {
             has_waited = true;
-            // Cancel safe. A hold expires after `HOLD`, even if it is still in the store.
+            // Cancel safe. A reservation expires after `RESERVATION_TTL`, even if it is still stored.
             let _ =
                 tokio::time::timeout_at(until.into(), self.registry.cache.wait_past_revision(rule_keys.revision)).await;
             rule_keys = self.registry.cache.rule_keys();
@@ -59,9 +59,10 @@ impl Binder {
         has_waited
     }
 
-    /// Counts a transaction that failed because of conflict keys, and holds these keys after [`CONFLICTS_BEFORE_RESERVING`] failures.
-    /// `present` has the store's current values of the keys in [`RuleSnapshot::guards`]. Returns the revision of the
-    /// new hold, which the cache must reach before the next attempt; 0 without a new hold.
+    /// Counts a transaction that failed because of conflict keys, and reserves these keys after
+    /// [`CONFLICTS_BEFORE_RESERVING`] failures. `present` has the datastore's current values of the keys in
+    /// [`RuleSnapshot::guards`]. Returns the revision of the new reservation, which the cache must reach before the
+    /// next attempt; 0 without a new reservation.
     pub(super) async fn handle_conflict(
         &self,
         contention: &mut Contention,
@@ -76,7 +77,7 @@ impl Binder {
         let foreign = |item: &Item| !item.value.is_empty() && item.value != self.id.as_bytes();
         let is_reserved = present.iter().skip(1).flatten().any(foreign);
 
-        // A server never replaces another server's hold.
+        // A server never replaces another server's reservation.
         if contention.losses < CONFLICTS_BEFORE_RESERVING || conflict_keys == 0 || is_reserved {
             return Ok(0);
         }
@@ -96,27 +97,27 @@ impl Binder {
         Ok(reservation_revision)
     }
 
-    /// Ends the holds that are left when the batch is done.
+    /// Releases the keys that are still reserved when the batch is done.
     pub(super) async fn release(&self, contention: Contention) {
         let Some((conflict_keys, reservation_revision)) = contention.reserved else { return };
         let guard = |conflict_key| Guard::new(keys::conflict_key(conflict_key), reservation_revision);
         let guards = registered_rules::numbers(conflict_keys).map(guard).collect();
         match self.registry.storage.txn(guards, write_conflict_keys(conflict_keys, b"")).await {
             Ok(CommitOutcome::Done { revision }) => self.note_written(conflict_keys, revision),
-            // Another server has written one of the keys. The holds on the remaining keys expire after `HOLD`.
+            // Another server has written one of the keys. The remaining reservations expire after `RESERVATION_TTL`.
             Ok(CommitOutcome::Conflict { .. }) => {}
             Err(error) => tracing::debug!(%error, "conflict keys are not freed"),
         }
     }
 }
 
-/// The writes of these conflict keys. `holder` is a server's id; empty for a write that holds nothing.
+/// The writes for these conflict keys. `holder` is the id of the server that reserves them, or empty.
 pub(super) fn write_conflict_keys(conflict_keys: ConflictKeys, holder: &[u8]) -> Vec<KeyWrite> {
     let write = |conflict_key| KeyWrite::Put(keys::conflict_key(conflict_key), holder.to_vec());
     registered_rules::numbers(conflict_keys).map(write).collect()
 }
 
-/// The time at which all holds of other servers on these keys have expired; `None` if no such hold is active.
+/// When all other servers' reservations of these keys will have expired; `None` if none is active.
 fn reserved_until(rule_keys: &RuleKeys, conflict_keys: ConflictKeys, own_id: &[u8], now: Instant) -> Option<Instant> {
     let reserved = registered_rules::numbers(conflict_keys)
         .filter_map(|conflict_key| rule_keys.reserved.get(conflict_key)?.as_ref());

@@ -1,11 +1,11 @@
-//! Collects the rules between pods, such as anti-affinity, that a *batch* could break. A batch is the pods that one
-//! transaction binds. The server reads the rules from its *cache* of the store, which may lag. So the transaction
-//! *compares* some keys: it fails if they have changed since that read.
+//! Collects the inter-pod rules, such as anti-affinity, that a *batch* (the pods that one transaction binds) could
+//! violate. The API server reads the rules from its watch cache, which may lag. So the transaction compares some keys,
+//! and fails if they have changed since that read.
 //!
-//! Before a server binds a pod with a rule, it adds the rule's selector to a list in the store, the *announcements*.
-//! Every binding compares this list. Each announcement also has a *conflict key*, which the binding of a matching pod
-//! compares and writes. `minipod_apiserver_cache::rules::registered_rules` explains why two servers then cannot break a
-//! rule together.
+//! Before a server binds a pod with a rule, it *registers* the rule's selector in a list in the datastore (logs and
+//! metrics say `announce`). Every binding compares this list. Each selector also maps to a *conflict key*, which the
+//! binding of a matching pod compares and writes. `minipod_apiserver_cache::rules::registered_rules` explains why
+//! concurrent bindings then cannot violate a rule.
 
 use std::{collections::BTreeSet, sync::PoisonError};
 
@@ -32,7 +32,7 @@ pub(super) struct MinRevision {
     /// The cache must reach this revision before the next attempt.
     pub(super) next_attempt: i64,
     /// A lagging cache can make a rule refuse a pod wrongly, so a refusal is final only if the cache has reached this
-    /// revision. It is the store's revision at the time of the first refusal.
+    /// revision. It is the datastore's revision at the time of the first refusal.
     pub(super) final_refusal: Option<i64>,
 }
 
@@ -40,7 +40,8 @@ pub(super) struct MinRevision {
 pub(super) struct RuleSnapshot {
     /// The cache showed all changes up to this revision, and perhaps later ones.
     pub(super) revision: i64,
-    /// The keys that the transaction compares: first the announcements, and then the conflict keys of the batch.
+    /// The keys that the transaction compares: first the list of registered selectors, and then the conflict keys of
+    /// the batch.
     pub(super) guards: Vec<Guard>,
     /// The conflict keys of the batch.
     pub(super) conflict_keys: ConflictKeys,
@@ -52,7 +53,7 @@ pub(super) struct RuleSnapshot {
 
 impl RuleSnapshot {
     /// After a failed transaction: the newest revision among the compared keys that have changed; 0 if none has.
-    /// `present` has the store's current values of the keys in [`RuleSnapshot::guards`].
+    /// `present` has the datastore's current values of the keys in [`RuleSnapshot::guards`].
     pub(super) fn conflict_revision(&self, present: &[Option<Item>]) -> i64 {
         let expected = self.guards.iter().map(|guard| guard.revision);
         let now = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
@@ -66,7 +67,7 @@ impl RuleSnapshot {
 }
 
 impl Binder {
-    /// The conflict keys that a pod's binding writes, according to the announcements in the cache.
+    /// The conflict keys that a pod's binding writes, according to the selectors in the cache.
     pub(super) fn conflict_keys_for(&self, rule_keys: &RuleKeys, candidate: &Candidate) -> ConflictKeys {
         let own = candidate
             .requirements
@@ -83,7 +84,7 @@ impl Binder {
     }
 
     /// Waits until the cache has reached `min_revision`, and collects the rules that a batch could break. If the batch
-    /// has rules that are not announced yet, it announces them first.
+    /// has rules that are not registered yet, it registers them first.
     pub(super) async fn snapshot_rules(
         &self,
         batch: &[Candidate],
@@ -167,7 +168,7 @@ impl Binder {
         BatchRules::new(&batch_pods, &nodes, cluster_view, &mut counter_cache)
     }
 
-    /// Announces the rules of pods that servers of an older version bound without announcing them. Runs once, before
+    /// Registers the rules of pods that servers of an older version bound without registering them. Runs once, before
     /// this server's first binding.
     async fn register_existing_rules(&self) -> Result<(), StoreError> {
         self.wait_for_revision(self.registry.storage.revision().await?).await?;
@@ -177,7 +178,7 @@ impl Binder {
         self.register_selectors(&missing).await.map(drop)
     }
 
-    /// Adds announcements to the store. Returns the revision at which the store has them.
+    /// Adds selectors to the datastore. Returns the revision at which the datastore has them.
     async fn register_selectors(&self, additions: &BTreeSet<RuleSelector>) -> Result<i64, StoreError> {
         for attempt in 0..MAX_ATTEMPTS {
             // Read the keys before the pods, so that a binding between the two reads fails the transaction.
@@ -193,15 +194,15 @@ impl Binder {
                 return Ok(list_revision);
             }
 
-            // Only the first attempts remove unused announcements. A removal compares conflict keys, so it might never
+            // Only the first attempts remove unused selectors. A removal compares conflict keys, so it might never
             // succeed while other servers keep writing these keys.
             let prunes = known.should_prune(additions.len()) && attempt < MAX_ATTEMPTS / 4;
             let needed = prunes.then(|| self.needed_selectors());
             let (next, dropped) = known.with(&additions, needed.as_ref());
             let mut guards = vec![Guard::new(keys::registered_rules(), list_revision)];
 
-            // Another server may have just bound a pod whose rule needs one of the removed announcements. That binding
-            // wrote the announcement's conflict key, so the comparison of the key finds it.
+            // Another server may have just bound a pod whose rule needs one of the removed selectors. That binding
+            // wrote the selector's conflict key, so the comparison of the key finds it.
             guards.extend(conflict_guards(&rule_keys, dropped));
             let write = KeyWrite::Put(keys::registered_rules(), next.encode());
             match self.registry.storage.txn(guards, vec![write]).await? {
@@ -220,7 +221,7 @@ impl Binder {
         Err(contended("announce a rule between pods", "the announcements changed"))
     }
 
-    /// Announcements for the rules of all pods that have not ended.
+    /// Selectors for the rules of all pods that have not terminated.
     fn needed_selectors(&self) -> BTreeSet<RuleSelector> {
         let pods = self.registry.cache.all(Kind::Pod);
         let living = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| !pod.is_terminal());
@@ -250,7 +251,7 @@ impl Binder {
         registered_rules::numbers(conflict_keys).map(|number| last_writes[number]).max().unwrap_or(0)
     }
 
-    /// Notes that this server has written conflict keys.
+    /// Records that this server has written conflict keys.
     pub(super) fn note_written(&self, conflict_keys: ConflictKeys, revision: i64) {
         if conflict_keys == 0 {
             return;
@@ -268,7 +269,7 @@ fn conflict_guards(rule_keys: &RuleKeys, conflict_keys: ConflictKeys) -> impl It
         .map(|number| Guard::new(keys::conflict_key(number), rule_keys.conflict_keys.get(number).copied().unwrap_or(0)))
 }
 
-/// Conflict keys of the announcements that match a pod.
+/// Conflict keys of the selectors that match a pod.
 fn matching_conflict_keys(registered_rules: &RegisteredRules, candidate: &Candidate) -> ConflictKeys {
     match candidate.pod.object.as_pod() {
         Some(pod) if !registered_rules.is_empty() => {

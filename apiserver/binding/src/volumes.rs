@@ -1,8 +1,9 @@
-//! Checks the PersistentVolumes of a batch, by the same rules as the scheduler.
+//! Checks the PersistentVolumes of a batch of bindings, by the same rules as the scheduler. A `claim` is a
+//! PersistentVolumeClaim (PVC).
 //!
-//! A pod whose claims wait for their first pod is not bound at once. One transaction, a *selection*, gives these claims
-//! the proposed node and reserves their free volumes. The scheduler proposes the pod again when the claims are bound.
-//! Until then a provisioner can still refuse the node.
+//! A pod with unbound `WaitForFirstConsumer` PVCs is not bound at once. A separate transaction, the *node selection*,
+//! records the proposed node on these PVCs and reserves available volumes for them. The scheduler proposes the pod
+//! again once the PVCs are bound. Until then a provisioner can still reject the node.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,7 +14,7 @@ use minipod_decisions::volumes::{self, to_object};
 use minipod_proto::{
     Kind, Resource, claims,
     references::Reference,
-    v1::{Object, PersistentVolumeClaim as Claim},
+    v1::{Object, PersistentVolumeClaim},
 };
 use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, VolumeChoice, has_own_storage};
 
@@ -23,16 +24,16 @@ use super::execute::Candidate;
 #[derive(Debug)]
 pub(super) struct Volumes {
     inventory: Inventory,
-    /// The pods of the batch, each with the keys of its claims.
+    /// The pods of the batch, each with the keys of its PVCs.
     pods: Vec<(Arc<CachedObject>, Vec<String>)>,
-    claims: BTreeMap<String, Claim>,
-    /// The proposed nodes, each with the claims of its pods. A binding compares the node's ledger, so it fails if the
-    /// node has got another pod.
-    nodes: BTreeMap<String, (Host, Vec<Claim>)>,
+    claims: BTreeMap<String, PersistentVolumeClaim>,
+    /// The proposed nodes, each with the PVCs of its pods. A binding compares the node's resource ledger, so it fails
+    /// if another pod has been bound there.
+    nodes: BTreeMap<String, (Host, Vec<PersistentVolumeClaim>)>,
     pub(super) selections: Vec<NodeSelection>,
 }
 
-/// The claims and volumes that change for one pod.
+/// The PVCs and volumes that change for one pod.
 #[derive(Debug)]
 pub(super) struct NodeSelection {
     /// The pod's position in the batch.
@@ -54,11 +55,11 @@ impl NodeSelection {
 }
 
 impl Volumes {
-    /// The cache must be at least as new as the claims and the ledgers of the batch.
+    /// The cache must be at least as new as the PVCs and the ledgers of the batch.
     pub(super) fn read<'a>(
         registry: &Registry,
         batch: &[Candidate],
-        claims: impl Iterator<Item = &'a Claim>,
+        claims: impl Iterator<Item = &'a PersistentVolumeClaim>,
     ) -> Volumes {
         let cache = &*registry.cache;
         let mut nodes = BTreeMap::new();
@@ -68,7 +69,8 @@ impl Volumes {
             }
         }
 
-        let claims: BTreeMap<String, Claim> = claims.map(|claim| (claim.key(), claim.clone())).collect();
+        let claims: BTreeMap<String, PersistentVolumeClaim> =
+            claims.map(|claim| (claim.key(), claim.clone())).collect();
         let present = nodes.values().flat_map(|(_, present)| present);
         let inventory = volumes::inventory_for(claims.values().chain(present), &registry.storage_index(), cache);
         Volumes {
@@ -83,7 +85,7 @@ impl Volumes {
         }
     }
 
-    /// The error is the reason why the pod at `position` cannot have its volumes on the node.
+    /// Fails with the reason if the node cannot provide the volumes of the pod at `position`.
     pub(super) fn admits(&self, position: usize, node: &str) -> Result<(), String> {
         self.choices(position, node).map(drop)
     }
@@ -91,14 +93,14 @@ impl Volumes {
     fn choices(&self, position: usize, node: &str) -> Result<Vec<VolumeChoice>, String> {
         let Some((entry, keys)) = self.pods.get(position) else { return Ok(Vec::new()) };
         let Some(pod) = entry.object.as_pod() else { return Ok(Vec::new()) };
-        let mut own: Vec<&Claim> = keys.iter().filter_map(|key| self.claims.get(key)).collect();
+        let mut own: Vec<&PersistentVolumeClaim> = keys.iter().filter_map(|key| self.claims.get(key)).collect();
         own.iter().try_for_each(|claim| claims::check_owner(pod, claim))?;
         own.retain(|claim| !claim.is_directory());
         if own.is_empty() && !has_own_storage(pod) {
             return Ok(Vec::new());
         }
 
-        // A pod that names its node waits there.
+        // A pod that sets `spec.nodeName` waits for its volumes on that node.
         if let Some(wait) = self.inventory.wait_of_pod(&own).filter(|_| pod.node_name().is_none()) {
             return Err(wait.into_message());
         }
@@ -131,12 +133,12 @@ impl Volumes {
     }
 }
 
-/// The claims of the node's pods that have not ended.
-fn claims_on(cache: &Cache, node: &str) -> Vec<Claim> {
+/// The PVCs of the node's pods that have not terminated.
+fn claims_on(cache: &Cache, node: &str) -> Vec<PersistentVolumeClaim> {
     let mut found = Vec::new();
     for entry in cache.pods_of(node) {
         for reference in &entry.summary.references {
-            if let Reference::Claim(name) = reference
+            if let Reference::PersistentVolumeClaim(name) = reference
                 && entry.object.as_pod().is_some_and(|pod| !pod.is_terminal())
                 && let Some(claim) = cache.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", entry.namespace()))
             {

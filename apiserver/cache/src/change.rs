@@ -1,4 +1,4 @@
-//! One change of one object, and the states that watchers get for it.
+//! A change to one object in the API server's watch cache, and the versions of it that watchers receive.
 
 use std::sync::{Arc, OnceLock};
 

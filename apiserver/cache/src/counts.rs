@@ -1,5 +1,5 @@
-//! Counts the pods of each disruption budget, and keeps the counts right as pods change. So an eviction, or an update
-//! of the budget's status, reads one number instead of all pods of the namespace. Pure.
+//! Maintains the pod counts of each PodDisruptionBudget incrementally in the watch cache. An eviction or a status
+//! update then reads one number instead of scanning the namespace. No I/O.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -60,8 +60,8 @@ impl Count {
         }
     }
 
-    /// The counts, with the replicas of each controller in place of the pods that it has at present. Otherwise a budget
-    /// would allow another eviction between the end of one pod and the creation of the next.
+    /// The counts, using each controller's desired replicas instead of its existing pods. Otherwise a budget would
+    /// allow another eviction between the termination of one pod and the creation of its replacement.
     fn with_replicas<'a>(&self, get: impl Fn(Kind, &str) -> Option<&'a DecodedObject>) -> Counted {
         let mut counted = self.pods;
         let mut workloads = HashMap::new();

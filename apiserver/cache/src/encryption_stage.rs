@@ -1,19 +1,20 @@
-//! The record with the stage of the encryption between nodes. Its value is the stage's name.
+//! The datastore record with the rollout stage of node-to-node traffic encryption (Off, Prepared, Sending or On). Its
+//! value is the stage's name.
 
 use minipod_proto::v1::EncryptionStage;
 
 use crate::Cache;
 
-/// The cluster's stage, as the store has it.
+/// The cluster's stage, as the datastore has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredStage {
-    /// `Unspecified` if the record is damaged, or from a newer release. Agents then keep their stage.
+    /// `Unspecified` if the record is corrupt, or from a newer release. Agents then keep their stage.
     pub stage: EncryptionStage,
     /// The revision of the record; 0 without one.
     pub revision: i64,
 }
 
-/// A cluster without the record has never encrypted.
+/// A cluster without the record has never enabled encryption.
 impl Default for StoredStage {
     fn default() -> StoredStage {
         StoredStage { stage: EncryptionStage::Off, revision: 0 }
@@ -30,7 +31,7 @@ impl StoredStage {
 }
 
 impl Cache {
-    /// The stage of the encryption between nodes. It is Off in a cache that has not read the store yet.
+    /// The stage of the encryption between nodes. It is Off in a cache that has not read the datastore yet.
     pub fn encryption_stage(&self) -> StoredStage {
         self.read().encryption_stage
     }

@@ -30,7 +30,7 @@ impl Filter {
         Filter::with_fields(kind, namespace, labels, FieldSelector::parse(kind, fields))
     }
 
-    /// As [`Filter::parse`], with the result of parsing the field selector.
+    /// Like [`Filter::parse`], with the result of parsing the field selector.
     ///
     /// # Errors
     /// As [`Filter::parse`].
@@ -46,7 +46,7 @@ impl Filter {
         Ok(Filter { collection: String::new(), namespace: namespace.to_owned(), labels, fields })
     }
 
-    /// The beginning of the keys of all objects that the filter can select.
+    /// The key prefix of all objects that the filter can select.
     pub fn prefix(&self) -> String {
         format!("{}{}", self.collection, key_prefix(&self.namespace))
     }

@@ -1,7 +1,7 @@
 //! Keeps past changes, as encoded bytes, so that a watch can resume after a broken connection.
 //!
 //! A decoded object takes about ten times the memory of its encoded bytes, so the history has only the bytes, and a
-//! resumed watch decodes them again. The code that checks rules between pods, such as anti-affinity, reads changes many
+//! resumed watch decodes them again. The code that checks inter-pod rules, such as anti-affinity, reads changes many
 //! times a second. While it does, the latest changes also stay decoded ([`RecentChanges`]).
 
 use std::{
@@ -155,7 +155,7 @@ impl ChangeHistory {
     }
 
     /// Adds a change. If the history exceeds a limit, it drops the oldest changes of the kind that takes the most
-    /// memory. So an object that is written again and again does not shorten the history of other kinds.
+    /// memory. So an object that is written repeatedly does not shorten the history of other kinds.
     pub fn keep(&mut self, kind: Kind, change: &CacheChange, limits: Limits) {
         let past = HistoryEntry::of(change);
         let changes = &mut self.kinds[kind as usize];
@@ -185,7 +185,7 @@ pub struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// Drops all changes up to `revision`, which must be the present one.
+    /// Drops all changes up to `revision`, which must be the current one.
     pub fn restart(&mut self, revision: i64) {
         self.changes = VecDeque::new();
         self.since = revision;
@@ -199,7 +199,7 @@ impl RecentChanges {
         (revision >= self.since).then(|| self.changes.range(first..).map(|(_, change)| change.clone()).collect())
     }
 
-    /// Adds a change, if somebody has read changes lately.
+    /// Adds a change, if somebody has read changes recently.
     pub fn keep(&mut self, change: &CacheChange) {
         if self.ticks_left.load(Ordering::Relaxed) == 0 {
             self.since = change.revision;
@@ -214,7 +214,7 @@ impl RecentChanges {
         }
     }
 
-    /// Drops all changes after two calls without a read in between. `revision` is the present one.
+    /// Drops all changes after two calls without a read in between. `revision` is the current one.
     pub fn tick(&mut self, revision: i64) {
         let left = self.ticks_left.get_mut();
         *left = left.saturating_sub(1);

@@ -1,5 +1,6 @@
-//! The leases of nodes, as this server has seen them. A lease is the promise not to move a node's pods to other nodes
-//! for some time. Only *movable* pods, which are created again when their node is lost, need one.
+//! Node leases, as this API server has observed them. They are internal fencing records, not Lease objects: while one
+//! lasts, the node's pods are not moved elsewhere. Only *movable* pods, which are recreated when their node is lost,
+//! need one.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +8,7 @@ use prost::Message;
 
 use crate::Cache;
 
-/// A node's lease in the store. No API server moves a pod of the node while the lease lasts.
+/// A node's lease in the datastore. No API server moves a pod of the node while the lease lasts.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LeaseRecord {
     /// How long the lease lasts. Each server counts from the moment at which it sees the record, so the servers need no
@@ -40,7 +41,7 @@ impl ObservedLease {
         }
     }
 
-    /// How long the lease lasts from now on.
+    /// The remaining duration of the lease.
     pub fn rest(&self) -> Duration {
         self.lasts.saturating_sub(self.seen_at.elapsed())
     }

@@ -1,24 +1,24 @@
-//! The API server's copy of the store in memory. It answers reads, lists and watches, so that these need no call of the
-//! store. The controllers and the checks of a write read from it too. This crate never writes to the store.
+//! The API server's watch cache: an in-memory copy of the datastore that serves gets, lists and watches. Controllers
+//! and admission read from it too. This crate never writes to the datastore.
 //!
 //! ```text
-//! store ─▸ feed ─▸ records (decode) ─▸ state ─┬▸ Cache::get, Cache::list
-//!                                             ├▸ watcher ─ queue ─▸ Subscription: one for each watch
-//!                                             ├▸ history: past changes, for watches that resume
-//!                                             └▸ Follower: changes with the state before, for the server's tasks
+//! datastore ─▸ reflector ─▸ records (decode) ─▸ state ─┬▸ Cache::get, Cache::list
+//!                                                      ├▸ watcher ─ queue ─▸ Subscription: one per watch
+//!                                                      ├▸ history: past changes, for resumed watches
+//!                                                      └▸ ChangeListener: old and new state, for internal tasks
 //! ```
 //!
-//! - [`reflector`] is the only task and the only writer. It follows the store in the order of the revisions.
-//! - [`entry`] has the state of one object. Readers share it through an `Arc`. Only objects that were written or read
-//!   lately are decoded in memory; the indexes use each object's [`entry::Outline`].
-//! - `groups` finds objects by a label, an owner or a port, without a pass over their kind.
-//! - [`wire`] builds gRPC messages from the stored bytes, so that no object is encoded again for a client.
-//! - [`rules`] counts pods for the rules between pods, such as anti-affinity.
+//! - [`reflector`] is the only task and the only writer. It applies changes in revision order.
+//! - [`entry`] holds one version of an object, shared through an `Arc`. Only recently used objects stay decoded; the
+//!   indexes use each object's [`entry::ObjectSummary`].
+//! - `secondary_index` finds objects by label, owner or port without a scan.
+//! - [`wire`] builds gRPC messages from the stored bytes, so that objects are not re-encoded for each client.
+//! - [`rules`] counts pods for affinity, anti-affinity and topology spread checks.
 //!
-//! The cache also has the servers' own records, such as each node's *ledger* (its allocatable and used resources) and
-//! *session* (the API server that its agent is connected to).
+//! The cache also holds internal records, such as each node's resource *ledger* (its allocatable and used resources)
+//! and *session* (the stream between its agent and one API server).
 //!
-//! The cache decodes each value of the store once when it arrives, and skips a damaged one with an error in the log.
+//! Each value is decoded once on arrival. A corrupt value is logged and skipped.
 #![forbid(unsafe_code)]
 
 mod change;
@@ -85,15 +85,15 @@ use crate::{
     },
 };
 
-/// How long a reader waits for the cache to reach the store's revision. Normally the cache has it already.
+/// How long a reader waits for the cache to reach the datastore's revision. Normally the cache has it already.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The last summary of an API server, see [`ReplicaSummary`].
+/// The latest heartbeat record of an API server replica, see [`ReplicaSummary`].
 #[derive(Debug, Clone)]
 pub struct ObservedReplica {
     /// The address at which clients reach it.
     pub address: String,
-    /// Nodes whose sessions it holds.
+    /// The nodes whose agents are connected to it.
     pub nodes: Arc<[String]>,
     /// The address at which other API servers call it; empty for a server of version 0.1.0.
     pub relay: String,
@@ -123,7 +123,7 @@ pub struct ObservedReplica {
     pub revision: i64,
 }
 
-/// The API server that began a node's session last.
+/// The API server to which a node's agent last connected.
 #[derive(Debug, Clone)]
 pub struct ObservedSession {
     /// The server, and how other servers reach it.
@@ -134,20 +134,20 @@ pub struct ObservedSession {
     pub at: Instant,
 }
 
-/// The store keys that protect rules between pods, such as anti-affinity, as of one revision. Two bindings that could
+/// The datastore keys that protect inter-pod rules, such as anti-affinity, as of one revision. Two bindings that could
 /// break a rule together use the same *conflict key*, so that one of their transactions fails. See
 /// [`crate::rules::registered_rules`].
 #[derive(Debug, Clone, Default)]
 pub struct RuleKeys {
     /// The revision of the cache when the keys were read.
     pub revision: i64,
-    /// The label selectors of all rules that are registered in the store.
+    /// The label selectors of all rules that are registered in the datastore.
     pub registered_rules: Arc<RegisteredRules>,
     /// The revision at which `registered_rules` was written last; 0: never.
     pub registered_at: i64,
     /// The revision of each conflict key's last write; 0: never.
     pub conflict_keys: [i64; CONFLICT_KEYS],
-    /// The servers that hold conflict keys, by key.
+    /// The reservation of each conflict key, if any.
     pub reserved: [Option<ConflictKeyReservation>; CONFLICT_KEYS],
 }
 
@@ -173,7 +173,8 @@ pub struct Limits {
     pub history: usize,
     /// Maximum memory for these changes, of all kinds together.
     pub history_bytes: usize,
-    /// Maximum number of transactions whose changes wait for one watcher. The server ends the watch of a slower client.
+    /// Maximum number of transactions whose changes wait for one watcher. The server terminates the watch of a slower
+    /// client.
     pub queue: usize,
     /// Number of the latest writes whose objects stay decoded.
     pub decoded: usize,
@@ -191,7 +192,7 @@ impl Default for Limits {
 pub struct Cache {
     state: RwLock<CacheState>,
     revision: watch::Sender<i64>,
-    /// Why the feed from the store is broken; `None` while it runs.
+    /// Why the cache is not in sync with the datastore; `None` while the reflector is healthy.
     sync_error: RwLock<Option<String>>,
     /// See [`Cache::disconnect_watchers`].
     is_rejecting_watches: watch::Sender<bool>,
@@ -250,13 +251,13 @@ impl Cache {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cache has all changes up to this revision. It is 0 until the cache has the store as it was at the start of
-    /// this server.
+    /// The cache has all changes up to this revision. It is 0 until the cache has the datastore as it was at the start
+    /// of this server.
     pub fn revision(&self) -> i64 {
         *self.revision.borrow()
     }
 
-    /// Why the feed from the store is broken; `None` when it runs.
+    /// Why the cache is not in sync with the datastore; `None` while the reflector is healthy.
     pub fn unhealthy_reason(&self) -> Option<String> {
         self.sync_error.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -269,13 +270,13 @@ impl Cache {
         *present = sync_error;
     }
 
-    /// Ends the watches of clients, and refuses new ones until the feed runs again. Otherwise a watcher would not learn
-    /// that the cluster goes on at the other API servers. A server that knows of no other one keeps its watches.
+    /// Terminates client watches, and rejects new ones until the reflector recovers. Otherwise watchers would silently
+    /// miss changes made through other API servers. A server that knows of no other replica keeps its watches.
     pub fn disconnect_watchers(&self) {
         // A server that has restarted may still have the summary of its earlier process, with the same address.
         let relays: Vec<String> = self.replicas().into_values().map(|seen| seen.relay).collect();
 
-        // The lock keeps the feed from coming back between the check and the change.
+        // The lock keeps the reflector from recovering between the check and the update.
         let sync_error = self.sync_error.read().unwrap_or_else(PoisonError::into_inner);
         if sync_error.is_some() && relays.windows(2).any(|pair| pair[0] != pair[1]) {
             self.is_rejecting_watches.send_replace(true);
@@ -292,7 +293,7 @@ impl Cache {
     /// Waits until the cache has all changes up to a revision.
     ///
     /// # Errors
-    /// When it takes longer than 5 s. The message tells a slow feed from one that stands still.
+    /// When it takes longer than 5 s. The message distinguishes a slow cache from a stalled one.
     pub async fn wait_for_revision(&self, revision: i64) -> Result<(), ApiError> {
         let before = self.revision();
         let mut known = self.revision.subscribe();
@@ -319,7 +320,7 @@ impl Cache {
         self.settings.notified().await;
     }
 
-    /// Waits until the store's encryption settings, or the set of Secrets that this server cannot decrypt, may have
+    /// Waits until the datastore's encryption settings, or the set of Secrets that this server cannot decrypt, may have
     /// changed. Only one task may call this, because a change wakes only one. Cancel safe.
     pub async fn encryption_changed(&self) {
         self.encryption.notified().await;
@@ -345,15 +346,15 @@ impl Cache {
         self.read().kind(kind).objects.contains_key(key)
     }
 
-    /// The nodes that have a `NoExecute` taint or are marked as silent, in the order of their names.
+    /// The nodes that have a `NoExecute` taint or are marked unreachable, in the order of their names.
     pub fn evicting_nodes(&self) -> Vec<Arc<CachedObject>> {
         let state = self.read();
         state.evicting_nodes.iter().filter_map(|name| state.kind(Kind::Node).get(name).cloned()).collect()
     }
 
-    /// Frees the decoded objects of each kind that has many of them. Readers decode those again that they need.
+    /// Frees the decoded objects of each kind that has many. They are decoded again on demand.
     pub fn drop_decoded(&self) {
-        /// The cache is locked for so many objects at a time.
+        /// Number of objects handled per lock acquisition.
         const CHUNK_SIZE: usize = 256;
         for kind in [Kind::Custom].into_iter().chain(Kind::ALL) {
             let state = self.read();
@@ -384,7 +385,7 @@ impl Cache {
         let mut entries = state.candidates(kind, filter);
         let revision = state.revision;
 
-        // The selectors may have to decode many objects, and the feed must not wait for that.
+        // The selectors may have to decode many objects, and the reflector must not wait for that.
         drop(state);
         entries.retain(|entry| filter.selects_entry(entry));
         (entries, revision)
@@ -410,10 +411,10 @@ impl Cache {
         self.read().kind(kind).objects.values().cloned().collect()
     }
 
-    /// The objects of a kind that pass a test, which must be fast and must not use the cache. The feed goes on during
-    /// the search, so the objects may be of different revisions.
+    /// The objects of a kind that match a predicate, which must be fast and must not use the cache. Updates continue
+    /// during the scan, so the result is not a consistent snapshot.
     pub fn all_where(&self, kind: Kind, is_wanted: impl Fn(&CachedObject) -> bool) -> Vec<Arc<CachedObject>> {
-        /// The cache is locked for so many objects at a time.
+        /// Number of objects handled per lock acquisition.
         const CHUNK_SIZE: usize = 1_024;
         let mut wanted = Vec::new();
         let mut start = Bound::<Arc<str>>::Unbounded;
@@ -472,14 +473,14 @@ impl Cache {
         nodes.map(|node| state.ledgers.get(node).cloned()).collect()
     }
 
-    /// The keys that protect rules between pods.
+    /// The keys that protect inter-pod rules.
     pub fn rule_keys(&self) -> RuleKeys {
         let state = self.read();
         RuleKeys { revision: state.revision, ..state.rule_keys.clone() }
     }
 
     /// The changes of a kind's objects after a revision. If the cache does not keep all of these changes any more, it
-    /// returns all present objects instead (of pods, only the bound ones).
+    /// returns all current objects instead (of pods, only the bound ones).
     pub fn changes_since(&self, kind: Kind, since: i64) -> ChangesSince {
         self.read().changes_since(kind, since)
     }
@@ -489,7 +490,7 @@ impl Cache {
         self.read().namespaces_relabelled
     }
 
-    /// When this server last heard that another API server than `own` has contact with a node.
+    /// When this server last learned that a node is connected to an API server other than `own`.
     pub fn contact_elsewhere(&self, node: &str, own: &str) -> Option<Instant> {
         let state = self.read();
         let others = state.replicas.iter().filter(|(id, _)| *id != own);
@@ -502,7 +503,8 @@ impl Cache {
         // A session that has just begun is in no summary yet, but has a record.
         let session_started = state.sessions.get(node).filter(|seen| seen.record.replica != own).map(|seen| seen.at);
 
-        // An agent registers before its session begins. The only trace of that is the end of the node's mark.
+        // An agent registers before its session begins. The only sign of that is that the node stops being marked
+        // unreachable.
         let recovered = state.node_recoveries.get(node).copied();
         connected.map(|(_, seen)| seen.at).chain(session_started).chain(recovered).max()
     }
@@ -517,12 +519,12 @@ impl Cache {
         self.read().replicas.values().any(condition)
     }
 
-    /// The API server that began a node's session last.
+    /// The API server to which a node's agent last connected.
     pub fn session_of(&self, node: &str) -> Option<ObservedSession> {
         self.read().sessions.get(node).cloned()
     }
 
-    /// The record of a node's machine and keys. It is empty if the store has none.
+    /// The record of a node's machine and keys. It is empty if the datastore has none.
     pub fn node_identity(&self, node: &str) -> NodeIdentity {
         self.read().identities.get(node).cloned().unwrap_or_default()
     }
@@ -544,7 +546,7 @@ impl Cache {
     }
 
     /// Begins a watch: the changes after a revision that match a filter, past ones first. With revision 0, the watch
-    /// begins with the present objects.
+    /// begins with the current objects.
     ///
     /// # Errors
     /// When the changes after that revision are no longer kept. The error names the oldest revision that a watch can
@@ -560,14 +562,14 @@ impl Cache {
         self.write().bookmark();
     }
 
-    /// Notes a value that is about to be written, so that the feed need not decode it. `decoded` must be what `value`
-    /// decodes to.
+    /// Registers a value that is about to be written, so that the reflector need not decode it. `decoded` must be what
+    /// `value` decodes to.
     pub fn register_write(&self, key: Vec<u8>, value: &[u8], decoded: DecodedValue) -> PendingWriteGuard {
         self.pending_writes.register_write(key, value, decoded)
     }
 
-    /// Replaces the content by that of a list. The changes in between are unknown, so all watches end and their clients
-    /// have to list again.
+    /// Replaces the contents after a relist. The changes in between are unknown, so all watches are terminated and
+    /// their clients must relist too.
     fn replace(&self, DecodedList { records, locked }: DecodedList, revision: i64) {
         self.pending_writes.clear();
         let mut state = self.write();
@@ -591,8 +593,8 @@ impl Cache {
         }
     }
 
-    /// Whether the cache, at this revision, still replays the changes from before the start of this server. Readers
-    /// must wait as long: the past lacks new roles and objects, and has those that were deleted since.
+    /// Whether the cache is still replaying changes from before this server started. Readers must wait until it is
+    /// done: the old state lacks new roles and objects, and still contains deleted ones.
     fn is_replaying(&self, revision: i64) -> bool {
         self.revision() == 0 && revision < self.read().replayed_until
     }

@@ -1,4 +1,5 @@
-//! Passes the changes of all kinds to tasks of this server, each with the state before it. A watch has neither.
+//! Delivers watch cache changes to the API server's internal tasks. Unlike a watch, a listener covers several kinds and
+//! also receives each object's previous state.
 
 use std::sync::{
     Arc, Mutex,
@@ -11,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::{Cache, CacheChange, entry::CachedObject};
 
-/// Maximum number of changes that wait for a follower. Beyond that, it has to read all objects again.
+/// Maximum number of changes that wait for a listener. Beyond that, it has to read all objects again.
 const MAX_WAITING: usize = 50_000;
 
 /// See [`Cache::follow`].
@@ -23,7 +24,7 @@ pub type States = (Option<Arc<CachedObject>>, Option<Arc<CachedObject>>);
 /// The changes that one task has not read yet.
 pub struct ChangeListener {
     wants: Interest,
-    /// `None`: the follower has missed changes.
+    /// `None`: the listener has missed changes.
     waiting: Mutex<Option<Vec<States>>>,
     /// Changes only while `waiting` is locked.
     policy_changes: AtomicU64,
@@ -49,26 +50,28 @@ impl ChangeListener {
         self.more.notify_one();
     }
 
-    /// Says whether the follower wants the same changes as with a NetworkPolicy. It has missed the earlier ones.
+    /// Subscribes the listener to the changes that it would get if a NetworkPolicy existed, or unsubscribes it. Earlier
+    /// changes count as missed.
     pub fn need_peers(&self, is_needed: bool) {
         if !self.needs_peers.swap(is_needed, SeqCst) && is_needed {
             self.miss();
         }
     }
 
-    /// Waits for changes. `None` says that some are missing, and is the first result. Cancel safe.
+    /// Waits for changes. `None` means that some were missed and the caller must resync; the first call always returns
+    /// it. Cancel safe.
     pub async fn next(&self) -> Option<Vec<States>> {
         self.next_counted().await.0
     }
 
-    /// As [`ChangeListener::next`], with the value of [`ChangeListener::policy_changes`] that these changes lead to.
+    /// Like [`ChangeListener::next`], with the value of [`ChangeListener::policy_changes`] that these changes lead to.
     pub async fn next_counted(&self) -> (Option<Vec<States>>, u64) {
         self.more.notified().await;
         let mut waiting = lock(&self.waiting);
         (waiting.replace(Vec::new()), self.policy_changes())
     }
 
-    /// As [`ChangeListener::next`], without waiting.
+    /// Like [`ChangeListener::next`], without waiting.
     pub fn take(&self) -> Option<Vec<States>> {
         lock(&self.waiting).replace(Vec::new())
     }
@@ -78,15 +81,15 @@ impl ChangeListener {
         self.more.notified().await;
     }
 
-    /// How often the follower was offered a change of a NetworkPolicy, or may have missed one.
+    /// How often the listener was offered a change of a NetworkPolicy, or may have missed one.
     pub fn policy_changes(&self) -> u64 {
         self.policy_changes.load(SeqCst)
     }
 }
 
 impl Cache {
-    /// Adds a follower for the life of the cache. `wants` says whether it gets a change of a kind, and must not use the
-    /// cache. Its second argument says whether a NetworkPolicy exists, or [`ChangeListener::need_peers`] holds.
+    /// Adds a listener for the lifetime of the cache. `wants` says whether it gets a change of a kind, and must not use
+    /// the cache. Its second argument says whether a NetworkPolicy exists, or [`ChangeListener::need_peers`] is set.
     pub fn follow(&self, wants: impl Fn(Kind, bool) -> bool + Send + Sync + 'static) -> Arc<ChangeListener> {
         let listener = Arc::new(ChangeListener {
             wants: Box::new(wants),

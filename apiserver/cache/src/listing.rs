@@ -1,5 +1,5 @@
-//! Decodes a list of the whole store, page by page. Each page has its own task, so a large list uses all cores while
-//! the next pages are read.
+//! Decodes a list of the whole datastore, page by page. Each page has its own task, so a large list uses all cores
+//! while the next pages are read.
 
 use minipod_apiserver_storage::Item;
 use tokio::task::JoinHandle;
@@ -11,7 +11,7 @@ use crate::{
 
 /// A list whose pages are being decoded.
 pub(super) struct ListDecoder {
-    /// The objects of the first so many items stay decoded.
+    /// How many of the first items stay decoded.
     max_decoded: usize,
     items: usize,
     locked: Vec<String>,

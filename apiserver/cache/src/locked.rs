@@ -1,8 +1,8 @@
-//! *Locked* Secrets are those that this server cannot decrypt. Its cache of the store has only their names. Readers
+//! *Locked* Secrets are those that this server cannot decrypt. Its cache of the datastore has only their names. Readers
 //! must get an error for them, and must not conclude that they do not exist.
 //!
-//! The set changes only when the cache reloads the whole store, which ends all watches. So a watch needs to be checked
-//! only when it begins.
+//! The set changes only when the cache reloads the whole datastore, which terminates all watches. So a watch needs to
+//! be checked only when it begins.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -26,7 +26,7 @@ impl FromIterator<String> for LockedSecrets {
 }
 
 impl LockedSecrets {
-    /// Takes the locked Secrets out of a list of the store, and returns their names.
+    /// Takes the locked Secrets out of a list of the datastore, and returns their names.
     pub(super) fn take_from(items: &mut Vec<Item>) -> Vec<String> {
         let locked = items.extract_if(.., |item| is_locked(&item.key, &item.value));
         locked.filter_map(|item| name(&item.key).map(str::to_owned)).collect()

@@ -1,22 +1,23 @@
-//! The store's record of the machine that is a node, and of its keys.
+//! The datastore record that ties a node name to a machine and its public keys. API servers use it to authenticate node
+//! agents and to revoke their certificates.
 
 use minipod_apiserver_storage::{Guard, Storage, error::ApiError, keys};
 use prost::Message;
 
-/// Says which machine is a node. A join, a renewal and the first login with a key write it. The removal of the Node
-/// object leaves only the revocation.
+/// Identifies the machine behind a node. It is written on join, on certificate renewal, and when a key is first used.
+/// Deleting the Node object leaves only the revocation time.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeIdentity {
     /// The id that the machine chose when it joined; empty: none has joined since the last removal.
     #[prost(string, tag = "1")]
     pub machine: String,
-    /// Certificates that were issued up to this time are refused. Microseconds since 1970; 0: all are good.
+    /// Certificates issued up to this time are revoked. Microseconds since 1970; 0 if none is.
     #[prost(int64, tag = "2")]
     pub revoked_before_us: i64,
-    /// The SHA-256 of the public key with which the node has last joined or logged in.
+    /// The SHA-256 of the public key with which the node has last joined or authenticated.
     #[prost(bytes = "vec", tag = "3")]
     key_hash: Vec<u8>,
-    /// The same for the key of the last renewal, until the node uses it. The answer may not have reached the node.
+    /// The same for the key of the last renewal, until the node uses it. The response may not have reached the node.
     #[prost(bytes = "vec", tag = "4")]
     next_key_hash: Vec<u8>,
     /// The latest time of issue among the node's certificates, microseconds since 1970.
@@ -25,10 +26,10 @@ pub struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// Reads a node's record from the store, with the guard for a change. A missing record counts as empty.
+    /// Reads a node's record from the datastore, with the guard for a change. A missing record counts as empty.
     ///
     /// # Errors
-    /// When the store does not answer.
+    /// When the datastore does not respond.
     pub async fn read(storage: &Storage, node: &str) -> Result<(NodeIdentity, Guard), ApiError> {
         let key = keys::node_identity(node);
         let (stored, _) = storage.get(key.clone()).await?;
@@ -36,7 +37,7 @@ impl NodeIdentity {
         Ok((stored.and_then(|item| NodeIdentity::decode(item.value.as_slice()).ok()).unwrap_or_default(), guard))
     }
 
-    /// Whether the node may have this key in its file.
+    /// Whether this is the node's current key, or that of its last renewal.
     #[must_use]
     pub fn has_key(&self, key_hash: &[u8; 32]) -> bool {
         self.key_hash == key_hash || self.next_key_hash == key_hash
@@ -59,8 +60,8 @@ impl NodeIdentity {
         self.latest_issue_us = self.latest_issue_us.max(issued_us);
     }
 
-    /// The record after the removal of the node. It revokes all of the node's certificates, also if the clock is behind
-    /// now or was ahead at their issue.
+    /// The record after the node is deleted. It revokes all the node's certificates, even if the clock is behind now or
+    /// was ahead when they were issued.
     #[must_use]
     pub fn removed(&self, now_us: i64) -> NodeIdentity {
         let revoked_before_us = now_us.max(self.latest_issue_us).max(self.revoked_before_us.saturating_add(1));

@@ -1,11 +1,11 @@
-//! The objects and ledgers that this server is writing at the moment, in decoded form.
+//! Lets the watch cache skip decoding this API server's own writes.
 //!
-//! The *feed* is the task that watches the store and updates the server's cache. It also receives the server's own
-//! writes, and would decode values that the server encoded a moment ago. So a writer first leaves a *note* here, with
-//! the bytes and the decoded value. If the feed gets the same bytes for that key, it takes the decoded value.
+//! The reflector, which updates the cache from the datastore's watch, would otherwise decode values that the server has
+//! just encoded. So a writer first registers the bytes and the decoded value here. If the reflector receives the same
+//! bytes for that key, it reuses the decoded value.
 //!
-//! Notes only save work. The cache changes only when the store reports a write, so a note of a failed or reordered
-//! write does no harm.
+//! This is only an optimization. The cache changes only when the datastore reports a write, so an entry for a failed or
+//! reordered write is harmless.
 
 use std::{
     collections::HashMap,
@@ -18,22 +18,21 @@ use minipod_proto::v1::Object;
 
 use crate::entry::{ObjectSummary, SUFFIX_BYTES};
 
-/// Maximum number of notes, about as many as fit into the transactions under way. The feed decodes the values for which
-/// there is no note.
+/// Maximum number of entries, roughly what the in-flight transactions can hold. Other values are decoded normally.
 const LIMIT: usize = 8_192;
 
-/// A decoded value of the store.
+/// A decoded value of the datastore.
 #[derive(Debug)]
 pub enum DecodedValue {
-    /// An object, without resourceVersion, like the value in the store.
+    /// An object, without resourceVersion, like the value in the datastore.
     Object(Box<Object>),
-    /// Only the outline of an object. The cache then keeps the object's bytes, and decodes them at their first use.
+    /// Only the summary of an object. The cache then keeps the object's bytes, and decodes them at their first use.
     Summary(ObjectSummary),
-    /// A node's ledger.
+    /// A node's resource ledger: its allocatable and used resources.
     Ledger(Arc<Ledger>),
 }
 
-/// The notes of all writes that are under way.
+/// All in-flight writes.
 #[derive(Debug, Default)]
 pub(super) struct PendingWrites {
     writes: Mutex<Writes>,
@@ -47,17 +46,18 @@ struct Writes {
 
 #[derive(Debug)]
 struct Write {
-    /// Tells this note from a later one for the same key, which an earlier writer must not remove.
+    /// Distinguishes this entry from a later one for the same key, which an earlier writer must not remove.
     number: u64,
     value: Vec<u8>,
     decoded: DecodedValue,
 }
 
-/// The writer's handle for a note. Dropping it removes the note, unless [`PendingWriteGuard::written`] was called.
+/// The writer's handle for a pending write. Dropping it removes the entry, unless [`PendingWriteGuard::written`] was
+/// called.
 #[derive(Debug)]
 pub struct PendingWriteGuard {
     pending: Arc<PendingWrites>,
-    /// `None`: there is no note to remove.
+    /// `None`: there is no entry to remove.
     key: Option<Vec<u8>>,
     number: u64,
 }
@@ -82,7 +82,7 @@ impl PendingWrites {
         PendingWriteGuard { pending: Arc::clone(self), key: Some(key), number }
     }
 
-    /// Removes the note of a value. Returns the decoded form, and the value with spare capacity for its
+    /// Removes the entry for a value. Returns the decoded form, and the value with spare capacity for its
     /// resourceVersion.
     pub fn take(&self, key: &[u8], value: &[u8]) -> Option<(DecodedValue, Vec<u8>)> {
         let mut writes = lock(&self.writes);
@@ -92,14 +92,14 @@ impl PendingWrites {
         writes.by_key.remove(key).map(|write| (write.decoded, write.value))
     }
 
-    /// Removes all notes. After a list of the store, the watch does not report earlier writes.
+    /// Removes all entries. After a list of the datastore, the watch does not report earlier writes.
     pub fn clear(&self) {
         lock(&self.writes).by_key.clear();
     }
 }
 
 impl PendingWriteGuard {
-    /// Leaves the note to the feed, because the value was written.
+    /// Marks the write as committed, which leaves the entry for the reflector to consume.
     pub fn written(mut self) {
         self.key = None;
     }

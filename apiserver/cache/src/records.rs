@@ -1,4 +1,5 @@
-//! Decodes the keys and values of the store: objects, and the records that the API servers keep for themselves.
+//! Decodes datastore keys and values for the watch cache: API objects, and the API servers' internal records. A node's
+//! *session* is the stream between its agent and one API server, and its *ledger* records its resource usage.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::{
     rules::registered_rules::{CONFLICT_KEYS, RegisteredRules},
 };
 
-/// The summary that each API server (replica) writes regularly into the store.
+/// The heartbeat record that each API server replica periodically writes to the datastore.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReplicaSummary {
     /// The address at which clients reach it.
@@ -44,7 +45,8 @@ pub struct ReplicaSummary {
     /// The address of its secure port in the other IP family, `HOST:PORT`; empty if it has none.
     #[prost(string, tag = "7")]
     pub second: String,
-    /// Whether it keeps `spec.additions` of the pods that it writes. Version 0.1.1 drops that field.
+    /// Whether it preserves `spec.additions` (what minipod adds to a pod, such as injected sidecars) when it writes
+    /// pods. Version 0.1.1 drops that field.
     #[prost(bool, tag = "20")]
     pub knows_additions: bool,
     /// Whether it keeps `status.network` of nodes, and sends the stage of encryption. Version 0.1.1 does neither.
@@ -56,15 +58,16 @@ pub struct ReplicaSummary {
     /// Why it cannot save its scheduled snapshots.
     #[prost(message, optional, tag = "31")]
     pub snapshot_failure: Option<ServerFailure>,
-    /// Why it cannot renew its certificate or the logins that it writes.
+    /// Why it cannot renew its certificate or the kubeconfig files that it writes.
     #[prost(message, optional, tag = "32")]
     pub renewal_failure: Option<ServerFailure>,
-    /// Whether the server knows that the standby copy of an idle volume is newer than its stored time.
+    /// Whether the server knows that the standby copy (replica) of an idle volume is more recent than its stored
+    /// timestamp.
     #[prost(bool, tag = "33")]
     pub knows_idle_standby: bool,
 }
 
-/// Work of an API server that keeps failing.
+/// A recurring failure of an API server's background task.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ServerFailure {
     /// The time of the first failure in a row, seconds since 1970.
@@ -75,8 +78,8 @@ pub struct ServerFailure {
     pub reason: String,
 }
 
-/// The record in the store that says which API server holds a node's session. That server writes it when the session
-/// begins.
+/// The record in the datastore that says which API server holds a node's session. That server writes it when the
+/// session begins.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SessionRecord {
     /// The server's id.
@@ -85,7 +88,7 @@ pub struct SessionRecord {
     /// The address to which other API servers relay requests for the node: `http://host:port` or `https://host:port`.
     #[prost(string, tag = "2")]
     pub relay: String,
-    /// The secret that they send with these requests. It proves that the sender can read the store.
+    /// The secret that they send with these requests. It proves that the sender can read the datastore.
     #[prost(string, tag = "3")]
     pub key: String,
 }
@@ -107,8 +110,8 @@ pub(super) enum StoreRecord {
     RegisteredRules(Option<RegisteredRules>),
     Leader(Option<String>),
     EncryptionStage(Option<StoredStage>),
-    /// The number of a conflict key, below [`CONFLICT_KEYS`], and its value: the id of the server that holds it, or
-    /// empty. `None`: the key is deleted.
+    /// The number of a conflict key, below [`CONFLICT_KEYS`], and its value: the id of the server that has reserved it,
+    /// or empty. `None`: the key is deleted.
     ConflictKey(usize, Option<Vec<u8>>),
 }
 
@@ -119,7 +122,7 @@ pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<Decoded
     items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision, entry)).collect()
 }
 
-/// Makes the entry of an object from its kind, key, value and revision.
+/// Creates the entry of an object from its kind, key, value and revision.
 type MakeEntry = fn(Kind, &str, &[u8], i64) -> Result<CachedObject, ApiError>;
 
 pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<DecodedChange> {
@@ -151,7 +154,7 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> 
     let content = match keys::parse(key) {
         ParsedKey::Object(kind, key) => {
             let entry = value.map(|value| entry(kind, key, value, revision)).transpose();
-            // The cache skips a damaged value: it keeps the earlier state of the object, or has no such object.
+            // The cache skips a corrupt value: it keeps the earlier state of the object, or has no such object.
             let entry = entry.inspect_err(|error| tracing::error!(%error, "an object is not served")).ok()?;
             StoreRecord::Object(kind, key.into(), entry.map(Arc::new))
         }
@@ -186,7 +189,7 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> 
     Some(DecodedChange { revision, content })
 }
 
-/// The outer `None` stands for a damaged value, and the inner one for a deletion.
+/// The outer `None` stands for a corrupt value, and the inner one for a deletion.
 fn decode_message<M: Message + Default>(key: &[u8], value: Option<&[u8]>) -> Option<Option<M>> {
     let decoded = value.map(M::decode).transpose();
     decoded.inspect_err(|error| tracing::warn!(key = %key.escape_ascii(), %error, "a record is damaged")).ok()

@@ -1,7 +1,7 @@
-//! Keeps the cache up to date: it lists the store once, and then follows the store's watch.
+//! The reflector keeps the API server's watch cache up to date: it lists the datastore once, and then watches it.
 //!
-//! A *locked* Secret is one that this server cannot decrypt. Only a list updates the set of locked Secrets. So the task
-//! lists again when such a Secret changes, or when a key arrives that may decrypt it.
+//! A *locked* Secret is one that this server cannot decrypt. Only a full list updates the set of locked Secrets, so the
+//! reflector relists when such a Secret changes, or when a key arrives that may decrypt it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,17 +10,17 @@ use minipod_component_base::{backoff::Backoff, shutdown::Shutdown};
 
 use crate::{Cache, listing::ListDecoder};
 
-/// After its start, the server lists the store as it was up to this many revisions ago, and gets the changes since then
-/// as events. So it knows these changes, and clients can resume the watches that they had before the restart.
+/// At startup, the server lists the datastore as of up to this many revisions ago, and replays the later changes as
+/// events. That fills the history, so clients can resume the watches that they had before the restart.
 const LOOK_BACK: i64 = 8_192;
-/// The server looks back only so far that this many keys have changed since. One revision of a busy cluster has
-/// hundreds of changes, and the history has no room for many more.
+/// Limits the replay to this many changed keys. One revision of a busy cluster has hundreds of changes, and the history
+/// cannot hold many more.
 const LOOK_BACK_KEYS: usize = 8_192;
 
-/// How often watchers get a bookmark, an event that only reports the present revision.
+/// How often watchers get a bookmark, an event that only reports the current revision.
 const BOOKMARK: Duration = Duration::from_secs(10);
 
-/// Keeps the cache equal to the store until the shutdown.
+/// Keeps the cache in sync with the datastore until shutdown.
 pub async fn sync_with_store(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
     let bookmarks = async {
         let mut tick = tokio::time::interval(BOOKMARK);
@@ -79,8 +79,8 @@ async fn run(cache: &Cache, storage: &Storage) {
 }
 
 async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
-    // Fails if the store is not the same cluster as before. An empty store would empty the cache, and each agent would
-    // end its pods.
+    // Fails if the datastore belongs to a different cluster than before. An empty datastore would empty the cache, and
+    // every node agent would stop its pods.
     storage.cluster().await?;
     let now = storage.revision().await?;
 
@@ -112,7 +112,8 @@ fn first_revision(now: i64, mut last_writes: Vec<i64>) -> i64 {
     newest_left_out.max(now - LOOK_BACK).min(now)
 }
 
-/// Applies the store's changes to the cache. Returns `Ok` when a change affects a locked Secret and needs a new list.
+/// Applies the datastore's changes to the cache. Returns `Ok` when a change affects a locked Secret and needs a new
+/// list.
 async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Result<(), StoreError> {
     storage.cluster().await?;
     let locked = cache.locked();
@@ -122,9 +123,9 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
     let mut store_watch = storage.watch_from(next).await?;
 
     loop {
-        // A server that has just started is not ready before it has replayed the past.
+        // A starting server is not ready until it has replayed the recent history.
         if cache.unhealthy_reason().is_some() && cache.revision() > 0 {
-            // A watch is silent while nothing changes, so it cannot show that the store is back. A read shows it.
+            // A watch is silent while nothing changes, so it cannot show that the datastore is back. A read shows it.
             storage.revision().await?;
             cache.set_sync_error(None);
             tracing::info!(revision = cache.revision(), "the store's changes are followed");

@@ -1,11 +1,12 @@
-//! Leaves the [routine](crate::entry::CachedObject::is_routine) changes of pods out of a watch. In a large cluster,
-//! nearly all changes are routine, and a scheduler would decode them for nothing.
+//! Filters [routine](crate::entry::CachedObject::is_routine) pod changes, the status updates that do not affect
+//! scheduling, out of a watch. In a large cluster nearly all changes are routine, and a scheduler would decode them for
+//! nothing.
 
 use minipod_proto::v1::watch_event::Type;
 
 use crate::Delivery;
 
-/// After so many skipped changes the watcher gets a bookmark. Otherwise its last revision would drop out of the
+/// After this many skipped changes the watcher gets a bookmark. Otherwise its last revision would drop out of the
 /// history, and it would have to list all pods after a broken connection.
 const BOOKMARK_AFTER: usize = 256;
 

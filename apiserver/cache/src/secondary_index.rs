@@ -1,5 +1,5 @@
-//! The *groups* by which the cache finds objects, such as all objects with one label. With them, a reader need not pass
-//! over all objects of a kind.
+//! The watch cache's secondary indexes. They find objects by label, owner, port and so on, without scanning a whole
+//! kind. A `group` is the set of objects that share one `IndexKey`.
 
 use std::{
     collections::BTreeSet,
@@ -15,28 +15,28 @@ use minipod_proto::{
     v1::{Document, Object},
 };
 
-/// A set of objects.
+/// A property by which objects can be looked up.
 #[derive(Clone, Copy, Hash)]
 pub(crate) enum IndexKey<'a> {
-    /// The objects that name this uid as an owner.
+    /// The objects with this uid in their `ownerReferences`.
     OwnedBy(&'a str),
     /// The objects that have a label with this key and value.
     Labelled(&'a str, &'a str),
-    /// The objects with the annotation [`sleep::AFTER`].
+    /// The workloads that pause or scale to zero when idle: those with the annotation [`sleep::AFTER`].
     SleepEnabled,
-    /// The Services with this number among their [outer ports](minipod_api_types::ServiceSpec::outer_ports).
+    /// The Services with this number among their [external ports](minipod_api_types::ServiceSpec::outer_ports).
     WithExternalPort(u64),
-    /// The Services that [may have outer addresses](minipod_api_types::ServiceSpec::may_have_outer_addresses).
+    /// The Services that [may have external addresses](minipod_api_types::ServiceSpec::may_have_outer_addresses).
     Exposed,
     /// The Ingresses that have a rule for this host, which may be empty.
     WithHost(&'a str),
-    /// The claims whose directory is on this node.
+    /// The PVCs whose node-local directory is on this node.
     ClaimsOn(&'a str),
 }
 
 impl IndexKey<'_> {
-    /// The digest stands for the group, and needs less memory than its texts. Its key is random, so no user can make
-    /// two groups with the same digest.
+    /// The index stores this hash, which needs less memory than the strings. The hasher is randomly seeded, so users
+    /// cannot craft collisions.
     fn digest(self) -> u64 {
         static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         HASHER.hash_one(self)
@@ -63,7 +63,7 @@ impl IndexKey<'_> {
     }
 }
 
-/// The keys of one kind's objects, each after the digest of a group that the object belongs to.
+/// The index for one kind: pairs of an `IndexKey` hash and an object key.
 #[derive(Default)]
 pub(crate) struct SecondaryIndex(BTreeSet<(u64, Arc<str>)>);
 
@@ -85,7 +85,7 @@ impl SecondaryIndex {
         later.take_while(move |(digest, key)| *digest == wanted && key.starts_with(prefix)).map(|(_, key)| &**key)
     }
 
-    /// The keys that have the rarest of the labels which a selector demands. `None` if it demands no single value.
+    /// The keys of the objects with the rarest label that a selector requires. `None` if it requires no exact value.
     pub fn candidates<'a>(
         &'a self,
         selector: &LabelSelector,
@@ -96,7 +96,8 @@ impl SecondaryIndex {
         let mut groups: Vec<_> =
             demands.map(|rule| self.keys(IndexKey::Labelled(&rule.key, &rule.values[0]), prefix)).collect();
 
-        // All groups advance in step until one ends, so the size of the larger groups costs nothing.
+        // Advance all iterators in lockstep until one is exhausted, so that the cost depends only on the smallest
+        // group.
         let mut rests = groups.clone();
         while groups.len() > 1 {
             if let Some(smallest) = rests.iter_mut().position(|rest| rest.next().is_none()) {

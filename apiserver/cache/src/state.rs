@@ -1,5 +1,6 @@
-//! The content of the cache: the store's objects, the API servers' own records, and the open watches. No I/O;
-//! [`super::Cache`] keeps it under a lock.
+//! The contents of the API server's watch cache: objects, indexes, internal records and open watches. No I/O;
+//! [`super::Cache`] keeps it behind a lock. See `records` for the internal records, such as resource ledgers and
+//! sessions.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque, btree_map},
@@ -56,8 +57,8 @@ pub(super) struct KindState {
 #[derive(Default)]
 pub(super) struct CacheState {
     pub revision: i64,
-    /// The store's revision when the cache began its present watch. Changes up to it arrive late, so the time of their
-    /// arrival says nothing.
+    /// The datastore's revision when the current watch began. Changes up to it are replayed, so their arrival time is
+    /// meaningless.
     pub replayed_until: i64,
     pub limits: Limits,
     /// By the number of the kind.
@@ -65,9 +66,9 @@ pub(super) struct CacheState {
     pub history: ChangeHistory,
     /// The entries that were written last, oldest first. They stay decoded, because they are often written again soon.
     decoded: VecDeque<(Kind, Weak<CachedObject>)>,
-    /// Names of the nodes that have a `NoExecute` taint or are marked as silent.
+    /// Names of the nodes that have a `NoExecute` taint or are marked unreachable.
     pub evicting_nodes: BTreeSet<String>,
-    /// When this server last saw each node return from silence.
+    /// When this server last saw each unreachable node recover.
     pub node_recoveries: HashMap<String, Instant>,
     /// Keys of the bound pods, by node.
     pub pods_by_node: HashMap<String, BTreeSet<Arc<str>>>,
@@ -94,7 +95,7 @@ pub(super) struct CacheState {
     next_watcher: u64,
 }
 
-/// The beginning of the keys in a namespace. The empty namespace stands for all namespaces.
+/// The key prefix of a namespace. An empty name means all namespaces.
 pub(super) fn key_prefix(namespace: &str) -> String {
     if namespace.is_empty() { String::new() } else { format!("{namespace}/") }
 }
@@ -110,7 +111,7 @@ impl KindState {
         later.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, entry)| entry)
     }
 
-    /// The objects in a group whose keys begin with `prefix`.
+    /// The objects with an index key whose object keys begin with `prefix`.
     pub fn in_group<'a>(&'a self, group: IndexKey, prefix: &'a str) -> impl Iterator<Item = &'a Arc<CachedObject>> {
         self.groups.keys(group, prefix).filter_map(|key| self.get(key))
     }
@@ -295,8 +296,8 @@ impl CacheState {
         budgets.iter().for_each(|entry| self.count(None, Some(entry)));
     }
 
-    /// Applies changes and sends their events. Returns the number of watches that it has ended, because their clients
-    /// were too slow or gone.
+    /// Applies changes and sends their events. Returns the number of watches terminated because their clients were too
+    /// slow or had disconnected.
     pub fn apply(&mut self, decoded: Vec<DecodedChange>, revision: i64) -> u64 {
         let mut termination = 0;
         let now_us = minipod_component_base::clock::wall_us();
@@ -308,7 +309,7 @@ impl CacheState {
                 group.push(next.content);
             }
 
-            // After a break of the feed, the store may repeat changes that the cache has already.
+            // After a reconnect, the datastore may repeat changes that the cache already has.
             if at > self.revision {
                 let seen_us = if at > self.replayed_until { now_us } else { 0 };
                 termination += self.apply_transaction(group, at, seen_us);
@@ -379,8 +380,8 @@ impl CacheState {
             return Some(CacheChange::deletion(revision, before));
         };
 
-        // Most writes of a running pod are reports, which edit its bytes. So a large cache frees the decoded pod as
-        // soon as the watchers have it.
+        // Most writes of a running pod are status updates, which edit its bytes. So a large cache frees the decoded pod
+        // as soon as the watchers have it.
         let keeps_bytes = entry.summary.has_container_statuses && objects.len() > self.limits.decoded;
         let kept =
             |entry: &Arc<CachedObject>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
@@ -470,7 +471,7 @@ impl CacheState {
         }
     }
 
-    /// Updates the set of troubled nodes, and the times of their returns.
+    /// Updates `evicting_nodes` and `node_recoveries`.
     fn index_node(&mut self, name: &str, before: Option<&CachedObject>, after: Option<&CachedObject>) {
         if after.is_some_and(|entry| entry.summary.is_evicting_node) {
             self.evicting_nodes.insert(name.to_owned());
@@ -485,7 +486,7 @@ impl CacheState {
         }
     }
 
-    /// Updates the indexes by group and by node.
+    /// Updates the secondary index and the pods by node.
     fn index(&mut self, kind: Kind, key: &Arc<str>, before: Option<&CachedObject>, after: Option<&CachedObject>) {
         let [old, new] = [before, after].map(|state| state.map_or(&[][..], |entry| &*entry.summary.groups));
         self.kinds[kind as usize].groups.change(key, old, new);

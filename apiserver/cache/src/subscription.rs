@@ -1,5 +1,5 @@
-//! The side of a watch that a client's call reads: first the present objects or the past changes, then the queue that
-//! the cache fills.
+//! The receiving side of a watch on the API server's cache. It yields the initial objects or the replayed history
+//! first, and then live events from its queue.
 
 use std::{
     collections::VecDeque,
@@ -33,7 +33,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Spares a reader that never resumes the regular bookmarks. Each of them would wake its task.
+    /// Disables periodic bookmarks, for a reader that never resumes. Each one would wake its task.
     #[must_use]
     pub fn without_bookmarks(self) -> Subscription {
         if let Some(watcher) = self.cache.write().kinds[self.kind as usize].watchers.get_mut(&self.id) {
@@ -45,7 +45,7 @@ impl Subscription {
     /// The next events; those of one transaction come together. Cancel safe.
     ///
     /// # Errors
-    /// When the server has ended the watch. All events that were queued before come first.
+    /// When the server has terminated the watch. All events that were queued before come first.
     pub async fn next(&mut self) -> Result<Vec<Delivery>, WatchTermination> {
         if let Some(deliveries) = self.backlog.pop_front() {
             return Ok(deliveries);

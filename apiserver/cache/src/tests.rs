@@ -4,7 +4,7 @@ use minipod_proto::v1::{Node, Object, Pod, Time, watch_event::Type};
 use super::*;
 use crate::entry::ObjectSummary;
 
-/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+/// Timeout for waits. It only catches a hanging test, so it is generous enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn cache(limits: Limits) -> Arc<Cache> {
@@ -84,7 +84,7 @@ async fn present_objects_then_changes() {
     cache.bookmark();
     assert_eq!(next(&mut all).await, "=>15");
 
-    // Changes that the store repeats after a broken feed have no effect.
+    // Changes that the datastore repeats after a reconnect have no effect.
     cache.apply(vec![put(13, "a", "", "x"), gone(14, "b")], 15);
     assert!(idle(&mut all));
     assert_eq!(cache.get(Kind::Pod, "d/a").expect("there").revision, 13);
@@ -295,7 +295,7 @@ fn the_history_is_stored_encoded() {
     cache.apply(vec![put(12, "a", "n", "y"), gone(12, "b")], 12);
     assert!(old.iter().all(|entry| entry.upgrade().is_none()));
 
-    // While rules between pods are checked, the latest changes stay decoded.
+    // While inter-pod rules are checked, the latest changes stay decoded.
     cache.changes_since(Kind::Pod, 12);
     let old = Arc::downgrade(&cache.get(Kind::Pod, "d/a").expect("there"));
     cache.apply(vec![gone(13, "a")], 13);
@@ -498,7 +498,7 @@ fn readers_wait_until_the_past_is_replayed() {
     cache.apply(vec![gone(12, "a")], 12);
     assert_eq!(cache.revision(), 12);
 
-    // After a lost connection to the store, the cache never goes back, so readers get each revision at once.
+    // After a lost connection to the datastore, the cache never goes back, so readers get each revision at once.
     cache.write().replayed_until = 20;
     cache.apply(vec![put(13, "b", "", "a")], 13);
     assert_eq!(cache.revision(), 13);

@@ -1,4 +1,4 @@
-//! The cache as the controllers read it.
+//! The controllers' read-only view of the watch cache, like client-go's listers.
 
 use std::{collections::HashSet, sync::Arc, time::Instant};
 
@@ -13,10 +13,10 @@ use sha2::{Digest, Sha256};
 
 use crate::{Cache, entry::CachedObject, secondary_index::IndexKey, state::key_prefix};
 
-/// The record that says which API server runs the controllers.
+/// The leader election record: which API server runs the controllers.
 #[derive(Debug, Clone)]
 pub struct ObservedLeader {
-    /// The server's id and address, with a blank between them.
+    /// The server's id and address, separated by a space.
     pub holder: String,
     /// The revision of the record.
     pub revision: i64,
@@ -24,7 +24,7 @@ pub struct ObservedLeader {
     pub at: Instant,
 }
 
-/// A short form of a uid, for the list of the objects whose owners have no effect.
+/// A short hash of a uid, for the list of legacy objects whose `ownerReferences` are ignored.
 pub fn uid_digest(uid: &str) -> [u8; 8] {
     Sha256::digest(uid).first_chunk().copied().unwrap_or_default()
 }
@@ -34,7 +34,7 @@ fn shared<'a>(entries: impl Iterator<Item = &'a Arc<CachedObject>>) -> Vec<Share
 }
 
 impl Cache {
-    /// The claims whose directory is on a node.
+    /// The PVCs whose node-local directory is on a node.
     pub fn claims_on(&self, node: &str) -> Vec<Arc<CachedObject>> {
         self.read().kind(Kind::PersistentVolumeClaim).in_group(IndexKey::ClaimsOn(node), "").cloned().collect()
     }
@@ -49,13 +49,14 @@ impl Cache {
         self.read().leader.clone()
     }
 
-    /// Sets the objects whose `ownerReferences` have no effect. Until then, those of no object have any.
+    /// Sets the legacy objects whose `ownerReferences` are ignored, because they predate the garbage collector. Until
+    /// this is called, all `ownerReferences` are ignored.
     pub fn set_old_dependents(&self, digests: HashSet<[u8; 8]>) {
         self.write().old_dependents = Some(digests);
     }
 
-    /// The objects that name an owner and pass a test. Of a pod, the test gets only the metadata, the phase and the
-    /// address. `None` while this server does not know yet whose `ownerReferences` have an effect.
+    /// The objects that have an owner and match a predicate. For a pod, the predicate sees only the metadata, phase and
+    /// IP address. `None` until `set_old_dependents` has been called.
     pub fn owned_where(&self, is_wanted: impl Fn(&Object) -> bool) -> Option<Vec<Arc<CachedObject>>> {
         self.read().old_dependents.as_ref()?;
         let all = self.in_namespace("").into_iter().flat_map(|(_, entries)| entries);

@@ -1,5 +1,5 @@
-//! The side of a watch that the cache writes to: the event that a change gives, the queue of events, and the reasons
-//! for which the server ends a watch. A [`Subscription`](crate::Subscription) reads the queue.
+//! The sending side of a watch on the API server's cache: turns changes into events, queues them, and terminates
+//! watches that fall behind. A [`Subscription`](crate::Subscription) reads the queue.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -22,7 +22,7 @@ pub struct Delivery {
     pub revision: i64,
 }
 
-/// Why the server ended a watch.
+/// Why the server terminated a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchTermination {
     /// The client did not read fast enough.

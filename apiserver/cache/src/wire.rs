@@ -20,7 +20,7 @@ use crate::{
     field_numbers::{list_response, object, pod_list, server_message, watch_event},
 };
 
-/// Largest request, in bytes. The transport answers a larger one with OUT_OF_RANGE before it decodes anything.
+/// Maximum request size. The transport rejects a larger request with OUT_OF_RANGE before decoding it.
 pub const REQUEST_LIMIT_BYTES: usize = 4 * 1024 * 1024;
 
 /// Something that can write itself as one encoded protobuf message.
@@ -35,7 +35,7 @@ pub struct EncodedList {
     pub kind: Kind,
     /// The objects of this page.
     pub items: Vec<Arc<CachedObject>>,
-    /// The store's revision at which the list was read. It is the same for all pages of a list.
+    /// The datastore's revision at which the list was read. It is the same for all pages of a list.
     pub revision: i64,
     /// The token with which the client requests the next page; empty on the last page.
     pub next: String,
@@ -65,7 +65,7 @@ pub enum EncodedMessage {
     Snapshot(Vec<Arc<CachedObject>>),
     /// One pod.
     Upsert(Arc<CachedObject>),
-    /// A [`Routes`](minipod_proto::v1::Routes) message, in two pieces.
+    /// A [`Routes`](minipod_proto::v1::Routes) message, in two chunks.
     Routes([Bytes; 2]),
     /// A [`NetworkRules`](minipod_proto::v1::NetworkRules) message.
     NetworkRules(Bytes),
@@ -183,8 +183,8 @@ impl Encoded for EncodedMessage {
 }
 
 /// Decodes an `Encoded` message into its prost type. The traits of the generated services require a function for every
-/// method, even for the methods that `minipod_apiserver_grpc::encoded` answers itself. Only those functions,
-/// which are never called, and the tests need `decoded`.
+/// method, even for the methods that `minipod_apiserver_grpc::encoded` serves itself. Only those functions, which are
+/// never called, and the tests need `decoded`.
 pub fn decoded<M: Message + Default>(encoded: &impl Encoded) -> Result<M, Status> {
     let mut bytes = Vec::new();
     encoded.put(&mut bytes);

@@ -1,9 +1,9 @@
-//! The id of the cluster in the store. Node agents compare it, so that they do not end their pods when the store has
+//! The cluster id in the datastore. Node agents check it, so that they do not stop their pods when the datastore has
 //! been replaced by an empty one.
 
 use crate::{CommitOutcome, Guard, Item, KeyWrite, PREFIX, Storage, StoreError};
 
-/// The key of the id. Snapshots of the store carry it, so a restored store is the same cluster.
+/// The key of the id. Snapshots of the datastore carry it, so a restored datastore is the same cluster.
 fn key() -> Vec<u8> {
     format!("{PREFIX}cluster").into_bytes()
 }
@@ -13,15 +13,15 @@ fn text(item: Item) -> String {
 }
 
 impl Storage {
-    /// The cluster's id. If the store has none yet, this writes a random id; servers that start together agree on one.
-    /// `None`: the store has no id yet and is too full to store one.
+    /// The cluster's id. If the datastore has none yet, this writes a random id; servers that start together agree on
+    /// one. `None`: the datastore has no id yet and is too full to store one.
     ///
     /// # Errors
-    /// [`StoreError::Replaced`] if the store held another cluster before, and all errors of reads and writes.
+    /// [`StoreError::Replaced`] if the datastore held another cluster before, and all errors of reads and writes.
     pub async fn cluster(&self) -> Result<Option<String>, StoreError> {
         // This line must come before the read. In the opposite order, another task could store and remember the first
-        // id between the two steps. This task would then see a remembered id but none in the store, and report a
-        // replaced store.
+        // id between the two steps. This task would then see a remembered id but none in the datastore, and report a
+        // replaced datastore.
         let known = self.cluster.get();
         let found = match (self.get(key()).await?.0, known) {
             (Some(item), _) => text(item),

@@ -1,5 +1,5 @@
-//! Translates transactions into the types of the embedded store, and its answers back. The translated transactions
-//! borrow keys and values, so nothing is copied before it is encoded.
+//! Converts transactions to the types of the embedded datastore (minipod's in-process etcd replacement), and its
+//! responses back. Converted transactions borrow their keys and values, so nothing is copied before encoding.
 
 use minipod_store::{
     direct::{OpResult, RangeEntry, TxnResult},
@@ -48,7 +48,7 @@ pub fn each(parts: &[StoreTransaction]) -> Txn<'_> {
     Txn { success: parts.iter().map(|part| Op::Txn(txn(part))).collect(), ..Txn::default() }
 }
 
-/// Translates the store's answer. `revision` is the revision of the transaction.
+/// Translates the datastore's response. `revision` is the revision of the transaction.
 pub fn outcome(answer: TxnResult, revision: i64) -> CommitOutcome {
     if answer.succeeded {
         return CommitOutcome::Done { revision };
@@ -64,7 +64,7 @@ pub fn items(answer: TxnResult) -> impl Iterator<Item = Option<Item>> {
     })
 }
 
-/// Translates the answer to a transaction that [`each`] made.
+/// Translates the response to a transaction that [`each`] made.
 pub fn outcomes(answer: TxnResult, revision: i64) -> impl Iterator<Item = CommitOutcome> {
     answer.op_results.into_iter().filter_map(move |op_results| match op_results {
         OpResult::Txn(answer) => Some(outcome(answer, revision)),

@@ -1,7 +1,7 @@
-//! Encrypts Secrets before they are written to the store, and decrypts them after they are read.
+//! Encryption at rest: encrypts Secrets before they are written to the datastore, and decrypts them when they are read.
 //!
-//! If this server lacks the encryption key of a Secret, a read returns the encrypted bytes. Such a Secret is *locked*,
-//! and readers detect it with [`is_locked`]. A *rotation* replaces the encryption key of all Secrets.
+//! If this server lacks a Secret's encryption key, a read returns the ciphertext. Such a Secret is *locked*, which
+//! readers detect with [`is_locked`]. A key rotation re-encrypts all Secrets.
 
 use std::time::{Duration, Instant};
 
@@ -10,21 +10,21 @@ use prost::Message;
 
 use crate::{CommitOutcome, Guard, Item, KeyWrite, Storage, StoreError, StoreTransaction};
 
-/// The prefix under which the store keeps Secrets.
+/// The prefix under which the datastore keeps Secrets.
 pub const SECRETS: &str = "/minipod/secrets/";
-/// The store key of the [`Encryption`] record.
+/// The datastore key of the [`Encryption`] record.
 pub const ENCRYPTION: &str = "/minipod/encryption";
-/// Every API server creates the namespace `default` at its start. So a store without it belongs to a new cluster.
+/// Every API server creates the namespace `default` at its start. So a datastore without it belongs to a new cluster.
 const DEFAULT_NAMESPACE: &str = "/minipod/namespaces/default";
 
 /// How long the write of a Secret waits for the encryption key, which a starting server may still be creating or
 /// fetching.
 const KEY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The record that says how Secrets are written. A cluster of version 0.1.0 has none, and writes them in plain text.
+/// The record that says how Secrets are written. A cluster of version 0.1.0 has none, and writes them in plaintext.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Encryption {
-    /// The id of the key for all writes; `None`: plain text.
+    /// The id of the key for all writes; `None`: plaintext.
     #[prost(fixed64, optional, tag = "1")]
     pub key: Option<u64>,
     /// Whether the cluster is new and has no key yet. Writes of Secrets then wait for the first key.
@@ -33,8 +33,8 @@ pub struct Encryption {
     /// The id of the key that a rotation is about to use. All servers fetch it.
     #[prost(fixed64, optional, tag = "3")]
     pub next_key: Option<u64>,
-    /// The store's files must not keep values that were replaced up to this revision, because those values are in plain
-    /// text or use an old key. Each member of an embedded store rewrites its files when this field changes.
+    /// The datastore's files must not keep values that were replaced up to this revision, because those values are in
+    /// plaintext or use an old key. Each member of an embedded datastore rewrites its files when this field changes.
     #[prost(int64, tag = "4")]
     pub purge_revision: i64,
 }
@@ -46,7 +46,7 @@ impl Encryption {
     }
 }
 
-/// Whether a value that came out of the store is a Secret that this server cannot decrypt.
+/// Whether a value that came out of the datastore is a Secret that this server cannot decrypt.
 pub fn is_locked(key: &[u8], value: &[u8]) -> bool {
     is_encrypted(value) && key.starts_with(SECRETS.as_bytes())
 }
@@ -94,7 +94,7 @@ impl Storage {
     /// cluster, the first call writes a record that makes writes of Secrets wait for the first key.
     ///
     /// # Errors
-    /// When the store cannot be read or written.
+    /// When the datastore cannot be read or written.
     pub async fn encryption(&self) -> Result<(Encryption, Guard), StoreError> {
         loop {
             match self.get_many(vec![ENCRYPTION.into(), DEFAULT_NAMESPACE.into()]).await?.as_slice() {
@@ -111,11 +111,11 @@ impl Storage {
         }
     }
 
-    /// Encrypts the Secrets that a part writes, and appends a guard. The guard makes the write fail after a rotation,
-    /// so that a slow writer cannot store plain text or use the former key.
+    /// Encrypts the Secrets that a transaction writes, and appends a guard. The guard makes the write fail after a
+    /// rotation, so that a slow writer cannot store plaintext or use the former key.
     ///
     /// # Errors
-    /// [`StoreError::NoKey`] if this server lacks the key, and when the store cannot be read.
+    /// [`StoreError::NoKey`] if this server lacks the key, and when the datastore cannot be read.
     pub async fn encrypt(&self, part: &mut StoreTransaction) -> Result<(), StoreError> {
         let (key, guard) = self.key_for_writes().await?;
         part.guards.push(guard);
@@ -130,10 +130,10 @@ impl Storage {
         Ok(())
     }
 
-    /// Stores a value that may quote a Secret, encrypted as Secrets are. A rotation does not write it again.
+    /// Stores a value that may contain Secret data, encrypted as Secrets are. A rotation does not re-encrypt it.
     ///
     /// # Errors
-    /// [`StoreError::NoKey`] if this server lacks the key, and when the store fails.
+    /// [`StoreError::NoKey`] if this server lacks the key, and when the datastore fails.
     pub async fn put_confidential(&self, store_key: &str, mut value: Vec<u8>) -> Result<(), StoreError> {
         if let (Some(key), _) = self.key_for_writes().await? {
             value = key.encrypt(store_key.as_bytes(), &value).map_err(refused)?;
@@ -144,7 +144,7 @@ impl Storage {
     /// Reads a value of [`Storage::put_confidential`]. It is empty if this server lacks the key.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// When the datastore cannot be read.
     pub async fn get_confidential(&self, store_key: &str) -> Result<Option<Vec<u8>>, StoreError> {
         Ok(self.get(store_key).await?.0.map(|item| match is_encrypted(&item.value) {
             true => self.keys.borrow().decrypt(&item.key, &item.value).unwrap_or_default(),

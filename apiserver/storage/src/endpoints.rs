@@ -1,8 +1,7 @@
-//! The addresses of the store's members. All requests go to one member. When that member cannot be reached, they go to
-//! the next member.
+//! Failover between datastore (etcd) endpoints. All requests go to one member until it becomes unreachable, and then to
+//! the next.
 //!
-//! etcd-client can spread requests over several addresses by itself, but it also sends requests to addresses that
-//! refuse connections.
+//! etcd-client has its own load balancing, but it keeps sending requests to addresses that refuse connections.
 
 use std::sync::{
     Arc,
@@ -20,21 +19,21 @@ use crate::{
     store_error::{read_error, write_error},
 };
 
-/// Whether a request changes the store.
+/// Whether a request changes the datastore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     /// A read, which may be sent again.
     Read,
-    /// A write, which may be repeated only if the first attempt did not reach the store.
+    /// A write, which may be repeated only if the first attempt did not reach the datastore.
     Write,
 }
 
-/// One member of the store.
+/// One member of the datastore.
 struct Endpoint {
     address: String,
     access: EtcdAccess,
-    /// Created by the first request and not at the start, because creating a client may log in, which needs a running
-    /// member.
+    /// Created by the first request and not at the start, because creating a client may authenticate, which needs a
+    /// running member.
     clients: OnceCell<Clients>,
 }
 
@@ -105,7 +104,7 @@ impl Endpoints {
         Ok(Endpoints(Arc::new(Shared { endpoints, current: AtomicUsize::new(first as usize) })))
     }
 
-    /// One endpoint with clients that exist already: `client` reads and writes, and `follower` watches.
+    /// One endpoint with clients that exist already: `client` reads and writes, and `watcher` watches.
     pub fn of(client: &Client, watcher: &Client) -> Endpoints {
         let clients = Clients::new(client, watcher.clone()).into();
         let endpoints = vec![Endpoint { address: String::new(), access: EtcdAccess::default(), clients }];
@@ -140,7 +139,7 @@ impl Endpoints {
             let watcher = clients.watcher.clone();
             let watch = call(watcher.watch_client().max_decoding_message_size(RESPONSE_LIMIT_BYTES));
             async move {
-                // Renew the login token first. etcd reports an expired one inside the watch stream, where etcd-client
+                // Renew the auth token first. etcd reports an expired one inside the watch stream, where etcd-client
                 // does not notice it.
                 watcher.refresh_token().await?;
                 watch.await
@@ -197,7 +196,7 @@ impl Endpoints {
     }
 }
 
-/// The error for a request that got no answer in time.
+/// The error for a request that got no response in time.
 pub fn timeout_error(operation: &'static str, request: Request) -> StoreError {
     let detail = format!("no answer within {} s", REQUEST_TIMEOUT.as_secs());
     match request {

@@ -1,4 +1,4 @@
-//! The errors of the API, and their gRPC status codes.
+//! The API server's error type, and its mapping to gRPC status codes.
 
 use minipod_apiserver_pki::{FilesError, PkiError};
 use minipod_kube_schema::RuleError;
@@ -45,7 +45,7 @@ pub enum ApiError {
         namespace: String,
     },
     /// The caller may not do this. For example, the pod violates the policy of its namespace, or a role would grant
-    /// rights that the caller lacks.
+    /// permissions that the caller lacks.
     #[error("{0}")]
     Forbidden(String),
     /// A webhook or a policy has refused the request.
@@ -70,7 +70,7 @@ pub enum ApiError {
         /// The budgets and their counts.
         detail: String,
     },
-    /// The resourceVersion in the request is outdated, or other writers have changed the object again and again.
+    /// The resourceVersion in the request is outdated, or other writers have changed the object repeatedly.
     #[error("{kind} {key} has changed: {detail}; read it again and retry")]
     Stale {
         /// The object's kind.
@@ -80,7 +80,7 @@ pub enum ApiError {
         /// The reason.
         detail: String,
     },
-    /// Something newer has replaced the writer, such as a later session of the same node.
+    /// The writer has been superseded, for example by a newer connection from the same node agent.
     #[error("{0}")]
     Overtaken(String),
     /// An error that has its gRPC status already, such as that of another API server.
@@ -89,7 +89,7 @@ pub enum ApiError {
     /// The revision is too old to be watched or read.
     #[error("{0}")]
     Expired(String),
-    /// The server has ended a watch that was too slow. All events up to this revision were delivered.
+    /// The server has terminated a watch that was too slow. All events up to this revision were delivered.
     #[error("the watch was too slow and was ended; resume from revision {0}")]
     Stalled(i64),
     /// The pod's node has too few free resources for a resize.
@@ -105,13 +105,13 @@ pub enum ApiError {
     /// The request exceeds a limit on size or number.
     #[error("{0}")]
     TooLarge(String),
-    /// The store has no space for new objects.
+    /// The datastore has no space for new objects.
     #[error("{0}")]
     StoreFull(String),
     /// Something that the request needs cannot be reached now.
     #[error("{0}")]
     Unavailable(String),
-    /// An object in the store cannot be decoded.
+    /// An object in the datastore cannot be decoded.
     #[error("{kind} {key} in the store cannot be decoded: {source}")]
     Corrupt {
         /// The object's kind.
@@ -121,7 +121,7 @@ pub enum ApiError {
         /// The decoder's error.
         source: prost::DecodeError,
     },
-    /// An error of the store.
+    /// An error of the datastore.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -131,7 +131,7 @@ pub enum ApiError {
 pub struct Denial {
     /// The HTTP code.
     pub code: u16,
-    /// The word for the reason; may be empty.
+    /// The machine-readable `reason`; may be empty.
     pub reason: String,
     /// The text for the user.
     pub message: String,
@@ -187,7 +187,7 @@ impl ApiError {
     }
 }
 
-/// The result of a write that has nothing to do if its object is gone.
+/// Treats a write to a deleted object as a success.
 ///
 /// # Errors
 /// All errors of the write but [`ApiError::NotFound`].

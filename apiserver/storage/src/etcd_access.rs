@@ -1,4 +1,4 @@
-//! Connects to the members of an etcd, with TLS and a login if the operator has given them.
+//! Connects to an external etcd, with TLS and password authentication if configured.
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -21,11 +21,11 @@ use tokio_rustls::{
 use tonic::transport::Endpoint;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval of pings, and time limit for their answers. Without pings, a watch would wait forever for an etcd that has
-/// vanished without closing its connections.
+/// Interval of pings, and time limit for their responses. Without pings, a watch would wait forever for an etcd member
+/// that has vanished without closing its connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-/// The certificates and the login for an etcd. The default has neither.
+/// The certificates and credentials for etcd. The default has neither.
 #[derive(Debug, Clone, Default)]
 pub struct EtcdAccess {
     tls: Option<Arc<Reloaded<Arc<ClientConfig>>>>,
@@ -39,8 +39,8 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 impl EtcdAccess {
-    /// Turns TLS on. `authority` is the file with the etcd's CA, and `own` has the files with this server's certificate
-    /// and key. Each new connection uses the present content of the files.
+    /// Enables TLS. `ca_file` holds etcd's CA certificate, and `own` the paths of this server's client certificate and
+    /// key. Each new connection uses the current contents of the files.
     ///
     /// # Errors
     /// When a file cannot be read or is invalid.
@@ -56,7 +56,7 @@ impl EtcdAccess {
         Ok(EtcdAccess { tls: Some(Arc::new(config)), ..self })
     }
 
-    /// Sets the user and the password with which clients log in to the etcd.
+    /// Sets the username and password for etcd authentication.
     #[must_use]
     pub fn with_credentials(self, user: String, password: Secret) -> EtcdAccess {
         EtcdAccess { credentials: Some((user, password)), ..self }
@@ -67,11 +67,11 @@ impl EtcdAccess {
         format!("{}://{address}", if self.tls.is_some() { "https" } else { "http" })
     }
 
-    /// Makes a client of the member at `host:port`. With a login, the client connects now, and otherwise with its first
-    /// request.
+    /// Creates a client of the member at `host:port`. With credentials, the client connects now, and otherwise with its
+    /// first request.
     ///
     /// # Errors
-    /// When the address is invalid or the login fails.
+    /// When the address is invalid or authentication fails.
     pub fn client<'a>(
         &'a self,
         address: &'a str,

@@ -1,22 +1,22 @@
-//! Deliberate bugs, with which the chaos tests show that they find such bugs.
+//! Deliberately injected bugs, which prove that the chaos tests can detect such bugs.
 //!
-//! A bug is active only in a build with the feature `failpoints`, and only if the variable `FAILPOINTS` names it, as in
-//! `FAILPOINTS=bug:watch-starts-late=return`. In all other builds the compiler removes the bugs.
+//! A bug is active only in a build with the `failpoints` feature, and only if the environment variable `FAILPOINTS`
+//! enables it, as in `FAILPOINTS=bug:watch-starts-late=return`. Other builds compile the bugs out.
 
 /// A deliberate bug.
 #[derive(Debug, Clone, Copy)]
 pub enum Bug {
-    /// A binding does not compare the node's ledger.
+    /// A binding does not check whether the node's resource ledger has changed.
     LedgerNotCompared,
     /// A watch leaves out its first revision.
     WatchStartsLate,
-    /// A pod is replaced as soon as its node is silent, before its supervisor has ended it.
+    /// A pod is replaced as soon as its node is unreachable, before its supervisor (shim) has stopped it.
     MoveBeforeDeadline,
-    /// A standby copy is promoted although the old pod may still run.
+    /// A volume's standby copy (its replica on another node) is promoted while the old pod may still be running.
     PromoteWithoutProof,
-    /// The move of a claim with a standby copy leaves out the snapshot after the pods' end.
+    /// Moving a PVC with a standby copy skips the final snapshot after its pods have stopped.
     LastCopySkipped,
-    /// A move deletes the old directory before the new one is complete.
+    /// Moving a PVC deletes the old directory before the new one is complete.
     OldCopyDeletedEarly,
 }
 

@@ -1,4 +1,4 @@
-//! Builds and parses the keys of the store. Names are checked before they become part of a key.
+//! The datastore's key layout: builds and parses keys. Names are validated before they become part of a key.
 
 use minipod_proto::Kind;
 
@@ -9,7 +9,7 @@ const NAME_LIMIT: usize = 253;
 /// Longest name of a namespace (Kubernetes: a DNS label).
 const LABEL_LIMIT: usize = 63;
 
-/// The first part of the keys of objects that are stored as JSON, after the store's common prefix.
+/// The first part of the keys of objects that are stored as JSON, after the datastore's common prefix.
 const DOCUMENTS: &str = "documents";
 /// Stands for the empty API group in a key.
 const CORE: &str = "core";
@@ -17,8 +17,8 @@ const CORE: &str = "core";
 /// Key of the cluster's settings, see `minipod_apiserver_write::settings`.
 pub const SETTINGS: &str = "/minipod/settings";
 
-/// Key of the stage of the encryption between nodes. It is no part of [`SETTINGS`], because API servers of earlier
-/// releases would drop it from that record.
+/// Key of the rollout stage of node-to-node encryption. It is separate from [`SETTINGS`], because older API servers
+/// would drop it from that record.
 pub const ENCRYPTION_STAGE: &str = "/minipod/network/stage";
 
 /// The key that each creation of a VolumeAttachment compares and writes. Its value is empty.
@@ -33,15 +33,15 @@ pub enum ParsedKey<'a> {
     Ledger(&'a str),
     /// An API server's summary (its addresses and connected nodes); the server's id.
     Replica(&'a str),
-    /// The record of a node's session; the node's name.
+    /// The record of the API server that a node's agent is connected to; the node's name.
     Session(&'a str),
     /// The lease of a node; the node's name.
     NodeLease(&'a str),
     /// The identity of a node, see `minipod_apiserver_cache::NodeIdentity`; the node's name.
     NodeIdentity(&'a str),
-    /// A range of pod addresses; its number.
+    /// A pod CIDR allocation; its index.
     PodCidr(&'a str),
-    /// The list of the rules between pods, such as anti-affinity, see
+    /// The list of the inter-pod rules, such as anti-affinity, see
     /// `minipod_apiserver_cache::rules::registered_rules`.
     RegisteredRules,
     /// A conflict key; its number. Two bindings that could break a rule together use the same conflict key, so that one
@@ -108,37 +108,37 @@ pub fn node_lease(node: &str) -> Vec<u8> {
     format!("{PREFIX}nodeleases/{node}").into_bytes()
 }
 
-/// Key of the record that says which machine is a node, and which of its certificates are revoked.
+/// Key of the record that ties a node to a machine and revokes its old certificates.
 pub fn node_identity(node: &str) -> Vec<u8> {
     format!("{PREFIX}identities/{node}").into_bytes()
 }
 
-/// Key that reserves a name for an API server while it joins the embedded store.
+/// Key that reserves a name for an API server while it joins the embedded datastore.
 pub fn member_name(name: &str) -> Vec<u8> {
     format!("{PREFIX}membernames/{name}").into_bytes()
 }
 
-/// Prefix of the tokens with which machines join.
+/// Prefix of the join tokens.
 pub fn join_token_prefix() -> String {
     format!("{PREFIX}jointokens/")
 }
 
-/// Key of a token with which machines join. `id`: letters and digits.
+/// Key of a join token. `id` is alphanumeric.
 pub fn join_token(id: &str) -> Vec<u8> {
     format!("{PREFIX}jointokens/{id}").into_bytes()
 }
 
-/// Prefix of the ranges of pod addresses.
+/// Prefix of the pod CIDR allocations.
 pub fn pod_cidr_prefix() -> String {
     format!("{PREFIX}podcidrs/")
 }
 
-/// Key of a range of pod addresses. The number is padded, so that the keys sort by number.
+/// Key of a pod CIDR allocation. The index is padded, so that the keys sort numerically.
 pub fn pod_cidr(index: u32) -> Vec<u8> {
     format!("{PREFIX}podcidrs/{index:05}").into_bytes()
 }
 
-/// Key of the list of the rules between pods.
+/// Key of the list of the inter-pod rules.
 pub fn registered_rules() -> Vec<u8> {
     format!("{PREFIX}rules/announced").into_bytes()
 }
@@ -159,7 +159,8 @@ pub fn old_dependents() -> Vec<u8> {
     format!("{PREFIX}controllers/old-dependents").into_bytes()
 }
 
-/// Key that exists once the cluster has the right for `externalIPs`, and an upgraded cluster has given it to all users.
+/// Migration marker: exists once `externalIPs` requires a permission, and an upgraded cluster has granted it to all
+/// users.
 pub fn external_ips_decided() -> Vec<u8> {
     format!("{PREFIX}upgrades/external-ips").into_bytes()
 }
@@ -169,7 +170,8 @@ pub fn service_links_decided() -> Vec<u8> {
     format!("{PREFIX}upgrades/service-links").into_bytes()
 }
 
-/// Key that an API server holds while it changes a repository of backups. `place` is the destination's address.
+/// Lock key that an API server holds while it modifies a backup repository. `place` is the backup destination's
+/// address.
 pub fn repository_lock(place: &str, namespace: &str) -> Vec<u8> {
     format!("{PREFIX}repositorylocks/{namespace}/{place}").into_bytes()
 }
@@ -179,7 +181,7 @@ pub fn service_address(address: &str) -> Vec<u8> {
     format!("{PREFIX}addresses/{address}").into_bytes()
 }
 
-/// Parses a key of the store.
+/// Parses a key of the datastore.
 pub fn parse(key: &[u8]) -> ParsedKey<'_> {
     let text = std::str::from_utf8(key).ok().and_then(|text| text.strip_prefix(PREFIX));
     let Some((group, rest)) = text.and_then(|text| text.split_once('/')) else { return ParsedKey::Unknown };
@@ -242,8 +244,8 @@ pub fn object_key(kind: Kind, namespace: &str, name: &str) -> Result<String, Api
     Ok(if namespace.is_empty() { name.to_owned() } else { format!("{namespace}/{name}") })
 }
 
-/// As [`object_key`], for a custom resource. `collection` is `GROUP/PLURAL/`. `namespace` is empty for a cluster-scoped
-/// resource.
+/// Like [`object_key`], for a custom resource. `collection` is `GROUP/PLURAL/`. `namespace` is empty for a
+/// cluster-scoped resource.
 ///
 /// # Errors
 /// When a name is invalid.

@@ -1,9 +1,21 @@
-//! Reads, writes and watches the keys of the store. All other modules do this through [`Storage`]. It uses an etcd
-//! client, both for an etcd and for the embedded store. Only transactions and reads of one key bypass the client,
-//! if the store is embedded ([`embedded`]).
+//! The API server's storage layer. All reads, writes and watches of the datastore go through [`Storage`]. It uses an
+//! etcd client for both an external etcd and minipod's embedded datastore. With the latter, transactions and single-key
+//! reads bypass the client ([`embedded`]).
 //!
-//! A transaction has guards and writes. A guard ([`Guard`]) demands that a key has not changed since a revision. If all
-//! guards hold, the store carries out all writes, and otherwise none.
+//! A transaction consists of guards and writes. A [`Guard`] is an etcd compare: it requires that a key has not changed
+//! since a revision. The writes are applied atomically if all guards hold.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `transaction`, `watch` | transactions, and the stream of changes |
+//! | `keys` | the key layout |
+//! | `ledger` | each node's allocatable and used resources |
+//! | `encryption` | encryption of Secrets at rest |
+//! | `endpoints`, `etcd_access` | connections, failover, TLS and authentication |
+//! | `cluster` | the cluster id, which detects a replaced datastore |
+//! | `space` | rejects new objects when the quota is nearly used up |
+//! | `error`, `store_error` | API errors and datastore errors |
+//! | `injected_bugs` | deliberate bugs that the chaos tests must detect |
 #![forbid(unsafe_code)]
 
 mod cluster;
@@ -43,16 +55,16 @@ pub const PREFIX: &str = "/minipod/";
 /// Maximum number of comparisons, and of operations, in one transaction: etcd's default for `--max-txn-ops`.
 pub const DEFAULT_MAX_OPS: usize = 128;
 
-/// The maximum number of comparisons, and of operations, in one transaction of the embedded store. It is high enough to
-/// bind a scheduler's whole batch of pods in one transaction. That saves work: a transaction costs a log entry, a disk
-/// sync and three wake-ups, whether it binds one pod or hundreds.
+/// The maximum number of comparisons, and of operations, in one transaction of the embedded datastore. It is high
+/// enough to bind a scheduler's whole batch of pods in one transaction. That saves work: a transaction costs a log
+/// entry, a disk sync and three wake-ups, whether it binds one pod or hundreds.
 pub const EMBEDDED_MAX_OPS: usize = 1_024;
 
 /// The time limit of a read or a write.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The largest answer that is accepted from the store: a page of the largest objects, or a burst of changes on the
-/// watch.
+/// The largest response that is accepted from the datastore: a page of the largest objects, or a burst of changes on
+/// the watch.
 const RESPONSE_LIMIT_BYTES: usize = 512 * 1024 * 1024;
 
 /// A key with its value.
@@ -71,7 +83,7 @@ pub struct Item {
 pub struct Page {
     /// In the order of their keys.
     pub items: Vec<Item>,
-    /// The store's revision when the page was read.
+    /// The datastore's revision when the page was read.
     pub revision: i64,
     /// Whether the range has more items after this page.
     pub more: bool,
@@ -79,22 +91,22 @@ pub struct Page {
     pub count: i64,
 }
 
-/// A connection to the store. Clones are cheap and share the connections.
+/// A connection to the datastore. Clones are cheap and share the connections.
 #[derive(Clone)]
 pub struct Storage {
     endpoints: Endpoints,
-    /// The embedded store, if there is one. Transactions and reads of one key go straight to it.
+    /// The embedded datastore, if there is one. Transactions and reads of one key go straight to it.
     embedded: Option<Transactor>,
     max_ops: usize,
-    /// The id of the cluster that the store held at the first call of [`Storage::cluster`].
+    /// The id of the cluster that the datastore held at the first call of [`Storage::cluster`].
     cluster: Arc<OnceLock<String>>,
     /// The keys for Secrets.
     keys: SharedKeyring,
 }
 
 impl Storage {
-    /// Connects to a store at `host:port` addresses. While one address cannot be reached, requests go to the next one.
-    /// This call does not wait for a connection. The first request connects.
+    /// Connects to a datastore at `host:port` addresses. While one address cannot be reached, requests go to the next
+    /// one. This call does not wait for a connection. The first request connects.
     ///
     /// # Errors
     /// When an address is invalid.
@@ -102,8 +114,8 @@ impl Storage {
         Ok(Storage::at(Endpoints::connect(addresses, access)?, max_ops))
     }
 
-    /// Uses clients that exist already, for a store that is not reached over TCP: `client` reads and writes, and
-    /// `follower` watches. `follower` needs the options of [`watch_client_options`].
+    /// Uses clients that exist already, for a datastore that is not reached over TCP: `client` reads and writes, and
+    /// `watcher` watches. `watcher` needs the options of [`watch_client_options`].
     pub fn from_clients(client: &Client, watcher: &Client, max_ops: usize) -> Storage {
         Storage::at(Endpoints::of(client, watcher), max_ops)
     }
@@ -118,7 +130,7 @@ impl Storage {
         }
     }
 
-    /// Sends transactions straight to the embedded store, and not through a client.
+    /// Sends transactions straight to the embedded datastore, and not through a client.
     #[must_use]
     pub fn with_embedded(self, embedded: Transactor) -> Storage {
         Storage { embedded: Some(embedded), ..self }
@@ -129,10 +141,11 @@ impl Storage {
         self.max_ops
     }
 
-    /// Reads a key and the store's revision. The read is linearizable: it sees every write that has completed before.
+    /// Reads a key and the datastore's revision. The read is linearizable: it sees every write that has completed
+    /// before.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// When the datastore cannot be read.
     pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<(Option<Item>, i64), StoreError> {
         let (item, revision) = self.read_key("get", key.into()).await?;
         Ok((item.map(|item| self.decrypted(item)), revision))
@@ -152,7 +165,7 @@ impl Storage {
             async move { kv.get(key, None).await }
         });
 
-        // Boxed, so that the etcd client's large future does not enlarge each read of the embedded store.
+        // Boxed, so that the etcd client's large future does not enlarge each read of the embedded datastore.
         let mut response = Box::pin(get).await?;
         let revision = response.header().map_or(0, |header| header.revision());
         Ok((response.take_kvs().into_iter().next().map(item), revision))
@@ -162,7 +175,7 @@ impl Storage {
     /// to [`Storage::max_ops`] keys.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// When the datastore cannot be read.
     pub async fn get_many(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Item>>, StoreError> {
         let mut items = Vec::with_capacity(keys.len());
         for chunk in keys.chunks(self.max_ops) {
@@ -173,10 +186,10 @@ impl Storage {
         Ok(items)
     }
 
-    /// Reads the store's revision. The read is linearizable.
+    /// Reads the datastore's revision. The read is linearizable.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// When the datastore cannot be read.
     pub async fn revision(&self) -> Result<i64, StoreError> {
         // This key does not exist.
         let (_, revision) = self.read_key("read the revision", PREFIX.into()).await?;
@@ -186,7 +199,7 @@ impl Storage {
     /// The revision of the last write of each key with this prefix.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// When the datastore cannot be read.
     pub async fn last_writes(&self, prefix: &'static str) -> Result<Vec<i64>, StoreError> {
         let get = self.endpoints.keys("list", Request::Read, |mut kv| async move {
             kv.get(prefix, Some(GetOptions::new().with_prefix().with_keys_only())).await
@@ -197,7 +210,7 @@ impl Storage {
     /// Reads up to `limit` items of the range `from..end` at `revision` (0: the current revision).
     ///
     /// # Errors
-    /// When the store cannot be read, or the revision is compacted away.
+    /// When the datastore cannot be read, or the revision is compacted away.
     pub async fn page(
         &self,
         from: impl Into<Vec<u8>>,
@@ -221,17 +234,17 @@ impl Storage {
         Ok(Page { items, revision: read_at, more, count })
     }
 
-    /// Reads all items under a prefix, page by page, at one revision (0: the present one). Returns that revision too.
+    /// Reads all items under a prefix, page by page, at one revision (0: the current one). Returns that revision too.
     ///
     /// # Errors
-    /// When the store cannot be read, or the revision is compacted away.
+    /// When the datastore cannot be read, or the revision is compacted away.
     pub async fn all(&self, prefix: &str, revision: i64) -> Result<(Vec<Item>, i64), StoreError> {
         let mut items = Vec::new();
         let revision = self.each_page(prefix, revision, |page| items.extend(page)).await?;
         Ok((items, revision))
     }
 
-    /// As [`Storage::all`], but passes each page to `take` as soon as it is read.
+    /// Like [`Storage::all`], but passes each page to `on_page` as soon as it is read.
     ///
     /// # Errors
     /// As [`Storage::all`].
@@ -241,10 +254,12 @@ impl Storage {
         revision: i64,
         mut on_page: impl FnMut(Vec<Item>),
     ) -> Result<i64, StoreError> {
-        // Items of one page: thousands of pods need few requests, and each answer stays within the store's limits.
+        // Items of one page: thousands of pods need few requests, and each response stays within the datastore's
+        // limits.
         const PAGE: i64 = 2_000;
 
-        // For each page the store counts all remaining keys. So a long range gets larger pages, and not more of them.
+        // For each page the datastore counts all remaining keys. So a long range gets larger pages, and not more of
+        // them.
         const MAX_PAGES: i64 = 16;
 
         let end = prefix_end(prefix);
@@ -268,18 +283,18 @@ impl Storage {
         }
     }
 
-    /// Makes the store drop the history before a revision. Compacting twice is no error.
+    /// Compacts the history before a revision. Compacting twice is not an error.
     ///
     /// # Errors
-    /// When the store cannot be reached.
+    /// When the datastore cannot be reached.
     pub async fn compact(&self, revision: i64) -> Result<(), StoreError> {
         self.compact_with(revision, CompactionOptions::new()).await
     }
 
-    /// As [`Storage::compact`], and waits until the answering member has removed the history from its database.
+    /// Like [`Storage::compact`], and waits until the answering member has removed the history from its database.
     ///
     /// # Errors
-    /// When the store cannot be reached.
+    /// When the datastore cannot be reached.
     pub async fn compact_now(&self, revision: i64) -> Result<(), StoreError> {
         self.compact_with(revision, CompactionOptions::new().with_physical()).await
     }

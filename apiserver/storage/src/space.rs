@@ -1,8 +1,8 @@
-//! Tracks how full the store is. When the store is nearly full, the server refuses new objects, so that enough space
-//! remains to change and delete existing objects.
+//! Tracks how full the datastore is. When the datastore is nearly full, the server refuses new objects, so that enough
+//! space remains to change and delete existing objects.
 //!
-//! A store that has used up its quota refuses every write of a key. The deletion of a pod needs several writes (the
-//! deletion mark, the status, the node's ledger). So the last twentieth of the quota is reserved for changes and
+//! A datastore that has used up its quota refuses every write of a key. The deletion of a pod needs several writes (the
+//! `deletionTimestamp`, the status, the node's ledger). So the last twentieth of the quota is reserved for changes and
 //! deletions.
 
 use std::sync::{PoisonError, RwLock};
@@ -14,11 +14,11 @@ use crate::{ADVICE, ETCD_ADVICE, error::ApiError};
 
 /// The reserve for changes and deletions: the quota divided by this number.
 const RESERVE_DIVISOR: u64 = 20;
-/// The reserve for the file size of an etcd: the quota divided by this number. An etcd uses the free pages of its file
-/// before the file grows, so a large file is a problem only when very little of the quota is left.
+/// The reserve for the file size of etcd: the quota divided by this number. etcd uses the free pages of its file before
+/// the file grows, so a large file is a problem only when very little of the quota is left.
 const FILE_RESERVE_DIVISOR: u64 = 100;
 
-/// How much space the store has.
+/// How much space the datastore has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StoreSpace {
     /// Enough, or unknown.
@@ -33,14 +33,15 @@ pub enum StoreSpace {
         /// The quota in bytes.
         quota_bytes: u64,
     },
-    /// No space is left. The store refuses all writes.
+    /// No space is left. The datastore refuses all writes.
     None {
         /// Advice for the user.
         advice: &'static str,
     },
 }
 
-/// Derives the store's space from the status of its members. The store counts as full if any one member is full.
+/// Derives the datastore's space from the status of its members. The datastore counts as full if any one member is
+/// full.
 pub fn evaluate<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreSpace {
     let mut space = StoreSpace::Enough;
     for member in statuses {
@@ -64,7 +65,7 @@ pub fn evaluate<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> Sto
     space
 }
 
-/// The last known space. Everything that creates objects shares it.
+/// The last known free space of the datastore, shared by everything that creates objects.
 #[derive(Debug, Default)]
 pub struct SpaceMonitor(RwLock<StoreSpace>);
 
@@ -81,7 +82,7 @@ impl SpaceMonitor {
         }
     }
 
-    /// The problem and advice, if the store is full or nearly full.
+    /// The problem and advice, if the datastore is full or nearly full.
     pub fn unhealthy_reason(&self) -> Option<String> {
         match *self.0.read().unwrap_or_else(PoisonError::into_inner) {
             StoreSpace::Enough => None,
@@ -120,7 +121,7 @@ mod tests {
         MemberStatus { member_id, used_bytes, quota_bytes, version, ..MemberStatus::default() }
     }
 
-    /// A member of an etcd with half of its file in use.
+    /// An etcd member with half of its file in use.
     fn etcd(size_bytes: u64, quota_bytes: u64) -> MemberStatus {
         let used_bytes = size_bytes / 2;
         MemberStatus { member_id: 7, size_bytes, used_bytes, quota_bytes, ..MemberStatus::default() }

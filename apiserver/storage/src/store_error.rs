@@ -1,10 +1,10 @@
-//! The errors of the store. After a failed write, the caller must know whether the write may have happened.
+//! The errors of the datastore. After a failed write, the caller must know whether the write may have happened.
 
 use std::error::Error;
 
 use tonic::{Code, ConnectError};
 
-/// Advice for users with a full embedded store.
+/// Advice for users with a full embedded datastore.
 pub const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (--keep-history), or give the store more room \
      (--store-quota of the API server); `minictl store status` shows sizes and alarms";
 
@@ -14,10 +14,10 @@ pub const ETCD_ADVICE: &str = "wait until the API server has compacted the histo
      etcd and then `etcdctl alarm disarm`, in this order, and delete what is not needed; or give each member a larger --quota-backend-bytes; \
      `minictl store status` shows sizes and alarms";
 
-/// Why the store did not carry out a request.
+/// Why the datastore did not carry out a request.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
-    /// The store was not reached, or the request was a read. Nothing was written.
+    /// The datastore was not reached, or the request was a read. Nothing was written.
     #[error("{operation}: the store cannot be reached: {detail}")]
     Unavailable {
         /// The operation that failed.
@@ -25,7 +25,7 @@ pub enum StoreError {
         /// The error message of the client.
         detail: String,
     },
-    /// A write was sent, but no answer came back. It may or may not have happened.
+    /// A write was sent, but no response came back. It may or may not have happened.
     #[error("{operation}: the store did not answer, whether it happened is unknown: {detail}")]
     Uncertain {
         /// The operation that failed.
@@ -33,13 +33,13 @@ pub enum StoreError {
         /// The error message of the client.
         detail: String,
     },
-    /// The store does not keep the requested revision any more.
+    /// The datastore does not keep the requested revision any more.
     #[error("{operation}: the revision has been compacted away")]
     Compacted {
         /// The operation that failed.
         operation: &'static str,
     },
-    /// The request or the answer is too large.
+    /// The request or the response is too large.
     #[error("{operation}: the store refuses the size: {detail}")]
     TooLarge {
         /// The operation that failed.
@@ -47,8 +47,8 @@ pub enum StoreError {
         /// The error message of the client.
         detail: String,
     },
-    /// The store has used up its quota. Nothing was written, and the store refuses all writes that add something until
-    /// there is space.
+    /// The datastore has used up its quota. Nothing was written, and the datastore refuses all writes that add
+    /// something until there is space.
     #[error("{operation}: the store is full, nothing was written: {advice}")]
     Full {
         /// The operation that failed.
@@ -56,8 +56,8 @@ pub enum StoreError {
         /// Advice for the user.
         advice: &'static str,
     },
-    /// The store holds a different cluster than when this server started. For example, a disk is not mounted, so the
-    /// store has started empty.
+    /// The datastore holds a different cluster than when this server started. For example, a disk is not mounted, so
+    /// the datastore has started empty.
     #[error(
         "the store holds {}, and not cluster {known} as when this API server started: bring the former store back, or restart this API server to \
          use this one", found.as_ref().map_or_else(|| "no cluster".to_owned(), |found| format!("cluster {found}"))
@@ -65,7 +65,7 @@ pub enum StoreError {
     Replaced {
         /// The cluster's id when the API server started.
         known: String,
-        /// The id in the store now, if it has one.
+        /// The id in the datastore now, if it has one.
         found: Option<String>,
     },
     /// This server lacks a key for Secrets. Nothing was written.
@@ -74,8 +74,8 @@ pub enum StoreError {
         /// The action that needs the key, such as `encrypt Secrets`.
         action: String,
     },
-    /// Any other error: for example a bug of the API server, a refused login, or a store that does not speak etcd's
-    /// API.
+    /// Any other error: for example a bug of the API server, failed authentication, or a datastore that does not speak
+    /// etcd's API.
     #[error("{operation}: the store refuses: {detail}")]
     Refused {
         /// The operation that failed.
@@ -141,7 +141,7 @@ pub(super) fn write_error(operation: &'static str, error: &etcd_client::Error) -
     }
 }
 
-/// Whether the store certainly did not process the request: no connection could be made, or etcd has answered "not
+/// Whether the datastore certainly did not process the request: no connection could be made, or etcd has answered "not
 /// capable".
 fn never_sent(error: &etcd_client::Error) -> bool {
     let etcd_client::Error::GRpcStatus(status) = error else { return false };

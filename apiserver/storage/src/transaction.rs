@@ -1,4 +1,4 @@
-//! Transactions: defines their guards and writes, and sends them to an etcd or to the embedded store.
+//! Transactions: defines their guards and writes, and sends them to etcd or to the embedded datastore.
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse, TxnResponse};
 use minipod_store::{
@@ -49,7 +49,7 @@ pub struct StoreTransaction {
     pub writes: Vec<KeyWrite>,
 }
 
-/// How a transaction ended.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommitOutcome {
     /// All guards held, and everything was written.
@@ -59,7 +59,7 @@ pub enum CommitOutcome {
     },
     /// A guard did not hold, and nothing was written.
     Conflict {
-        /// The present items of the guards' keys, in the order of the guards.
+        /// The current items of the guards' keys, in the order of the guards.
         present: Vec<Option<Item>>,
     },
 }
@@ -87,8 +87,7 @@ impl Storage {
     pub async fn put(&self, writes: Vec<KeyWrite>) -> Result<i64, StoreError> {
         match self.txn(Vec::new(), writes).await? {
             CommitOutcome::Done { revision } => Ok(revision),
-            // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
-            // guards.
+            // Unreachable: only a failed guard causes a conflict, and this transaction has none.
             CommitOutcome::Conflict { .. } => {
                 let detail = "a transaction without a condition did not hold".to_owned();
                 Err(StoreError::Refused { operation: "write", detail })
@@ -96,8 +95,8 @@ impl Storage {
         }
     }
 
-    /// Sends several transactions as one transaction of the store, which costs one log entry, one revision and one
-    /// answer. Each part succeeds or fails by itself. The guards of all parts see the state before the whole
+    /// Sends several transactions as one transaction of the datastore, which costs one log entry, one revision and one
+    /// response. Each part succeeds or fails by itself. The guards of all parts see the state before the whole
     /// transaction, so no part may write a key that another part compares or writes.
     ///
     /// # Errors
@@ -151,7 +150,7 @@ fn transaction(part: StoreTransaction) -> Txn {
     Txn::new().when(compares).and_then(writes).or_else(present)
 }
 
-/// Translates the store's answer. `revision` is the revision of the transaction.
+/// Translates the datastore's response. `revision` is the revision of the transaction.
 fn outcome(answer: &TxnResponse, revision: i64) -> CommitOutcome {
     if answer.succeeded() {
         return CommitOutcome::Done { revision };

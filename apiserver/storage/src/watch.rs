@@ -1,11 +1,11 @@
-//! The store's watch: all changes in the order of their revisions.
+//! Watches the datastore: a stream of all changes in revision order, from which the API server updates its watch cache.
 
 use etcd_client::{ConnectOptions, EventType, WatchOptions, WatchStream};
 use minipod_apiserver_pki::keyring::SharedKeyring;
 
 use crate::{Storage, StoreError, encryption::decrypt, endpoints::Endpoints, store_error::read_error};
 
-/// A change of a key, as the store's watch reports it.
+/// A change of a key, as the datastore's watch reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawEvent {
     /// The whole key.
@@ -21,7 +21,7 @@ pub struct RawEvent {
 pub struct EventBatch {
     /// In the order of their revisions.
     pub events: Vec<RawEvent>,
-    /// With this batch, the feed has delivered all changes up to this revision.
+    /// With this batch, the watch has delivered all changes up to this revision.
     pub revision: i64,
 }
 
@@ -36,18 +36,18 @@ pub struct StoreWatch {
     keys: SharedKeyring,
 }
 
-/// Options for a client that watches the store: the watch ends when its member has no leader. Otherwise a member that
-/// is cut off from the majority would stay silent, as if nothing changed. Clients for reads and writes do not set this
-/// option, so that they wait while a leader is elected.
+/// Client options for watches: a watch fails when its member has no leader. Otherwise a member that has lost quorum
+/// would send nothing, as if nothing had changed. Clients for reads and writes omit this option, so that they wait
+/// through an election.
 pub fn watch_client_options() -> ConnectOptions {
     ConnectOptions::new().with_require_leader(true)
 }
 
 impl Storage {
-    /// Watches all changes of the store, beginning with this revision.
+    /// Watches all changes of the datastore, beginning with this revision.
     ///
     /// # Errors
-    /// When the store cannot be reached. If the store is compacted up to this revision or further, the first
+    /// When the datastore cannot be reached. If the datastore is compacted up to this revision or further, the first
     /// [`StoreWatch::next`] says so.
     pub async fn watch_from(&self, from: i64) -> Result<StoreWatch, StoreError> {
         // etcd 3.4.23 accepts a watch from the revision of its last compaction, but leaves out the deletions of that
@@ -55,7 +55,7 @@ impl Storage {
         let start = if from > 1 { from - 1 } else { from };
 
         // The watch covers all keys, not only minipod's. So the revisions of its events and progress reports follow the
-        // store's revision, even if another program writes to the store.
+        // datastore's revision, even if another client writes to the datastore.
         let options = WatchOptions::new().with_all_keys().with_start_revision(start).with_progress_notify();
         let watch = self.endpoints.watch(|mut watch| {
             let options = options.clone();
@@ -70,7 +70,7 @@ impl StoreWatch {
     /// The next changes.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] if the first revision is not kept any more. After any other error the feed is broken,
+    /// [`StoreError::Compacted`] if the first revision is not kept any more. After any other error the watch is broken,
     /// and the caller must open a new one after the last revision that it got.
     pub async fn next(&mut self) -> Result<EventBatch, StoreError> {
         let next = self.batch().await;
@@ -106,8 +106,8 @@ impl StoreWatch {
                 continue;
             }
 
-            // The header has the store's revision. But if the watch is behind, the store has sent only the changes up
-            // to the last event.
+            // The header has the datastore's revision. But if the watch is behind, the datastore has sent only the
+            // changes up to the last event.
             let sent = events.last().map_or(revision, |event| event.revision);
             return Ok(EventBatch { events, revision: sent });
         }

@@ -1,7 +1,7 @@
-//! An object that is decoded at its first use.
+//! Lazy decoding of objects in the watch cache.
 //!
-//! A decoded pod takes ten times the memory of its encoded bytes, and nobody reads most objects of a large cluster for
-//! a long time. So the cache keeps only the bytes of most objects.
+//! A decoded pod takes ten times the memory of its encoded form, and most objects in a large cluster are rarely read.
+//! So the cache keeps only the bytes of most objects.
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Deref, sync::OnceLock};
 
@@ -31,7 +31,7 @@ impl LazyObject {
         LazyObject { kind, encoded, decoded: OnceLock::new() }
     }
 
-    /// The kind under which the store keeps the object.
+    /// The kind under which the datastore keeps the object.
     pub fn stored_kind(&self) -> Kind {
         self.kind
     }
@@ -55,7 +55,7 @@ impl LazyObject {
         self.decoded.get().map_or_else(|| Cow::Owned(self.decode()), |decoded| Cow::Borrowed(decoded.object()))
     }
 
-    /// As [`LazyObject::peek`], but of a pod it may decode only the metadata, the phase and the address.
+    /// Like [`LazyObject::peek`], but for a pod it may decode only the metadata, phase and IP address.
     pub fn peek_metadata(&self) -> Cow<'_, Object> {
         if self.kind != Kind::Pod || self.is_decoded() {
             return self.peek();
@@ -80,8 +80,9 @@ impl LazyObject {
         self.expect_valid(Object::decode_inner(self.kind, &self.encoded))
     }
 
-    /// The bytes were valid when the entry was made, so an error means a bug or damaged memory. The server must end
-    /// then: a substitute for the object could be written back to the store. After a restart it reads the store again.
+    /// The bytes were valid when the entry was created, so an error means a bug or memory corruption. The server must
+    /// then exit, because a placeholder object could be written back to the datastore. After a restart it reloads the
+    /// cache.
     fn expect_valid<T>(&self, decoded: Result<T, DecodeError>) -> T {
         decoded.unwrap_or_else(|error| panic!("the bytes of a cached {} are no longer valid: {error}", self.kind))
     }

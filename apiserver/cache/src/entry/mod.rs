@@ -1,4 +1,4 @@
-//! One state of an object, decoded and encoded. The cache, the rules between pods and the services share it.
+//! A watch cache entry: one version of an object, both encoded and decoded. The cache and all its readers share it.
 
 mod lazy;
 pub mod pod_bytes;
@@ -17,7 +17,7 @@ pub use summary::{ObjectSummary, SchedulingStatus};
 
 use crate::field_numbers::{object_meta, pod};
 
-/// Room for the resourceVersion that [`with_revision`] appends.
+/// Spare capacity for the resourceVersion that [`with_revision`] appends.
 pub(crate) const SUFFIX_BYTES: usize = 24;
 
 /// The state of an object at a revision.
@@ -25,7 +25,7 @@ pub(crate) const SUFFIX_BYTES: usize = 24;
 pub struct CachedObject {
     /// The object, with its resourceVersion.
     pub object: LazyObject,
-    /// The facts about the object that can be read without decoding it.
+    /// The fields that can be read without decoding the object.
     pub summary: Arc<ObjectSummary>,
     /// `namespace/name` or `name`.
     pub key: String,
@@ -37,8 +37,8 @@ pub struct CachedObject {
     /// The revision of the last change of the spec. After a restart the server may know only a later revision, at which
     /// the spec was the same.
     pub spec_revision: i64,
-    /// The time at which the store reported the object's creation to the cache, in microseconds since 1970. 0 if the
-    /// cache did not follow the store at that time.
+    /// The time at which the datastore reported the object's creation to the cache, in microseconds since 1970. 0 if
+    /// the cache was not watching the datastore at that time.
     pub committed_us: u64,
     /// Whether the change that led to this state is known to be [routine](CachedObject::follows_routinely).
     pub is_routine: bool,
@@ -51,7 +51,7 @@ impl AsRef<DecodedObject> for CachedObject {
 }
 
 impl CachedObject {
-    /// Decodes a value of the store.
+    /// Decodes a value of the datastore.
     ///
     /// # Errors
     /// When the value cannot be decoded, or is a Secret whose key this server lacks.
@@ -60,7 +60,7 @@ impl CachedObject {
         Ok(CachedObject::new(kind, key, object, with_revision(value, revision), revision))
     }
 
-    /// As [`CachedObject::decode`], but the entry keeps only the bytes until somebody uses `object`.
+    /// Like [`CachedObject::decode`], but the entry keeps only the bytes until somebody uses `object`.
     pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<CachedObject, ApiError> {
         // The whole object is decoded, because `LazyObject` relies on valid bytes.
         let summary = ObjectSummary::of(&decode_object(kind, key, value)?);
@@ -68,7 +68,7 @@ impl CachedObject {
         Ok(CachedObject::from_parts(key, LazyObject::from_bytes(kind, inner.clone()), summary, inner, revision))
     }
 
-    /// As [`CachedObject::undecoded_from`], without decoding: `outline` must be that of `value`.
+    /// Like [`CachedObject::undecoded_from`], without decoding: `summary` must be that of `value`.
     pub(crate) fn from_summary(
         kind: Kind,
         key: &str,
@@ -87,7 +87,7 @@ impl CachedObject {
         CachedObject { object, summary, key, inner, revision, spec_revision, committed_us: 0, is_routine: false }
     }
 
-    /// Makes an entry without decoding: `object` must be what `value` decodes to.
+    /// Creates an entry without decoding: `object` must be what `value` decodes to.
     pub(crate) fn from_decoded(kind: Kind, key: &str, object: Object, value: Vec<u8>, revision: i64) -> CachedObject {
         debug_assert_eq!(
             Object::decode_inner(kind, &value).as_ref().ok(),
@@ -107,7 +107,7 @@ impl CachedObject {
     }
 
     /// Whether the change from `before` to this state is *routine*: it concerns only the status of a pod, and not its
-    /// [`SchedulingStatus`]. Such a change means nothing to a scheduler.
+    /// [`SchedulingStatus`]. Such a change is irrelevant to schedulers.
     pub(crate) fn is_routine_update_of(&self, before: &CachedObject) -> bool {
         let parts = || pod_bytes::split(&before.inner).zip(pod_bytes::split(&self.inner));
         self.summary.scheduling_status.is_some()

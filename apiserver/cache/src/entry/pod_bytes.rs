@@ -31,10 +31,10 @@ pub enum DecodeDepth {
     Nothing,
 }
 
-/// Decides about a field by its path: the numbers of the fields around it, and then its own.
+/// Decides how much of a field to decode, given its path of protobuf field numbers.
 pub type FieldMask = fn(&[u32]) -> DecodeDepth;
 
-/// The metadata, the phase and the address.
+/// The metadata, phase and IP address.
 pub(super) fn for_head(path: &[u32]) -> DecodeDepth {
     match path {
         [STATUS] => DecodeDepth::Parts,
@@ -43,7 +43,7 @@ pub(super) fn for_head(path: &[u32]) -> DecodeDepth {
     }
 }
 
-/// The fields that the merge of a node's report reads, if no resize is under way.
+/// The fields needed to merge a node agent's status report, if no resize is in progress.
 pub fn for_report(path: &[u32]) -> DecodeDepth {
     match path {
         [SPEC | STATUS] | [SPEC, INIT_CONTAINERS | CONTAINERS] => DecodeDepth::Parts,

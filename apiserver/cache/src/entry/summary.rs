@@ -1,7 +1,8 @@
-//! The few facts about an object that the cache's indexes and the nodes' sessions need.
+//! A small summary of each cached object: the fields that the watch cache's indexes and the streams to node agents
+//! need.
 //!
-//! After a restart, the server indexes every object and sends every pod to its node. With the outlines it need not keep
-//! the decoded objects for that, which would take ten times the memory of their bytes.
+//! After a restart, the API server indexes every object and sends every pod to its node. With summaries it need not
+//! keep the objects decoded for that, which would take ten times the memory.
 
 use minipod_proto::{
     node_loss::is_marked_silent,
@@ -13,14 +14,14 @@ use minipod_proto::{
 
 use crate::secondary_index::IndexKey;
 
-/// Facts about one state of an object.
+/// Frequently read fields of one version of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectSummary {
     /// `metadata.uid`.
     pub uid: Box<str>,
     /// `metadata.generation`.
     pub generation: i64,
-    /// The digests of the groups in which the cache finds the object, for example by an owner or a label.
+    /// Hashes of the object's secondary index keys, such as its owners and labels.
     pub groups: Box<[u64]>,
     /// Whether the object has `ownerReferences`.
     pub has_owners: bool,
@@ -34,24 +35,24 @@ pub struct ObjectSummary {
     pub is_healthy_pod: bool,
     /// Whether the object is a pod with a volume of the type `ephemeral`.
     pub has_ephemeral_volumes: bool,
-    /// The ConfigMaps, Secrets and volume claims that a bound pod refers to.
+    /// The ConfigMaps, Secrets and PVCs that a bound pod refers to.
     pub references: Box<[Reference]>,
-    /// `None` unless the object is a pod with helpers.
+    /// `None` unless the object is a pod with injected sidecars.
     pub helpers: Option<Box<SidecarReferences>>,
     /// The pod's priority, if a resize of the pod waits for free resources.
     pub waiting_resize_priority: Option<i32>,
-    /// Whether the object is a node that has a `NoExecute` taint or is marked as silent.
+    /// Whether the object is a node that has a `NoExecute` taint or is marked unreachable.
     pub is_evicting_node: bool,
-    /// `None` if the object is no settled pod.
+    /// `None` unless the object is a bound, non-terminal pod with no resize in progress.
     pub scheduling_status: Option<SchedulingStatus>,
 }
 
-/// The objects that the helpers of a pod refer to, which may be outside of its namespace.
+/// The objects that a pod's injected sidecars refer to, which may be outside its namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SidecarReferences {
-    /// The Sidecars, such as `ClusterSidecar/logs`.
+    /// The Sidecar objects that injected them, such as `ClusterSidecar/logs`.
     pub sources: Vec<String>,
-    /// The Secrets for their images, as `NAMESPACE/NAME`.
+    /// Their image pull Secrets, as `NAMESPACE/NAME`.
     pub pull_secrets: Vec<String>,
 }
 
@@ -65,8 +66,8 @@ impl SidecarReferences {
     }
 }
 
-/// The part of a *settled* pod's status that schedulers read. Such a pod is bound, has not ended, and has no resize
-/// under way. So its spec alone says what it uses on its node.
+/// The status fields that schedulers read from a *settled* pod: one that is bound, not terminal, and not being resized.
+/// Its spec alone determines what it uses on its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SchedulingStatus {
     start_time: Option<Time>,
@@ -92,7 +93,7 @@ impl ObjectSummary {
             && status.helpers.iter().all(|helper| helper.ready && helper.restarts == 0)
     }
 
-    /// The outline of an object.
+    /// The summary of an object.
     pub fn of(object: &Object) -> ObjectSummary {
         let meta = object.meta();
         let bound = object.as_pod().filter(|pod| pod.node_name().is_some());

@@ -101,7 +101,7 @@ impl BatchRules {
         let no_pod_matches =
             affinities.into_iter().all(|(id, _)| self.counters.get(*id).is_none_or(|counter| counter.total() == 0));
 
-        // Pods that want to be near each other could never start unless the first of them may go to an empty domain.
+        // Pods with affinity to each other could never start unless the first one may go to an empty domain.
         let is_first = conditions.matches_own_affinity && no_pod_matches;
         let node_index = self.positions.get(node).copied();
         for (id, rule) in &conditions.checks {
@@ -200,7 +200,7 @@ impl BatchRulesBuilder<'_> {
         self.counter(CountedPods::WithAntiAffinity(term.who.clone()), &term.topology_key)
     }
 
-    /// Makes the counters that a pod's own rules need, and the pod's conditions on them.
+    /// Creates the counters that a pod's own rules need, and the pod's conditions on them.
     fn add_own_rules(&mut self, batch_pod: &BatchPod) -> Conditions {
         let mut conditions = Conditions::default();
         let Some(pod_rules) = batch_pod.pod_rules else { return conditions };
@@ -230,8 +230,8 @@ impl BatchRulesBuilder<'_> {
         conditions
     }
 
-    /// Finds the counters whose selector matches a pod. A `Repelling` counter becomes a check of the pod. The other
-    /// counters count the pod once it is placed.
+    /// Finds the counters whose selector matches a pod. A `WithAntiAffinity` counter becomes a check of the pod. The
+    /// other counters count the pod once it is placed.
     fn link_matching_counters(&self, batch_pod: &BatchPod, conditions: &mut Conditions) {
         for (id, counter) in self.counters.iter().enumerate() {
             if !self.query.counts_pod(&counter.counted, batch_pod.pod) {

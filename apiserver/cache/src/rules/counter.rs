@@ -5,8 +5,8 @@
 //! pod selector is [`Who`].
 //!
 //! The API server checks these rules for each *batch*: the pods that it binds to nodes in one transaction. Counting all
-//! pods of a large cluster would take longer than that transaction. So a counter remembers the store revision that it
-//! has reached, and applies only the later changes. Each batch works on its own small copy, [`Counts`].
+//! pods of a large cluster would take longer than that transaction. So a counter remembers the datastore revision that
+//! it has reached, and applies only the later changes. Each batch works on its own small copy, [`Counts`].
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -107,7 +107,7 @@ struct DomainCount {
     nodes: usize,
 }
 
-/// Counts the pods that a `Counted` describes, in each domain of one topology key.
+/// Counts the pods that a `CountedPods` describes, in each domain of one topology key.
 #[derive(Debug)]
 pub struct Counter {
     counted: CountedPods,
@@ -142,8 +142,7 @@ impl Counter {
         counter
     }
 
-    /// Like [`Counter::new`], but skips the pass over all nodes. Such a counter can only report 0 pods for every
-    /// domain.
+    /// Like [`Counter::new`], but skips the scan of all nodes. Such a counter can only report 0 pods for every domain.
     pub fn without_nodes(counted: CountedPods, topology_key: &str, topology: &mut Topology) -> Counter {
         topology.number_domains(topology_key);
         Counter {
@@ -236,7 +235,7 @@ impl Counter {
         &mut self.by_node[id]
     }
 
-    /// Moves the pods of a node to the node's present domain.
+    /// Moves the pods of a node to the node's current domain.
     fn update_node_domain(&mut self, id: usize, topology: &Topology) {
         let is_included = topology.node(id).is_some_and(|node| self.counted.includes_node(node));
         let new = if is_included { topology.domain(id, &self.topology_key) } else { NO_DOMAIN };
@@ -307,7 +306,7 @@ fn update_histogram(histogram: &mut BTreeMap<i64, usize>, pods: i64, is_added: b
     }
 }
 
-/// The node's name and the pod, if the entry is a pod that is bound and has not ended.
+/// The node's name and the pod, if the entry is a pod that is bound and has not terminated.
 pub fn bound_pod(entry: Option<&CachedObject>) -> Option<(&str, &Pod)> {
     let pod = entry?.object.as_pod()?;
     pod.node_name().filter(|_| !pod.is_terminal()).map(|node| (node, pod))

@@ -1,13 +1,13 @@
-//! Checks bindings against the rules between pods: required affinity, required anti-affinity, and topology spread
+//! Checks bindings against the inter-pod rules: required affinity, required anti-affinity, and topology spread
 //! constraints (*spreads*) with `DoNotSchedule`. A binding gives a pod its node, and a *batch* is the bindings of one
 //! transaction.
 //!
 //! Each rule limits the number of certain pods in a topology *domain*, which is the set of nodes with the same value of
-//! a label, for example a zone. This module does no I/O; `minipod_apiserver_binding` reads and writes the store.
+//! a label, for example a zone. This module does no I/O; `minipod_apiserver_binding` reads and writes the datastore.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`registered_rules`] | keeps the selectors of all rules in the store, so that every server knows them |
+//! | [`registered_rules`] | keeps the selectors of all rules in the datastore, so that every server knows them |
 //! | [`topology`] | numbers the nodes and their domains |
 //! | [`counter`] | counts the pods that match a selector in each domain, as pods and nodes change |
 //! | [`counter_cache`] | keeps a server's counters from batch to batch |
@@ -26,7 +26,7 @@ use minipod_proto::{
     v1::Pod,
 };
 
-/// A pod's own rules about other pods.
+/// A pod's own inter-pod rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodRules {
     /// The required rules, without preferences and `ScheduleAnyway`.

@@ -1,18 +1,18 @@
-//! The keys in the store that keep two servers from breaking a rule between pods by binding at the same time.
+//! The datastore keys that keep concurrent bindings on two API servers from violating an inter-pod rule (affinity,
+//! anti-affinity or topology spread).
 //!
-//! A *binding* is the transaction that gives a pod its node. When it *compares* a key, it fails if the key was written
-//! since the server read it.
+//! A binding is a transaction. When it *compares* a key, it fails if the key was written since the server read it.
 //!
-//! - `/minipod/rules/announced` has the selectors of all rules, the *announcements*. A server adds a rule's selector
-//!   before it binds a pod with the rule. Every binding compares this key, so every binding knows all rules.
-//! - `/minipod/turns/<number>` are the *conflict keys*. Each announcement belongs to one of them. The binding of a pod
-//!   compares and writes the conflict keys of the pod's own rules, and of all announcements that match the pod.
+//! - `/minipod/rules/announced` lists the *registered selectors* of all rules. A server registers a rule's selector
+//!   before it binds a pod with that rule. Every binding compares this key, so every binding knows all rules.
+//! - `/minipod/turns/<number>` are the *conflict keys*. Each selector hashes to one of them. A binding compares and
+//!   writes the conflict keys of the pod's own rules, and of all registered selectors that match the pod.
 //!
-//! For example, pod P has an anti-affinity rule that matches pod Q, and Q has no rules. The bindings of both pods write
-//! the conflict key of that rule. So the second binding has seen the first one, or its transaction fails.
+//! For example, pod P has an anti-affinity rule that matches pod Q, and Q has no rules. Both bindings write that rule's
+//! conflict key. So either the second binding has seen the first, or its transaction fails.
 //!
-//! An announcement may match more pods than its rule: it ignores the topology, and a namespace selector means any
-//! namespace. Matching too many pods costs time. Matching too few would break rules.
+//! A registered selector may match more pods than its rule: it ignores the topology, and treats a namespace selector as
+//! any namespace. Matching too many pods only costs time, whereas matching too few would violate rules.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -23,14 +23,14 @@ use minipod_proto::{
 };
 use prost::Message;
 
-/// Number of conflict keys. Announcements share them by hash. With more keys, fewer bindings would wait for each other,
-/// but all keys of one binding must fit into its transaction.
+/// Number of conflict keys. Selectors share them by hash. With more keys, fewer bindings would wait for each other, but
+/// all keys of one binding must fit into its transaction.
 pub const CONFLICT_KEYS: usize = 16;
-/// After this many new announcements, a server removes the announcements that no pod needs any more.
+/// After this many new selectors, a server removes the selectors that no pod needs any more.
 const PRUNE_EVERY: usize = 64;
-/// Maximum number of announcements. So many take some tens of kilobytes. Above this limit, the server merges them:
-/// first into announcements for all pods of a namespace, and if there are still too many, into one announcement for all
-/// pods of the cluster.
+/// Maximum number of selectors. This many take some tens of kilobytes. Above this limit, the server merges them: first
+/// into selectors for all pods of a namespace, and if there are still too many, into one selector for all pods of the
+/// cluster.
 const LIMIT: usize = 512;
 
 /// A set of conflict keys, with one bit for each.
@@ -41,7 +41,7 @@ pub fn numbers(conflict_keys: ConflictKeys) -> impl Iterator<Item = usize> {
     (0..CONFLICT_KEYS).filter(move |conflict_key| conflict_keys & (1 << conflict_key) != 0)
 }
 
-/// The selector of a rule, in the store's format.
+/// The selector of a rule, in the datastore's format.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Message)]
 pub struct RuleSelector {
     /// The namespaces of the pods, sorted. Empty if `anywhere` is true.
@@ -55,7 +55,7 @@ pub struct RuleSelector {
     pub labels: String,
 }
 
-/// The value of the store's key `/minipod/rules/announced`.
+/// The value of the datastore's key `/minipod/rules/announced`.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Record {
     #[prost(message, repeated, tag = "1")]
@@ -63,7 +63,7 @@ struct Record {
 }
 
 impl RuleSelector {
-    /// The announcement for a rule's selector; `None` if the rule has no label selector, and so matches no pod.
+    /// Converts a rule's selector to the stored form; `None` if it has no label selector, and so matches no pod.
     pub fn of(who: &Who) -> Option<RuleSelector> {
         let labels = who.labels.as_ref()?.to_string();
         let anywhere = who.namespace_selector.is_some();
@@ -71,7 +71,7 @@ impl RuleSelector {
         Some(RuleSelector { namespaces, anywhere, labels })
     }
 
-    /// Whether this announcement certainly matches all pods that `other` matches.
+    /// Whether this selector certainly matches all pods that `other` matches.
     fn covers(&self, other: &RuleSelector) -> bool {
         let has_all_namespaces = || {
             !other.anywhere && other.namespaces.iter().all(|namespace| self.namespaces.binary_search(namespace).is_ok())
@@ -79,8 +79,8 @@ impl RuleSelector {
         (self.labels.is_empty() || self.labels == other.labels) && (self.anywhere || has_all_namespaces())
     }
 
-    /// The announcement's conflict key, as a set with one bit. The hash function is FNV-1a, which gives the same result
-    /// in every server and every build.
+    /// The selector's conflict key, as a set with one bit. The hash function is FNV-1a, which gives the same result in
+    /// every server and every build.
     pub fn conflict_key(&self) -> ConflictKeys {
         let hash = fnv1a(self.encode_to_vec());
         // The last step of murmur3. Without it, texts that differ only at their end would map to only a few keys.
@@ -89,20 +89,20 @@ impl RuleSelector {
     }
 }
 
-/// All announcements, with an index by namespace.
+/// All selectors, with an index by namespace.
 #[derive(Debug, Default)]
 pub struct RegisteredRules {
     all: Vec<RuleSelector>,
-    /// The parsed selector and the conflict key of each announcement, in the order of `all`.
+    /// The parsed labels and the conflict key of each entry in `all`.
     parsed: Vec<(LabelSelector, ConflictKeys)>,
     /// Indexes into `all`.
     by_namespace: HashMap<String, Vec<usize>>,
-    /// Indexes of the announcements for any namespace.
+    /// Indexes of the selectors for any namespace.
     anywhere: Vec<usize>,
 }
 
 impl RegisteredRules {
-    /// Indexes these announcements.
+    /// Indexes these selectors.
     pub fn new(mut all: Vec<RuleSelector>) -> RegisteredRules {
         all.sort_unstable();
         all.dedup();
@@ -127,7 +127,7 @@ impl RegisteredRules {
         RegisteredRules { all, parsed, by_namespace, anywhere }
     }
 
-    /// Decodes the value of the announcements' key.
+    /// Decodes the stored list of selectors.
     ///
     /// # Errors
     /// When the value cannot be decoded.
@@ -135,24 +135,24 @@ impl RegisteredRules {
         Ok(RegisteredRules::new(Record::decode(value)?.all))
     }
 
-    /// Encodes the value of the announcements' key.
+    /// Encodes the list of selectors for the datastore.
     pub fn encode(&self) -> Vec<u8> {
         Record { all: self.all.clone() }.encode_to_vec()
     }
 
-    /// The number of announcements.
+    /// The number of selectors.
     pub fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// Whether the server should remove outdated announcements when it adds this many new ones. The removal reads all
-    /// pods, so it does not happen with every new announcement.
+    /// Whether the server should remove outdated selectors when it adds this many new ones. The removal reads all pods,
+    /// so it does not happen with every new selector.
     pub fn should_prune(&self, additions: usize) -> bool {
         let next = self.len() + additions;
         self.len() / PRUNE_EVERY < next / PRUNE_EVERY || next > LIMIT
     }
 
-    /// Whether there is no announcement.
+    /// Whether there is no selector.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
@@ -162,15 +162,15 @@ impl RegisteredRules {
         named.chain(&self.anywhere).filter_map(|index| Some((self.all.get(*index)?, self.parsed.get(*index)?)))
     }
 
-    /// Conflict keys of all announcements that match a pod with these labels.
+    /// Conflict keys of all selectors that match a pod with these labels.
     pub fn conflict_keys_of(&self, namespace: &str, labels: &Labels) -> ConflictKeys {
         let matching = self.in_namespace(namespace).filter(|(_, (selector, _))| selector.matches(labels));
         matching.fold(0, |conflict_keys, (_, (_, conflict_key))| conflict_keys | conflict_key)
     }
 
-    /// Conflict keys of the announcements that cover `announcement` (match all its pods); `None` if none does.
+    /// Conflict keys of the selectors that cover `rule_selector` (match all its pods); `None` if none does.
     pub fn covering(&self, rule_selector: &RuleSelector) -> Option<ConflictKeys> {
-        // A covering announcement must include every namespace of `announcement`, so it is enough to search the first
+        // A covering selector must include every namespace of `rule_selector`, so it is enough to search the first
         // namespace.
         let first = rule_selector.namespaces.first().map_or("", String::as_str);
         let covering = self.in_namespace(first).filter(|(other, _)| other.covers(rule_selector));
@@ -178,9 +178,9 @@ impl RegisteredRules {
         (conflict_keys != 0).then_some(conflict_keys)
     }
 
-    /// Returns a copy that includes `additions`, and the conflict keys of the pruned announcements. It prunes only if
-    /// `needed` is given: an old announcement then stays only if it covers an announcement in `needed`. If the copy
-    /// would exceed `LIMIT`, its announcements are merged.
+    /// Returns a copy that includes `additions`, and the conflict keys of the pruned selectors. It prunes only if
+    /// `needed` is given: an old selector then stays only if it covers a selector in `needed`. If the copy would exceed
+    /// `LIMIT`, its selectors are merged.
     pub fn with(
         &self,
         additions: &[RuleSelector],
@@ -207,7 +207,7 @@ impl RegisteredRules {
         if coarse.len() <= LIMIT { (coarse, dropped) } else { (RegisteredRules::everything(), dropped) }
     }
 
-    /// One announcement for all pods: every binding then writes the same conflict key.
+    /// One selector for all pods: every binding then writes the same conflict key.
     pub fn everything() -> RegisteredRules {
         RegisteredRules::new(vec![RuleSelector { anywhere: true, ..RuleSelector::default() }])
     }

@@ -24,7 +24,7 @@ fn a_rule_converts_to_its_stored_selector() {
     for (who, want) in [
         (who(&["b", "a"], false, Some("x in (2,1),!y")), Some(one(&["a", "b"], "x in (1,2),!y"))),
         (who(&["a"], false, Some("")), Some(one(&["a"], ""))),
-        // A namespace selector can match other namespaces later, so the announcement is for any namespace.
+        // A namespace selector may match other namespaces later, so the rule is registered for all namespaces.
         (who(&["a"], true, Some("x=1")), Some(one(&["*"], "x=1"))),
         (who(&["a"], false, None), None),
     ] {
@@ -68,8 +68,8 @@ fn a_pod_gets_the_conflict_keys_of_matching_selectors() {
         assert_eq!(registered_rules.covering(&asked), want.map(conflict_keys), "{asked:?}");
     }
 
-    // A pod that matches a rule also matches every announcement that covers the rule. So both bindings share at least
-    // one conflict key.
+    // A pod that matches a rule also matches every selector that covers the rule. So both bindings share at least one
+    // conflict key.
     let both = registered_rules.conflict_keys_of("c", &labels(&[("q", "1")]))
         & registered_rules.covering(&one(&["c"], "q=1")).unwrap_or(0);
     assert_ne!(both, 0);

@@ -1,8 +1,8 @@
-//! The ledger of each node: its allocatable resources and those in use. A charge is what one pod takes from a ledger.
-//! Pure arithmetic, without I/O.
+//! A node's resource *ledger*: the stored record of its allocatable and used resources, with which the API server
+//! prevents overcommitment. A *charge* is what one pod uses. Pure arithmetic, without I/O.
 //!
-//! `used` is the sum of the requests of all pods that are bound to the node and have not ended. It changes only in the
-//! transaction that binds, resizes, ends or removes a pod, so the sum is right at every revision of the store.
+//! `used` is the sum of the requests of all non-terminal pods bound to the node. It changes only in the transaction
+//! that binds, resizes, terminates or deletes a pod, so it is correct at every datastore revision.
 
 pub mod writers;
 
@@ -57,7 +57,7 @@ pub struct Ledger {
     /// The node's `spec.unschedulable`.
     #[prost(bool, tag = "4")]
     pub unschedulable: bool,
-    /// Whether the Node object has been deleted. The ledger stays until the node's last pod has ended.
+    /// Whether the Node object has been deleted. The ledger stays until the node's last pod has terminated.
     #[prost(bool, tag = "5")]
     pub deleting: bool,
     /// Whether the node has a Ready condition that is not `True`.
@@ -76,8 +76,8 @@ pub struct Charge {
     pub ports: Vec<PortUse>,
     /// Whether the pod tolerates a node that is marked unschedulable.
     pub tolerates_unschedulable: bool,
-    /// Whether the pod's manifest names the node. As in Kubernetes, such a pod may be bound to a node that is cordoned
-    /// or not ready.
+    /// Whether the pod's manifest sets `spec.nodeName`. As in Kubernetes, such a pod may be bound to a node that is
+    /// cordoned or not ready.
     pub names_node: bool,
 }
 
@@ -114,7 +114,7 @@ pub fn charge(pod: &Pod) -> Result<Charge, ResourceError> {
     })
 }
 
-/// The node and the charge of a pod; `None` unless the pod is bound and has not ended.
+/// The node and the charge of a pod; `None` unless the pod is bound and has not terminated.
 ///
 /// # Errors
 /// When its quantities cannot be summed.
@@ -240,7 +240,7 @@ impl Ledger {
         }
     }
 
-    /// Number of bound pods that have not ended.
+    /// Number of bound pods that have not terminated.
     pub fn pods(&self) -> i64 {
         self.used.get(PODS).copied().unwrap_or(0)
     }

@@ -20,8 +20,8 @@ const LOCKS_LIMIT: usize = 100_000;
 #[derive(Default)]
 pub struct WriteLocks {
     locks: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
-    /// The last written ledger of each node, with its revision. It stays here until the server's cache of the store has
-    /// caught up, so the next write need not read the store first.
+    /// The last written ledger of each node, with its revision. It stays here until the server's cache of the datastore
+    /// has caught up, so the next write need not read the datastore first.
     recent: Mutex<HashMap<String, (Arc<Ledger>, i64)>>,
 }
 
@@ -55,7 +55,7 @@ impl WriteLocks {
         cached
     }
 
-    /// Notes the ledger that this server wrote at a revision; `None` if the ledger does not exist (any more).
+    /// Records the ledger that this server wrote at a revision; `None` if the ledger does not exist (any more).
     pub fn record_write(&self, node: &str, ledger: Option<Arc<Ledger>>, revision: i64) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         match ledger {
