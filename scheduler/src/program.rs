@@ -100,13 +100,13 @@ async fn load_credentials(flags: &Flags) -> Result<Options, String> {
     let named = flags.server.clone().map(Options::from);
     let Some(path) = &flags.kubeconfig else { return Ok(named.unwrap_or_default()) };
     let token = flags.join.as_ref().map(|token| at_servers(token, flags.server.as_ref()));
-    let login = DaemonLogin::open(path, token.as_ref(), &flags.name).await.map_err(|error| error.to_string())?;
-    let login = login.ok_or_else(|| {
+    let identity = DaemonLogin::open(path, token.as_ref(), &flags.name).await.map_err(|error| error.to_string())?;
+    let identity = identity.ok_or_else(|| {
         format!("--kubeconfig {}: there is no such file; give a --join token, or mount its disk", path.display())
     })?;
-    let options = named.unwrap_or_else(|| Options { servers: login.servers.clone(), ..Options::default() });
-    let options = Options { credentials: Some(login.credentials.clone()), ..options };
-    tokio::spawn(async move { login.keep_renewed().await });
+    let options = named.unwrap_or_else(|| Options { servers: identity.servers.clone(), ..Options::default() });
+    let options = Options { credentials: Some(identity.credentials.clone()), ..options };
+    tokio::spawn(async move { identity.keep_renewed().await });
     Ok(options)
 }
 

@@ -198,29 +198,29 @@ fn pod_entry(change: impl FnOnce(&mut Pod)) -> CachedObject {
 #[test]
 fn pods_are_checked_in_their_newest_state() {
     let item = |revision| Item { namespace: "d".into(), pod: "p".into(), uid: "u".into(), revision, node: "n".into() };
-    let judge = |revision, entry: Option<CachedObject>| match check_pod(&item(revision), entry.as_ref()) {
+    let check = |revision, entry: Option<CachedObject>| match check_pod(&item(revision), entry.as_ref()) {
         Ok(requirements) => {
             format!("{}m {} port", requirements.charge.requests.cpu_milli, requirements.charge.ports.len())
         }
         Err(result) => format!("{:?} {}", result.code(), result.node),
     };
-    assert_eq!(judge(20, Some(pod_entry(|_| ()))), "100m 1 port");
-    assert_eq!(judge(0, Some(pod_entry(|_| ()))), "100m 1 port");
-    assert_eq!(judge(19, Some(pod_entry(|_| ()))), "PodChanged ");
+    assert_eq!(check(20, Some(pod_entry(|_| ()))), "100m 1 port");
+    assert_eq!(check(0, Some(pod_entry(|_| ()))), "100m 1 port");
+    assert_eq!(check(19, Some(pod_entry(|_| ()))), "PodChanged ");
 
     let mut older_spec = pod_entry(|_| ());
     older_spec.spec_revision = 15;
-    assert_eq!(judge(19, Some(older_spec)), "100m 1 port");
-    assert_eq!(judge(20, None), "PodGone ");
-    assert_eq!(judge(20, Some(pod_entry(|pod| pod.metadata.get_or_insert_default().uid = "v".into()))), "PodGone ");
-    assert_eq!(judge(20, Some(pod_entry(|pod| pod.spec_mut().node_name = "m".into()))), "AlreadyBound m");
+    assert_eq!(check(19, Some(older_spec)), "100m 1 port");
+    assert_eq!(check(20, None), "PodGone ");
+    assert_eq!(check(20, Some(pod_entry(|pod| pod.metadata.get_or_insert_default().uid = "v".into()))), "PodGone ");
+    assert_eq!(check(20, Some(pod_entry(|pod| pod.spec_mut().node_name = "m".into()))), "AlreadyBound m");
 
     let marked = |pod: &mut Pod| pod.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default());
-    assert_eq!(judge(20, Some(pod_entry(marked))), "PodTerminating ");
-    assert_eq!(judge(20, Some(pod_entry(|pod| pod.status_mut().phase = "Failed".into()))), "PodChanged ");
+    assert_eq!(check(20, Some(pod_entry(marked))), "PodTerminating ");
+    assert_eq!(check(20, Some(pod_entry(|pod| pod.status_mut().phase = "Failed".into()))), "PodChanged ");
 
     let gated = |pod: &mut Pod| pod.spec_mut().scheduling_gates.push(PodSchedulingGate { name: "g".into() });
-    assert_eq!(judge(20, Some(pod_entry(gated))), "PodChanged ");
+    assert_eq!(check(20, Some(pod_entry(gated))), "PodChanged ");
 }
 
 #[test]

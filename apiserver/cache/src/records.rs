@@ -45,7 +45,7 @@ pub struct ReplicaSummary {
     /// The address of its secure port in the other IP family, `HOST:PORT`; empty if it has none.
     #[prost(string, tag = "7")]
     pub second: String,
-    /// Whether it preserves `spec.additions` (what minipod adds to a pod, such as injected sidecars) when it writes
+    /// Whether it preserves `spec.additions` (an internal field that only API servers set) when it writes
     /// pods. Version 0.1.1 drops that field.
     #[prost(bool, tag = "20")]
     pub knows_additions: bool,

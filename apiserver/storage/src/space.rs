@@ -76,7 +76,7 @@ impl SpaceMonitor {
         if std::mem::replace(&mut *seen, space) != space {
             drop(seen);
             match self.unhealthy_reason() {
-                Some(trouble) => tracing::warn!("{trouble}"),
+                Some(reason) => tracing::warn!("{reason}"),
                 None => tracing::info!("the store has room"),
             }
         }
@@ -100,7 +100,7 @@ impl SpaceMonitor {
     /// # Errors
     /// [`ApiError::StoreFull`] if they may not, with advice.
     pub fn admit(&self) -> Result<(), ApiError> {
-        self.unhealthy_reason().map_or(Ok(()), |trouble| Err(ApiError::StoreFull(trouble)))
+        self.unhealthy_reason().map_or(Ok(()), |reason| Err(ApiError::StoreFull(reason)))
     }
 }
 

@@ -37,7 +37,7 @@ pub struct ObjectSummary {
     pub has_ephemeral_volumes: bool,
     /// The ConfigMaps, Secrets and PVCs that a bound pod refers to.
     pub references: Box<[Reference]>,
-    /// `None` unless the object is a pod with injected sidecars.
+    /// `None` unless the object is a pod with injected sidecars (`spec.helpers`).
     pub helpers: Option<Box<SidecarReferences>>,
     /// The pod's priority, if a resize of the pod waits for free resources.
     pub waiting_resize_priority: Option<i32>,
@@ -60,8 +60,8 @@ impl SidecarReferences {
     fn of(pod: &Pod) -> Option<Box<SidecarReferences>> {
         let helpers = Some(&pod.spec().helpers).filter(|helpers| !helpers.is_empty())?;
         Some(Box::new(SidecarReferences {
-            sources: helpers.iter().map(|helper| helper.source.clone()).collect(),
-            pull_secrets: helpers.iter().flat_map(|helper| helper.image_pull_secrets.clone()).collect(),
+            sources: helpers.iter().map(|sidecar| sidecar.source.clone()).collect(),
+            pull_secrets: helpers.iter().flat_map(|sidecar| sidecar.image_pull_secrets.clone()).collect(),
         }))
     }
 }
@@ -90,7 +90,7 @@ impl ObjectSummary {
         status.phase == "Running"
             && pod.condition_true("Ready")
             && containers.all(|container| container.ready && container.restart_count == 0)
-            && status.helpers.iter().all(|helper| helper.ready && helper.restarts == 0)
+            && status.helpers.iter().all(|sidecar| sidecar.ready && sidecar.restarts == 0)
     }
 
     /// The summary of an object.
