@@ -34,12 +34,10 @@ pub struct WriteParams {
 
 impl WriteParams {
     pub fn of<T>(call: &Request<T>) -> WriteParams {
-        let header =
-            |name| std::str::from_utf8(call.metadata().get(name)?.as_bytes()).ok().filter(|text| !text.is_empty());
         WriteParams {
             user: Caller::of(call).user,
-            traceparent: header(trace::HEADER).unwrap_or_default().to_owned(),
-            field_manager: header(FIELD_MANAGER).map(str::to_owned),
+            traceparent: header(call, trace::HEADER).unwrap_or_default().to_owned(),
+            field_manager: header(call, FIELD_MANAGER).map(str::to_owned),
         }
     }
 
@@ -50,10 +48,18 @@ impl WriteParams {
     }
 }
 
+/// The value of a request header, unless it is missing, empty or not UTF-8.
+fn header<'a, T>(call: &'a Request<T>, name: &str) -> Option<&'a str> {
+    let value = call.metadata().get(name)?;
+    std::str::from_utf8(value.as_bytes()).ok().filter(|text| !text.is_empty())
+}
+
 /// The kind of an object. Only Kubernetes' HTTP API serves custom kinds.
 pub fn built_in_kind(object: &Object) -> Result<Kind, ApiError> {
-    let kind = object.kind_of().filter(|kind| *kind != Kind::Custom);
-    kind.ok_or_else(|| ApiError::Invalid("object: missing, or of a kind that is not known here".into()))
+    object
+        .kind_of()
+        .filter(|kind| *kind != Kind::Custom)
+        .ok_or_else(|| ApiError::Invalid("object: missing, or of a kind that is not known here".into()))
 }
 
 /// Gives an object the default namespace if it needs one, and returns its key.
@@ -68,6 +74,7 @@ pub fn complete_key(kind: Kind, object: &mut Object) -> Result<String, ApiError>
 pub fn resized(old: &Object, request: &ResizeRequest) -> Result<Object, ApiError> {
     let mut pod = old.as_pod().cloned().unwrap_or_default();
     ApiError::unless_valid(validate::resize_request(&pod, request))?;
+
     pod.meta_mut().uid.clone_from(&request.uid);
     pod.meta_mut().resource_version.clone_from(&request.resource_version);
     resize::merge_request(pod.spec_mut(), request);

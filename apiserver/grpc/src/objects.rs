@@ -43,7 +43,7 @@ const CREATE_AT_ONCE: usize = 128;
 
 /// Maximum number of encoded events that wait for a connection. It is small, so that the cache's queue sets the limit
 /// for a slow watcher.
-const READY_EVENTS: usize = 32;
+const MAX_QUEUED_EVENTS: usize = 32;
 
 /// The events of a watch.
 pub type EventStream = ReceiverStream<Result<EncodedEvent, Status>>;
@@ -58,7 +58,7 @@ pub struct ObjectsApi {
 
 impl ObjectsApi {
     /// Updates one part of an object: its spec, its status or its ephemeral containers.
-    async fn update_part(
+    async fn update_subresource(
         &self,
         call: Request<UpdateRequest>,
         subresource: Subresource,
@@ -68,24 +68,24 @@ impl ObjectsApi {
         let mut sent = object.unwrap_or_default();
         let kind = decode::built_in_kind(&sent)?;
         let key = decode::complete_key(kind, &mut sent)?;
+
         let request = params.request(Operation::Update, kind).with_subresource(subresource).with_dry_run(dry_run);
-        let edit = |old: &Object| match subresource {
-            // The callers of UpdateStatus need not send the metadata.
-            Subresource::Status => Ok(with_stored_metadata(old, sent.clone())),
-            _ => Ok(sent.clone()),
-        };
+        let edit = |old: &Object| Ok(replacement(old, &sent, subresource));
         match self.chain.update(&request, &key, &edit).await {
             // Clients of earlier versions learn from NOT_FOUND that the object which they have read is deleted.
             Err(error) if request.creates_after(&error) && sent.meta().uid.is_empty() => {}
             updated => return Ok(Response::new(updated?)),
         }
 
-        Ok(Response::new(Box::pin(self.chain.create_missing(&request, sent)).await?.object()?))
+        let created = Box::pin(self.chain.create_missing(&request, sent)).await?;
+        Ok(Response::new(created.object()?))
     }
 
     async fn create_one(&self, object: Object, dry_run: bool, params: &WriteParams) -> Result<CreatedObject, ApiError> {
-        let request = params.request(Operation::Create, decode::built_in_kind(&object)?);
-        self.chain.create(&request.with_dry_run(dry_run), object).await
+        let kind = decode::built_in_kind(&object)?;
+        let request = params.request(Operation::Create, kind).with_dry_run(dry_run);
+
+        self.chain.create(&request, object).await
     }
 
     /// Creates an object.
@@ -116,15 +116,29 @@ impl ObjectsApi {
         let kind = keys::kind(&request.kind)?;
         let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
         let subscription = self.registry.subscribe(kind, filter, request.revision).await?;
-        let (sender, receiver) = mpsc::channel(READY_EVENTS);
-        let skipping = request.skip_routine_changes.then(RoutineChangeFilter::default);
-        tokio::spawn(forward(kind, Arc::clone(&self.registry.cache), (subscription, skipping), sender));
+
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_EVENTS);
+        let routine_filter = request.skip_routine_changes.then(RoutineChangeFilter::default);
+        tokio::spawn(forward_events(kind, Arc::clone(&self.registry.cache), subscription, routine_filter, sender));
         Ok(ReceiverStream::new(receiver))
     }
 }
 
+/// The object that an update wants to store in place of `old`.
+fn replacement(old: &Object, sent: &Object, subresource: Subresource) -> Object {
+    match subresource {
+        // Callers of UpdateStatus need not send the metadata.
+        Subresource::Status => with_stored_metadata(old, sent.clone()),
+        _ => sent.clone(),
+    }
+}
+
+fn merge_patched(old: &Object, patch: &PatchRequest) -> Result<Object, ApiError> {
+    manifest::merge_patch(old, &patch.merge_patch).map_err(|problems| ApiError::Invalid(problems.to_string()))
+}
+
 /// The result for one object of a CreateMany.
-fn created(stored: Result<CreatedObject, ApiError>) -> CreateResult {
+fn create_result(stored: Result<CreatedObject, ApiError>) -> CreateResult {
     match stored {
         Ok(stored) => {
             let (namespace, name) = stored.key.rsplit_once('/').unwrap_or(("", &stored.key));
@@ -145,19 +159,20 @@ fn created(stored: Result<CreatedObject, ApiError>) -> CreateResult {
     }
 }
 
-async fn forward(
+async fn forward_events(
     kind: Kind,
     cache: Arc<Cache>,
-    (mut subscription, mut skipping): (Subscription, Option<RoutineChangeFilter>),
+    mut subscription: Subscription,
+    mut routine_filter: Option<RoutineChangeFilter>,
     out: mpsc::Sender<Result<EncodedEvent, Status>>,
 ) {
-    let mut left = std::pin::pin!(cache.watchers_disconnected());
+    let mut disconnected = std::pin::pin!(cache.watchers_disconnected());
     loop {
         // All arms are cancel safe. The second one ends the watch of a closed connection even if there are no events.
         let next = tokio::select! {
             next = subscription.next() => next.map_err(ApiError::from),
             () = out.closed() => return,
-            error = &mut left => Err(error),
+            error = &mut disconnected => Err(error),
         };
         let mut deliveries = match next {
             Ok(deliveries) => deliveries,
@@ -167,8 +182,8 @@ async fn forward(
                 return;
             }
         };
-        if let Some(skipping) = &mut skipping {
-            skipping.remove_routine(&mut deliveries);
+        if let Some(routine_filter) = &mut routine_filter {
+            routine_filter.remove_routine(&mut deliveries);
         }
 
         for delivery in deliveries {
@@ -202,7 +217,9 @@ grpc_service! {
 impl ObjectsApi {
     async fn create(&self, request: Request<CreateRequest>) -> Result<Response<Object>, Status> {
         let params = WriteParams::of(&request);
-        Ok(Response::new(wire::decoded(&self.create_encoded(request.into_inner(), &params).await?)?))
+        let created = self.create_encoded(request.into_inner(), &params).await?;
+
+        Ok(Response::new(wire::decoded(&created)?))
     }
 
     /// Returns a result for each object, in their order. Creates none if there are too many for one call.
@@ -217,8 +234,11 @@ impl ObjectsApi {
         }
 
         let results = futures_util::stream::iter(objects)
-            .map(|object| async move { created(self.create_one(object, dry_run, params).await) });
-        Ok(Response::new(CreateManyResponse { results: results.buffered(CREATE_AT_ONCE).collect().await }))
+            .map(|object| async move { create_result(self.create_one(object, dry_run, params).await) })
+            .buffered(CREATE_AT_ONCE)
+            .collect()
+            .await;
+        Ok(Response::new(CreateManyResponse { results }))
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Object>, Status> {
@@ -226,19 +246,20 @@ impl ObjectsApi {
     }
 
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
-        Ok(Response::new(wire::decoded(&self.page(request.into_inner()).await?)?))
+        let page = self.page(request.into_inner()).await?;
+        Ok(Response::new(wire::decoded(&page)?))
     }
 
     async fn update(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        self.update_part(request, Subresource::None).await
+        self.update_subresource(request, Subresource::None).await
     }
 
     async fn update_status(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        self.update_part(request, Subresource::Status).await
+        self.update_subresource(request, Subresource::Status).await
     }
 
     async fn update_ephemeral_containers(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        self.update_part(request, Subresource::EphemeralContainers).await
+        self.update_subresource(request, Subresource::EphemeralContainers).await
     }
 
     async fn patch(&self, call: Request<PatchRequest>) -> Result<Response<Object>, Status> {
@@ -246,23 +267,24 @@ impl ObjectsApi {
         let patch = call.into_inner();
         let kind = keys::kind(&patch.kind)?;
         let key = keys::object_key(kind, &patch.namespace, &patch.name)?;
+
         let subresource = if patch.status { Subresource::Status } else { Subresource::None };
         let request = params.request(Operation::Update, kind).with_subresource(subresource);
-        let edit = |old: &Object| {
-            manifest::merge_patch(old, &patch.merge_patch).map_err(|problems| ApiError::Invalid(problems.to_string()))
-        };
-        Ok(Response::new(self.chain.update(&request, &key, &edit).await?))
+        let updated = self.chain.update(&request, &key, &|old| merge_patched(old, &patch)).await?;
+        Ok(Response::new(updated))
     }
 
     async fn resize(&self, call: Request<ResizeRequest>) -> Result<Response<Object>, Status> {
         let params = WriteParams::of(&call);
         let resize = call.into_inner();
         let key = keys::object_key(Kind::Pod, &resize.namespace, &resize.name)?;
+
         let request = params
             .request(Operation::Update, Kind::Pod)
             .with_subresource(Subresource::Resize)
             .with_dry_run(resize.dry_run);
-        Ok(Response::new(self.chain.update(&request, &key, &|old| decode::resized(old, &resize)).await?))
+        let updated = self.chain.update(&request, &key, &|old| decode::resized(old, &resize)).await?;
+        Ok(Response::new(updated))
     }
 
     async fn delete(&self, call: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
@@ -270,6 +292,7 @@ impl ObjectsApi {
         let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = call.into_inner();
         let kind = keys::kind(&kind)?;
         let key = keys::object_key(kind, &namespace, &name)?;
+
         let options = DeleteOptions { grace_period_seconds, uid, resource_version, ..DeleteOptions::default() };
         let request = params.request(Operation::Delete, kind);
         Ok(Response::new(self.chain.delete(&request, &key, &options).await?))

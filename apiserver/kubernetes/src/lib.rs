@@ -83,16 +83,18 @@ pub struct KubernetesApi {
 
 impl KubernetesApi {
     async fn respond(self: Arc<Self>, mut request: Request) -> HttpResponse {
-        let is_long = |call: &ResourceRequest| call.verb == "watch" || call.subresource == "proxy";
-        let wants_yaml = accept::prefers_yaml(request.headers()) && !request.extensions().get().is_some_and(is_long);
+        let is_long_running = |call: &ResourceRequest| call.verb == "watch" || call.subresource == "proxy";
+        let wants_yaml =
+            accept::prefers_yaml(request.headers()) && !request.extensions().get().is_some_and(is_long_running);
         if wants_yaml {
             request.headers_mut().remove(http::header::ACCEPT_ENCODING);
         }
-        let answer = self.carry_out(request).await.unwrap_or_else(|failure| failure.respond());
-        if wants_yaml { Box::pin(output::as_yaml(answer)).await } else { answer }
+
+        let response = self.dispatch(request).await.unwrap_or_else(|failure| failure.respond());
+        if wants_yaml { Box::pin(output::as_yaml(response)).await } else { response }
     }
 
-    async fn carry_out(self: Arc<Self>, mut request: Request) -> Result<HttpResponse, HttpError> {
+    async fn dispatch(self: Arc<Self>, mut request: Request) -> Result<HttpResponse, HttpError> {
         // Health, metrics and the version must answer also without a store.
         if ["/api", "/openapi"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
             self.chain.extensions.until_loaded().await?;
@@ -109,7 +111,7 @@ impl KubernetesApi {
 
         // The rarer futures are boxed, so that they do not enlarge every request.
         let Some(mut scope) = RequestScope::of(&call, served) else {
-            return Box::pin(self.without_objects(call, request)).await;
+            return Box::pin(self.serve_virtual_resource(call, request)).await;
         };
 
         if scope.resource.kind() == minipod_proto::Kind::Node {
@@ -145,7 +147,7 @@ impl KubernetesApi {
     }
 
     /// Answers a call for a resource whose objects are not stored.
-    async fn without_objects(&self, call: ResourceRequest, request: Request) -> Result<HttpResponse, HttpError> {
+    async fn serve_virtual_resource(&self, call: ResourceRequest, request: Request) -> Result<HttpResponse, HttpError> {
         match call.resource.as_str() {
             "bindings" => self.bind(call, request).await,
             "pods" | "nodes" => self.metrics(&call).await,
@@ -159,8 +161,11 @@ impl KubernetesApi {
 
 /// The caller of a request.
 fn user(request: &Request) -> Result<Arc<User>, ApiError> {
-    let caller = request.extensions().get::<Caller>();
-    caller.map(|caller| Arc::clone(&caller.user)).ok_or_else(|| ApiError::Forbidden("the request has no user".into()))
+    request
+        .extensions()
+        .get::<Caller>()
+        .map(|caller| Arc::clone(&caller.user))
+        .ok_or_else(|| ApiError::Forbidden("the request has no user".into()))
 }
 
 /// Waits until the caller of a long request has lost the right to it.
@@ -176,21 +181,21 @@ fn until_refused(request: &Request) -> BoxFuture<'static, Status> {
 pub struct KubernetesLayer(pub Arc<KubernetesApi>);
 
 impl<S> Layer<S> for KubernetesLayer {
-    type Service = BothApis<S>;
+    type Service = ApiRouter<S>;
 
-    fn layer(&self, grpc: S) -> BothApis<S> {
-        BothApis { kubernetes: Arc::clone(&self.0), grpc }
+    fn layer(&self, grpc: S) -> ApiRouter<S> {
+        ApiRouter { kubernetes: Arc::clone(&self.0), grpc }
     }
 }
 
 /// Passes each request to one of the two APIs.
 #[derive(Clone)]
-pub struct BothApis<S> {
+pub struct ApiRouter<S> {
     kubernetes: Arc<KubernetesApi>,
     grpc: S,
 }
 
-impl<S: Service<Request, Response = HttpResponse, Error = Infallible>> Service<Request> for BothApis<S> {
+impl<S: Service<Request, Response = HttpResponse, Error = Infallible>> Service<Request> for ApiRouter<S> {
     type Response = HttpResponse;
     type Error = Infallible;
     type Future = Either<S::Future, BoxFuture<'static, Result<HttpResponse, Infallible>>>;
@@ -203,6 +208,7 @@ impl<S: Service<Request, Response = HttpResponse, Error = Infallible>> Service<R
         if is_grpc(request.headers()) {
             return Either::Left(self.grpc.call(request));
         }
+
         let api = Arc::clone(&self.kubernetes);
         Either::Right(Box::pin(async { Ok(api.respond(request).await) }))
     }

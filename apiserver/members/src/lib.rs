@@ -52,14 +52,30 @@ struct Etcd {
 }
 
 impl Etcd {
+    fn new(address: &str, access: &EtcdAccess) -> Etcd {
+        Etcd { address: address.to_owned(), access: access.clone(), remote: OnceCell::new(), quota: Quota::default() }
+    }
+
     async fn connected(&self) -> Result<&MemberClient, RemoteError> {
-        let connect = || {
-            MemberClient::when_connected(
-                self.access.client(&self.address, ConnectOptions::new()),
-                self.access.url(&self.address),
-            )
+        self.remote.get_or_try_init(|| self.connect()).await
+    }
+
+    async fn connect(&self) -> Result<MemberClient, RemoteError> {
+        let client = self.access.client(&self.address, ConnectOptions::new());
+        MemberClient::when_connected(client, self.access.url(&self.address)).await
+    }
+
+    async fn hash(&self, revision: i64) -> v1::MemberHash {
+        let hash = match self.connected().await {
+            Ok(remote) => peers::hash_of(remote, revision).await,
+            Err(error) => Err(with_causes(&error)),
         };
-        self.remote.get_or_try_init(connect).await
+        named_hash(&self.address, hash)
+    }
+
+    async fn defragment(&self) -> Result<(), RemoteError> {
+        self.connected().await?.defragment().await?;
+        Ok(())
     }
 
     async fn status(&self) -> Result<MemberStatus, RemoteError> {
@@ -90,7 +106,7 @@ enum QueryTarget {
 }
 
 /// The id and status of a member, or the reason why it did not answer.
-type Answer = Result<(u64, v1::StoreMemberStatus), String>;
+type StatusReply = Result<(u64, v1::StoreMemberStatus), String>;
 
 impl Members {
     /// The embedded store of this process. `listed` has all its members.
@@ -122,14 +138,8 @@ impl Members {
 
     /// The members of an etcd, at these `host:port` addresses.
     pub fn etcd(addresses: &[String], access: &EtcdAccess) -> Members {
-        let member = |address: &String| Etcd {
-            address: address.clone(),
-            access: access.clone(),
-            remote: OnceCell::new(),
-            quota: Quota::default(),
-        };
-        let members = addresses.iter().map(member);
-        Members(Arc::new(Backend::Etcd(members.collect())))
+        let members = addresses.iter().map(|address| Etcd::new(address, access)).collect();
+        Members(Arc::new(Backend::Etcd(members)))
     }
 
     /// Whether the store is embedded in this process.
@@ -166,10 +176,11 @@ impl Members {
     /// # Errors
     /// When no member answers with the list of members.
     pub async fn report(&self) -> Result<Vec<v1::StoreMember>, ApiError> {
-        let (first, own) = tokio::join!(self.first(), self.statuses());
+        let (first, statuses) = tokio::join!(self.first(), self.statuses());
         let (_, known) = first.map_err(|error| ApiError::Unavailable(with_causes(&error)))?;
-        let own_ids: Vec<u64> = own.iter().filter_map(|(_, reply)| Some(reply.as_ref().ok()?.member_id)).collect();
-        let mut replies: Vec<(QueryTarget, Answer)> = own
+
+        let own_ids: Vec<u64> = statuses.iter().filter_map(|(_, reply)| Some(reply.as_ref().ok()?.member_id)).collect();
+        let mut replies: Vec<(QueryTarget, StatusReply)> = statuses
             .into_iter()
             .map(|(address, reply)| {
                 let reply = reply.map(|reply| (reply.member_id, self.status_message(reply)));
@@ -188,7 +199,7 @@ impl Members {
             );
         }
 
-        Ok(join_answers(known, replies))
+        Ok(merge_statuses(known, replies))
     }
 
     fn status_message(&self, status: MemberStatus) -> v1::StoreMemberStatus {
@@ -199,10 +210,6 @@ impl Members {
     /// the result of [`Members::report`]. With an etcd, only the members whose addresses this server was given are
     /// asked.
     pub async fn hashes(&self, members: &[v1::StoreMember], revision: i64) -> Vec<v1::MemberHash> {
-        let named = |name: &str, hash: Result<v1::MemberHash, String>| v1::MemberHash {
-            member: name.to_owned(),
-            ..hash.unwrap_or_else(|problem| v1::MemberHash { problem, ..v1::MemberHash::default() })
-        };
         match &*self.0 {
             Backend::Own(own) => {
                 let own_id = own.store.status().await.ok().map(|reply| reply.member_id);
@@ -212,20 +219,11 @@ impl Members {
                     } else {
                         peers::ask_hash(&own.dialer, member, revision).await
                     };
-                    named(&member.name, hash)
+                    named_hash(&member.name, hash)
                 }))
                 .await
             }
-            Backend::Etcd(etcds) => {
-                join_all(etcds.iter().map(async |etcd| {
-                    let hash = match etcd.connected().await {
-                        Ok(remote) => peers::hash_of(remote, revision).await,
-                        Err(error) => Err(with_causes(&error)),
-                    };
-                    named(&etcd.address, hash)
-                }))
-                .await
-            }
+            Backend::Etcd(etcds) => join_all(etcds.iter().map(async |etcd| etcd.hash(revision).await)).await,
         }
     }
 
@@ -234,7 +232,8 @@ impl Members {
     /// # Errors
     /// When no member answers: the error of the last one.
     pub async fn snapshot(&self) -> Result<SnapshotStreaming, RemoteError> {
-        self.first().await?.0.snapshot().await
+        let (client, _) = self.first().await?;
+        client.snapshot().await
     }
 
     /// Defragments the member in this process, or all members of an etcd: rewrites their files without the values that
@@ -246,7 +245,7 @@ impl Members {
             Backend::Own(own) => errors.extend(own.store.defragment().await.err()),
             Backend::Etcd(members) => {
                 for member in members {
-                    errors.extend(async { member.connected().await?.defragment().await }.await.err());
+                    errors.extend(member.defragment().await.err());
                 }
             }
         }
@@ -264,11 +263,12 @@ impl Members {
             Backend::Etcd(_) => None,
         };
         let urls = change::addition(&self.report().await?, member, listed).map_err(ApiError::Precondition)?;
-        let add = |remote: MemberClient| {
+
+        self.change_membership(|remote: MemberClient| {
             let urls = urls.clone();
             async move { remote.add_member(urls).await }
-        };
-        self.change_membership(add).await
+        })
+        .await
     }
 
     /// Removes a member, which is given as [`v1::StoreRemoveMemberRequest`] describes. Returns the members after the
@@ -292,14 +292,17 @@ impl Members {
     where
         F: Future<Output = Result<Vec<MemberInfo>, RemoteError>>,
     {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            let changed = async { alter(self.first().await?.0).await };
+            let changed = async {
+                let (client, _) = self.first().await?;
+                alter(client).await
+            };
             match changed.await {
-                Err(error) if change::has_no_leader(&error) && begun.elapsed() < ELECTION_TIMEOUT => {
+                Err(error) if change::has_no_leader(&error) && started.elapsed() < ELECTION_TIMEOUT => {
                     tokio::time::sleep(ELECTION_TIMEOUT / 20).await;
                 }
-                changed => return changed.map(|known| join_answers(known, Vec::new())).map_err(change::failed),
+                changed => return changed.map(|known| merge_statuses(known, Vec::new())).map_err(change::failed),
             }
         }
     }
@@ -327,13 +330,21 @@ impl Members {
     }
 }
 
+/// A member's hash, or the error that occurred instead, labelled with the member's name.
+fn named_hash(name: &str, result: Result<v1::MemberHash, String>) -> v1::MemberHash {
+    let hash = result.unwrap_or_else(|problem| v1::MemberHash { problem, ..v1::MemberHash::default() });
+    v1::MemberHash { member: name.to_owned(), ..hash }
+}
+
+/// The id of the member that has a client URL with this `host:port`.
+fn member_id_at(client_urls: &[(u64, Vec<String>)], address: &str) -> Option<u64> {
+    let is_at = |url: &String| url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/') == address);
+    client_urls.iter().find(|(_, urls)| urls.iter().any(is_at)).map(|(id, _)| *id)
+}
+
 /// Joins the list of members with their answers.
-fn join_answers(known: Vec<MemberInfo>, replies: Vec<(QueryTarget, Answer)>) -> Vec<v1::StoreMember> {
+fn merge_statuses(known: Vec<MemberInfo>, replies: Vec<(QueryTarget, StatusReply)>) -> Vec<v1::StoreMember> {
     let urls: Vec<(u64, Vec<String>)> = known.iter().map(|known| (known.id, known.client_urls.clone())).collect();
-    let member_id_at = |address: &str| {
-        let is_at = |url: &String| url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/') == address);
-        urls.iter().find(|(_, urls)| urls.iter().any(is_at)).map(|(id, _)| *id)
-    };
 
     let mut members: Vec<v1::StoreMember> = known
         .into_iter()
@@ -349,7 +360,7 @@ fn join_answers(known: Vec<MemberInfo>, replies: Vec<(QueryTarget, Answer)>) -> 
     for (query, reply) in replies {
         let id = match (&reply, &query) {
             (Ok((id, _)), _) | (Err(_), QueryTarget::Member(id)) => Some(*id),
-            (Err(_), QueryTarget::Address(address)) => member_id_at(address),
+            (Err(_), QueryTarget::Address(address)) => member_id_at(&urls, address),
         };
 
         let (status, problem) = match reply {
@@ -359,7 +370,10 @@ fn join_answers(known: Vec<MemberInfo>, replies: Vec<(QueryTarget, Answer)>) -> 
 
         let member = id.and_then(|id| members.iter_mut().find(|member| member.id == id));
         match (member, query) {
-            (Some(member), _) => (member.status, member.problem) = (status, problem),
+            (Some(member), _) => {
+                member.status = status;
+                member.problem = problem;
+            }
             (None, _) if status.is_some() => members.push(v1::StoreMember {
                 id: id.unwrap_or_default(),
                 status,
@@ -382,7 +396,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_and_their_words_are_put_together() {
+    fn members_are_merged_with_their_statuses() {
         let known = |id, name: &str, client: &str| MemberInfo {
             id,
             name: name.into(),
@@ -391,19 +405,19 @@ mod tests {
         };
 
         let answers = |id| Ok((id, v1::StoreMemberStatus::default()));
-        let silent = || Err("no answer within 10 s".to_owned());
+        let timed_out = || Err("no answer within 10 s".to_owned());
         let by_address = |address: &str| QueryTarget::Address(address.into());
         let replies = vec![
             (by_address("a:1"), answers(1)),
-            (by_address("b:1"), silent()),
-            (by_address("x:1"), silent()),
+            (by_address("b:1"), timed_out()),
+            (by_address("x:1"), timed_out()),
             (by_address("c:1"), answers(9)),
-            (QueryTarget::Member(3), silent()),
+            (QueryTarget::Member(3), timed_out()),
         ];
 
         let known =
             vec![known(1, "a", "http://a:1"), known(2, "b", "http://b:1/"), known(3, "c", ""), known(4, "d", "")];
-        let members = join_answers(known, replies);
+        let members = merge_statuses(known, replies);
         let seen: Vec<_> = members
             .iter()
             .map(|member| (member.id, member.name.as_str(), member.status.is_some(), member.problem.as_str()))

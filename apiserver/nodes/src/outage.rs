@@ -9,8 +9,12 @@ use minipod_proto::{
     v1::{Node, NodeStatus, ObjectMeta, Time},
 };
 
-/// Reason and message of the Ready condition of a node whose agent is connected.
-pub const CONNECTED: (&str, &str) = ("AgentReady", "the node's agent is connected");
+/// The reason in the Ready condition of a node whose agent is connected.
+pub const CONNECTED_REASON: &str = "AgentReady";
+/// The message in the Ready condition of a node whose agent is connected.
+pub const CONNECTED_MESSAGE: &str = "the node's agent is connected";
+/// That reason and message as a pair.
+pub const CONNECTED: (&str, &str) = (CONNECTED_REASON, CONNECTED_MESSAGE);
 
 /// For how many seconds the node has been marked as silent; `None` if it is not marked.
 pub fn end(node: &Node, now: Time) -> Option<i64> {

@@ -355,7 +355,7 @@ pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeSta
         // Keeps the transition time of the stored condition.
         let known = before.and_then(|status| status.conditions.iter().find(|condition| condition.r#type == "Ready"));
         reported.conditions.extend(known.cloned());
-        reported.set_condition("Ready", "True", outage::CONNECTED.0, outage::CONNECTED.1, now);
+        reported.set_condition("Ready", "True", outage::CONNECTED_REASON, outage::CONNECTED_MESSAGE, now);
     }
 
     if let Some(before) = before {

@@ -41,7 +41,7 @@ use minipod_proto::{
     node_loss::{is_marked_silent, is_stopped_by_shutdown},
     v1::{
         AgentHello, ApiServers, Heartbeat, Node, NodeStatus, Object, Pod, PodGone, PodStatus, PodStatusAck,
-        ServerMessage, WakeRequest, agent_message, server_message, watch_event::Type,
+        ServerMessage, Time, WakeRequest, agent_message, server_message, watch_event::Type,
     },
 };
 use tokio::sync::{Notify, mpsc, watch};
@@ -57,7 +57,7 @@ use crate::{
     network::{AgentRules, RuleTables},
     old_pods,
     origins::AgentOrigins,
-    outage::{self, CONNECTED},
+    outage::{self, CONNECTED_MESSAGE, CONNECTED_REASON},
     peers,
     policies::{AgentPolicies, OldAgent, PolicyTables},
     pressure::follow_pressure,
@@ -78,7 +78,7 @@ const MAX_QUEUED_MESSAGES: usize = 32;
 /// Maximum number of a node's reports that are written at the same time.
 const MAX_CONCURRENT_WRITES: usize = 8;
 /// Pause between two checks whether a waiting resize fits now.
-const GRANT_PAUSE: Duration = Duration::from_millis(200);
+const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum time for which the acknowledgement of a report waits for the pod's change, see [`Session::until_sent`].
 const ACK_DELAY: Duration = Duration::from_millis(50);
 /// Time limit for the first message of a session.
@@ -125,22 +125,13 @@ impl Shared {
 /// # Errors
 /// When the first message is not a hello from a registered node, or the cache does not have the newest pods.
 pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool) -> Result<MessageStream, ApiError> {
-    let hello = match tokio::time::timeout(HELLO_TIMEOUT, inbound.next()).await {
-        Ok(Some(Ok(Inbound::Decoded(first)))) => first.message,
-        Ok(Some(Err(status))) => {
-            return Err(ApiError::Unavailable(format!("the session broke before its hello: {status}")));
-        }
-        _ => None,
-    };
-    let Some(agent_message::Message::Hello(hello)) = hello else {
-        return Err(ApiError::Invalid("message: a session begins with hello".into()));
-    };
-
+    let hello = read_hello(&mut inbound).await?;
     let node = keys::object_key(Kind::Node, "", &hello.node)?;
+
     // The session first sends a snapshot: the list of all pods of the node. The agent ends every pod that is not in it.
     // So the cache must have caught up with the store before the snapshot is taken.
-    let now = shared.registry.storage.revision().await?;
-    shared.registry.cache.wait_for_revision(now).await?;
+    let revision = shared.registry.storage.revision().await?;
+    shared.registry.cache.wait_for_revision(revision).await?;
 
     let revoked_before_us = is_node.then(|| shared.registry.cache.revoked_before_us(&node));
     if !shared.registry.cache.has(Kind::Node, &node) {
@@ -149,6 +140,7 @@ pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool
 
     let filter = Filter::parse(Kind::Pod, "", "", &format!("spec.nodeName={node}"))?;
     let pods = shared.registry.cache.subscribe(Kind::Pod, filter, 0)?.without_bookmarks();
+
     let guard = write_record(&shared, &node).await?;
     let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
@@ -158,11 +150,29 @@ pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool
     Ok(ReceiverStream::new(receiver))
 }
 
+/// Reads the first message of a session, in which the agent identifies its node and its capabilities.
+async fn read_hello(inbound: &mut InboundStream) -> Result<AgentHello, ApiError> {
+    let message = match tokio::time::timeout(HELLO_TIMEOUT, inbound.next()).await {
+        Ok(Some(Ok(Inbound::Decoded(first)))) => first.message,
+        Ok(Some(Err(status))) => {
+            return Err(ApiError::Unavailable(format!("the session broke before its hello: {status}")));
+        }
+        _ => None,
+    };
+    let Some(agent_message::Message::Hello(hello)) = message else {
+        return Err(ApiError::Invalid("message: a session begins with hello".into()));
+    };
+
+    Ok(hello)
+}
+
 /// Writes into the store that a node's session begins on this server. Returns a guard that makes transactions fail
 /// once another session of the node has begun, on any API server.
 async fn write_record(shared: &Shared, node: &str) -> Result<Guard, ApiError> {
     let write = KeyWrite::Put(keys::session(node), shared.sessions.encoded_record());
-    match shared.registry.write_batched(StoreTransaction { guards: Vec::new(), writes: vec![write] }).await? {
+    let transaction = StoreTransaction { guards: Vec::new(), writes: vec![write] };
+
+    match shared.registry.write_batched(transaction).await? {
         CommitOutcome::Done { revision } => Ok(Guard::new(keys::session(node), revision)),
         // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
         // guards.
@@ -172,7 +182,7 @@ async fn write_record(shared: &Shared, node: &str) -> Result<Guard, ApiError> {
     }
 }
 
-type Out = mpsc::Sender<Result<EncodedMessage, Status>>;
+type MessageSender = mpsc::Sender<Result<EncodedMessage, Status>>;
 
 async fn run(
     shared: Arc<Shared>,
@@ -180,18 +190,20 @@ async fn run(
     guard: Guard,
     inbound: InboundStream,
     pods: Subscription,
-    out: Out,
+    out: MessageSender,
     hello: AgentHello,
 ) {
     let node = slot.node.clone();
     // This fails only at the shutdown.
     let _ = shared.begun_sessions.send(node.clone()).await;
+
     let reports = Reports::default();
     let resizes = WaitingResizes::default();
     let control = slot.sender.clone();
     let mut ended = slot.end.clone();
-    let overtaken = Notify::new();
+    let superseded = Notify::new();
     let (wakes, wake_requests) = mpsc::channel(wakes::MAX_WAITING);
+
     let old_agent = (!hello.selects_pods).then(|| OldAgent::new(Arc::clone(&shared.registry.cache), node.clone()));
     let tables = AgentTables {
         routes: AgentRoutes::new(hello.routes_version),
@@ -209,45 +221,41 @@ async fn run(
         wakes,
         control,
         guard: &guard,
-        overtaken: &overtaken,
+        superseded: &superseded,
         sent_revision: watch::Sender::new(0),
         out: &out,
         has_sent_snapshot: AtomicBool::new(false),
         knows_additions: hello.knows_additions,
     };
-    let overtaken_by = async {
-        overtaken.notified().await;
+
+    let superseded_elsewhere = async {
+        superseded.notified().await;
         Some(Status::aborted(format!("another session of node {node} has begun at another API server")))
     };
 
-    let must_end = async {
+    let closed_by_server = async {
         // The wait does not fail, because a new session sends the reason before it drops the sender.
-        let why = ended.wait_for(Option::is_some).await.ok().and_then(|why| *why);
-        Some(match why.unwrap_or(Ending::Replaced) {
-            Ending::Replaced => Status::aborted(format!("another session of node {node} has begun")),
-            // The agent will try to register again. The API server refuses that, and the agent then ends its pods.
-            Ending::Revoked => Status::unauthenticated(format!("node {node} was deleted, and its certificate with it")),
-            Ending::NoStore => Status::unavailable("this API server cannot reach its store: try another one"),
-            Ending::NewRanges => Status::unavailable("the cluster's address ranges have changed: register again"),
-        })
+        let reason = ended.wait_for(Option::is_some).await.ok().and_then(|reason| *reason);
+        Some(close_status(&node, reason.unwrap_or(Ending::Replaced)))
     };
 
     // `FuturesUnordered` polls only the loop that was woken. There are thousands of sessions, and a new pod must not
     // poll all loops of its session. When one loop ends, the others are dropped. A transaction that is under way then
     // may or may not happen, so the agent repeats its reports in the next session.
-    let mut parts: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
-    parts.push(Box::pin(session.read(inbound)));
-    parts.push(Box::pin(session.send(&mut slot, pods, tables)));
-    parts.push(Box::pin(session.store()));
-    parts.push(Box::pin(session.grant()));
-    parts.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
-    parts.push(Box::pin(wakes::run(&shared.registry, &node, wake_requests, &session.control)));
-    parts.push(Box::pin(must_end));
-    parts.push(Box::pin(overtaken_by));
+    let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
+    loops.push(Box::pin(session.read(inbound)));
+    loops.push(Box::pin(session.send(&mut slot, pods, tables)));
+    loops.push(Box::pin(session.store_reports()));
+    loops.push(Box::pin(session.grant_resizes()));
+    loops.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
+    loops.push(Box::pin(wakes::run(&shared.registry, &node, wake_requests, &session.control)));
+    loops.push(Box::pin(closed_by_server));
+    loops.push(Box::pin(superseded_elsewhere));
 
-    let end = parts.next().await.flatten();
-    drop(parts);
+    let end = loops.next().await.flatten();
+    drop(loops);
     drop(slot);
+
     tracing::info!(node, end = end.as_ref().map(Status::message), "session ended");
     if let Some(status) = end {
         // The server does not wait for an agent that does not read.
@@ -256,9 +264,20 @@ async fn run(
 
     // Deletes the session's record, so that no API server relays requests for the node to this one. If another session
     // has begun meanwhile, the guard fails, and the new record stays.
-    let gone = KeyWrite::Delete(guard.key.clone());
-    if let Err(error) = shared.registry.storage.txn(vec![guard], vec![gone]).await {
+    let delete_record = KeyWrite::Delete(guard.key.clone());
+    if let Err(error) = shared.registry.storage.txn(vec![guard], vec![delete_record]).await {
         tracing::debug!(node, %error, "the session's end is not written");
+    }
+}
+
+/// The gRPC status that tells the agent why this server has closed its session.
+fn close_status(node: &str, reason: Ending) -> Status {
+    match reason {
+        Ending::Replaced => Status::aborted(format!("another session of node {node} has begun")),
+        // The agent will try to register again. The API server rejects that, and the agent then stops its pods.
+        Ending::Revoked => Status::unauthenticated(format!("node {node} was deleted, and its certificate with it")),
+        Ending::NoStore => Status::unavailable("this API server cannot reach its store: try another one"),
+        Ending::NewRanges => Status::unavailable("the cluster's address ranges have changed: register again"),
     }
 }
 
@@ -282,11 +301,11 @@ struct Session<'a> {
     /// that they cannot overwrite reports of the next session.
     guard: &'a Guard,
     /// Notified when `guard` does not hold any more.
-    overtaken: &'a Notify,
+    superseded: &'a Notify,
     /// The revision of the last change of a pod that `send` has passed on.
     sent_revision: watch::Sender<i64>,
     /// The stream to the agent.
-    out: &'a Out,
+    out: &'a MessageSender,
     /// Until this is set, only `send` may write to `out`.
     has_sent_snapshot: AtomicBool,
     /// Whether the agent knows `spec.additions` of pods.
@@ -296,7 +315,7 @@ struct Session<'a> {
 impl Session<'_> {
     async fn read(&self, mut inbound: InboundStream) -> Option<Status> {
         // Moving one timer is cheaper than starting a new one for each message.
-        let mut silence = pin!(tokio::time::sleep(self.shared.grace));
+        let mut idle_timeout = pin!(tokio::time::sleep(self.shared.grace));
         loop {
             // Both arms are cancel safe.
             let message = tokio::select! {
@@ -308,14 +327,15 @@ impl Session<'_> {
                         return None;
                     }
                 },
-                () = &mut silence => {
+                () = &mut idle_timeout => {
                     let seconds = self.shared.grace.as_secs_f64();
                     return Some(Status::deadline_exceeded(format!("node {} was silent for {seconds} s", self.node)));
                 }
             };
 
-            silence.as_mut().reset(tokio::time::Instant::now() + self.shared.grace);
+            idle_timeout.as_mut().reset(tokio::time::Instant::now() + self.shared.grace);
             self.shared.sessions.note_contact(self.node);
+
             let outcome = match message {
                 Inbound::Report(report) => self.reports.pod(report),
                 Inbound::Decoded(decoded) => decoded.message.map_or(Ok(()), |message| self.receive(message)),
@@ -353,8 +373,9 @@ impl Session<'_> {
 
     /// Answers a heartbeat. A full channel drops the answer, but then other messages show that the server is alive.
     fn echo(&self, sequence: u64) {
-        let answer = Heartbeat { sequence, server_time_ms: self.shared.registry.now().unix_ms() };
-        let echo = Box::new(ServerMessage { message: Some(server_message::Message::Heartbeat(answer)) });
+        let reply = Heartbeat { sequence, server_time_ms: self.shared.registry.now().unix_ms() };
+        let echo = Box::new(ServerMessage { message: Some(server_message::Message::Heartbeat(reply)) });
+
         if self.has_sent_snapshot.load(Relaxed) {
             let _ = self.out.try_send(Ok(EncodedMessage::Plain(echo)));
         } else {
@@ -365,18 +386,22 @@ impl Session<'_> {
     /// Sends the routes and rules, the snapshot of the node's pods, and then everything else.
     async fn send(&self, slot: &mut SessionSlot, mut pods: Subscription, tables: AgentTables) -> Option<Status> {
         let AgentTables { mut routes, mut rules, mut policies, gateway } = tables;
+
         // The first pods must find the other nodes. The table may lag behind the cache, and an earlier stage would let
         // the agent send plain packets.
         let cache = &self.shared.registry.cache;
         let mut route_tables = self.shared.routes.clone();
-        let current =
-            route_tables.wait_for(|table| table.as_ref().is_some_and(|table| table.stage == cache.encryption_stage()));
-        let table = current.await.ok().and_then(|table| table.clone())?;
-        if let Some(end) = self.end_for_lost_key(&table) {
-            return Some(end);
+        let table = route_tables
+            .wait_for(|table| table.as_ref().is_some_and(|table| table.stage == cache.encryption_stage()))
+            .await
+            .ok()
+            .and_then(|table| table.clone())?;
+        if let Some(status) = self.lost_key_status(&table) {
+            return Some(status);
         }
 
         self.send_all([routes.update(table, self.node)]).await?;
+
         // The first pods must find the names of Services, and their policies.
         if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
             let mut first = rules.next().await;
@@ -409,10 +434,11 @@ impl Session<'_> {
         }
 
         self.has_sent_snapshot.store(true, Relaxed);
+
         // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
         loops.push(Box::pin(self.send_changes(slot, pods, sources, policies, images, origins)));
-        loops.push(Box::pin(self.send_tables((route_tables, routes), rules, gateway)));
+        loops.push(Box::pin(self.send_tables(route_tables, routes, rules, gateway)));
         loops.next().await.flatten()
     }
 
@@ -451,6 +477,7 @@ impl Session<'_> {
                     changed.map(Vec::from_iter).map_err(ApiError::from)
                 }
             };
+
             match messages {
                 Ok(messages) => self.send_all(messages).await?,
                 Err(error) => return Some(error.into()),
@@ -460,7 +487,8 @@ impl Session<'_> {
 
     async fn send_tables(
         &self,
-        (mut routes, mut agent_routes): (RouteTables, AgentRoutes),
+        mut routes: RouteTables,
+        mut agent_routes: AgentRoutes,
         mut rules: Option<AgentRules>,
         mut gateway: Option<AgentGateway>,
     ) -> Option<Status> {
@@ -482,8 +510,8 @@ impl Session<'_> {
                 biased;
                 Ok(()) = routes.changed() => {
                     let table = routes.borrow_and_update().clone()?;
-                    if let Some(end) = self.end_for_lost_key(&table) {
-                        return Some(end);
+                    if let Some(status) = self.lost_key_status(&table) {
+                        return Some(status);
                     }
                     agent_routes.update(table, self.node)
                 }
@@ -505,13 +533,14 @@ impl Session<'_> {
 
     /// The end of the session, if an API server of an earlier release has written the node, and so has dropped
     /// `status.network`. Only a registration brings that field back.
-    fn end_for_lost_key(&self, table: &RouteTable) -> Option<Status> {
+    fn lost_key_status(&self, table: &RouteTable) -> Option<Status> {
         if !table.lacks_peer(self.node) {
             return None;
         }
+
         let entry = self.shared.registry.cache.get(Kind::Node, self.node)?;
-        let has_lost = entry.object.as_node().is_some_and(|node| node.network().is_none() && node.can_encrypt());
-        has_lost.then(|| Status::unavailable("the node's key was lost in the store: register again"))
+        let has_lost_key = entry.object.as_node().is_some_and(|node| node.network().is_none() && node.can_encrypt());
+        has_lost_key.then(|| Status::unavailable("the node's key was lost in the store: register again"))
     }
 
     /// `None`: the stream has ended.
@@ -531,16 +560,18 @@ impl Session<'_> {
         is_snapshot: bool,
     ) -> Result<Vec<EncodedMessage>, ApiError> {
         let deliveries = next?;
-        self.resizes.note(&deliveries);
+        self.resizes.observe(&deliveries);
         self.sent_revision.send_replace(deliveries.last().map_or(0, |last| last.revision));
-        let origins = origins.and_then(|origins| origins.before(&deliveries, is_snapshot));
+
+        let origins_message = origins.and_then(|origins| origins.before(&deliveries, is_snapshot));
         let mut messages = pod_messages(sources, deliveries, is_snapshot)?;
-        messages.splice(..0, origins);
+        messages.splice(..0, origins_message);
+
         Ok(if self.knows_additions { messages } else { messages.into_iter().map(old_pods::convert).collect() })
     }
 
     /// Writes the newest report of each pod. Runs until it is dropped.
-    async fn store(&self) -> Option<Status> {
+    async fn store_reports(&self) -> Option<Status> {
         if !self.is_stored_as_connected().await {
             // Writes of the node are rare. They are boxed, so that no session keeps memory for them.
             Box::pin(self.retry_write(|| self.store_node(None))).await;
@@ -568,14 +599,16 @@ impl Session<'_> {
 
     /// Grants resizes that wait for free resources, by the priority of their pods. It tries again when the waiting
     /// resizes or the node's ledger (the store's record of its used resources) have changed. Runs until it is dropped.
-    async fn grant(&self) -> Option<Status> {
+    async fn grant_resizes(&self) -> Option<Status> {
         let registry = &self.shared.registry;
         let mut last_attempt = (0, 0);
         loop {
             let (resizes, version) = self.resizes.wait().await;
             let ledger = registry.cache.ledgers(std::iter::once(self.node)).into_iter().flatten().next();
-            let now = (ledger.map_or(0, |(_, revision)| revision), version);
-            if now != last_attempt {
+            let ledger_revision = ledger.map_or(0, |(_, revision)| revision);
+
+            let attempt = (ledger_revision, version);
+            if attempt != last_attempt {
                 for key in resizes {
                     match registry.grant_resize(&key).await {
                         Ok(true) => self.resizes.forget(&key),
@@ -583,9 +616,10 @@ impl Session<'_> {
                         Err(error) => tracing::debug!(node = self.node, key, %error, "a resize waits on"),
                     }
                 }
-                last_attempt = now;
+                last_attempt = attempt;
             }
-            tokio::time::sleep(GRANT_PAUSE).await;
+
+            tokio::time::sleep(RESIZE_POLL_INTERVAL).await;
         }
     }
 
@@ -604,7 +638,7 @@ impl Session<'_> {
                     ),
                 ) => tokio::time::sleep(backoff.next_wait()).await,
                 Err(ApiError::Overtaken(_)) => {
-                    self.overtaken.notify_one();
+                    self.superseded.notify_one();
                     // The session ends now, which drops this call.
                     std::future::pending::<()>().await;
                 }
@@ -619,6 +653,7 @@ impl Session<'_> {
     async fn store_node(&self, reported: Option<&NodeStatus>) -> Result<(), ApiError> {
         let now = self.shared.registry.now();
         let table = self.shared.routes.borrow().clone();
+
         let mut silent_seconds = None;
         let mut was_shut_down = false;
         let written =
@@ -626,23 +661,10 @@ impl Session<'_> {
                 let Some(old) = object.as_node() else { return Ok(UpdateDecision::Keep) };
                 silent_seconds = outage::end(old, now);
                 was_shut_down = minipod_proto::node_loss::is_shut_down(old);
+
                 let mut node = old.clone();
-                let status = match reported {
-                    Some(reported) => {
-                        let status = crate::extended_resources::with_stored(reported.clone(), old.status());
-                        let status = peers::after_report(status, old, table.as_deref());
-                        connected_status(status, Some(old.status()), now)
-                    }
-                    // A session has begun. The node's last status still holds, but the node is not silent any more.
-                    None => {
-                        let mut status = old.status().clone();
-                        if is_marked_silent(old) {
-                            status.set_condition("Ready", "True", CONNECTED.0, CONNECTED.1, now);
-                        }
-                        connected_status(status, Some(old.status()), now)
-                    }
-                };
-                if same_but_for_heartbeats(&status, old.status()) {
+                let status = next_node_status(old, reported, table.as_deref(), now);
+                if without_heartbeats(&status) == without_heartbeats(old.status()) {
                     return Ok(UpdateDecision::Keep);
                 }
 
@@ -652,6 +674,7 @@ impl Session<'_> {
                 Ok(UpdateDecision::put(node))
             });
         let node = written.await?.object;
+
         outage::tell_end(&self.shared.recorder, node.meta(), silent_seconds);
         shutdown::tell_change(&self.shared.recorder, was_shut_down, &node);
         Ok(())
@@ -674,23 +697,29 @@ impl Session<'_> {
     }
 
     async fn write_report(&self, key: &str, report: &Report) -> Result<(), ApiError> {
-        if let Some(usual) = self.as_usual(key, report)
-            && let Some(revision) = self.shared.registry.write_routine_report(usual, self.guard).await?
+        if let Some(routine) = self.as_routine(key, report)
+            && let Some(revision) = self.shared.registry.write_routine_report(routine, self.guard).await?
         {
             self.until_sent(revision).await;
             return Ok(());
         }
+
         // The future is boxed, because otherwise its size would add to every report.
         Box::pin(self.write_any_report(key, report)).await
     }
 
     /// `None` if the report needs [`Session::write_any_report`], which also finds the reason to refuse it.
-    fn as_usual(&self, key: &str, report: &Report) -> Option<RoutineReport> {
+    fn as_routine(&self, key: &str, report: &Report) -> Option<RoutineReport> {
         let pod = self.shared.registry.cache.get(Kind::Pod, key)?;
         if report.finished || *pod.summary.uid != report.uid || pod.node() != self.node {
             return None;
         }
-        let status = decode_status(report.status.as_ref()?).ok().filter(|status| !is_stopped_by_shutdown(status))?;
+
+        let status = decode_status(report.status.as_ref()?).ok()?;
+        if is_stopped_by_shutdown(&status) {
+            return None;
+        }
+
         RoutineReport::new(&pod, status)
     }
 
@@ -700,9 +729,10 @@ impl Session<'_> {
         if let Some(status) = &report.status {
             let written = registry.modify_without_admission_while(Kind::Pod, key, Some(self.guard), |object| {
                 let pod = self.reported_pod(object, report)?;
-                let status = decode_status(status)?;
-                is_stopped = is_stopped_by_shutdown(&status);
-                let status = merge_report(pod, status);
+                let reported = decode_status(status)?;
+                is_stopped = is_stopped_by_shutdown(&reported);
+
+                let status = merge_report(pod, reported);
                 Ok(if pod.status.as_ref() == Some(&status) {
                     UpdateDecision::Keep
                 } else {
@@ -725,11 +755,16 @@ impl Session<'_> {
         // the store.
         let removed = registry.modify_without_admission_while(Kind::Pod, key, Some(self.guard), |object| {
             let pod = self.reported_pod(object, report)?;
-            Ok(match pod.is_terminating() {
-                true if returns_after_eviction(pod) => UpdateDecision::put(successor(pod, registry.now())?.0),
-                true => delete::force_remove(object, None, registry.now()),
-                false => UpdateDecision::Keep,
-            })
+            if !pod.is_terminating() {
+                return Ok(UpdateDecision::Keep);
+            }
+
+            if returns_after_eviction(pod) {
+                let (replacement, ..) = successor(pod, registry.now())?;
+                Ok(UpdateDecision::put(replacement))
+            } else {
+                Ok(delete::force_remove(object, None, registry.now()))
+            }
         });
         removed.await.map(drop)
     }
@@ -738,18 +773,22 @@ impl Session<'_> {
     /// the report's acknowledgement can then share one packet.
     async fn until_sent(&self, revision: i64) {
         // After the time limit the acknowledgement goes alone.
-        let _ =
-            tokio::time::timeout(ACK_DELAY, self.sent_revision.subscribe().wait_for(|sent| *sent >= revision)).await;
+        let mut sent_revision = self.sent_revision.subscribe();
+        let _ = tokio::time::timeout(ACK_DELAY, sent_revision.wait_for(|sent| *sent >= revision)).await;
     }
 
     /// The pod of the report, if it still exists and is bound to this node.
     fn reported_pod<'p>(&self, object: &'p Object, report: &Report) -> Result<&'p Pod, ApiError> {
-        let pod = object.as_pod().filter(|_| object.meta().uid == report.uid);
-        let pod = pod.ok_or_else(|| {
-            let key = object.key();
-            let uid = &object.meta().uid;
-            ApiError::Precondition(format!("pod {key} has the uid {uid}, not {}: the one reported is gone", report.uid))
-        })?;
+        let uid = &object.meta().uid;
+        let pod = match object.as_pod() {
+            Some(pod) if *uid == report.uid => pod,
+            _ => {
+                let key = object.key();
+                let message = format!("pod {key} has the uid {uid}, not {}: the one reported is gone", report.uid);
+                return Err(ApiError::Precondition(message));
+            }
+        };
+
         if pod.node_name() != Some(self.node) {
             let key = object.key();
             let node = pod.node_name().unwrap_or("no node");
@@ -760,30 +799,50 @@ impl Session<'_> {
     }
 }
 
+/// The status to store for a connected node. `reported` is `None` at the start of a session.
+fn next_node_status(old: &Node, reported: Option<&NodeStatus>, table: Option<&RouteTable>, now: Time) -> NodeStatus {
+    let status = match reported {
+        Some(reported) => {
+            let with_resources = crate::extended_resources::with_stored(reported.clone(), old.status());
+            peers::after_report(with_resources, old, table)
+        }
+        // The node's last status is still valid, except that the node is reachable again.
+        None => {
+            let mut status = old.status().clone();
+            if is_marked_silent(old) {
+                status.set_condition("Ready", "True", CONNECTED_REASON, CONNECTED_MESSAGE, now);
+            }
+            status
+        }
+    };
+
+    connected_status(status, Some(old.status()), now)
+}
+
 /// The messages for changes of pods. Objects that a pod refers to come before the pod. Removals of objects that no pod
 /// needs any more come last.
 fn pod_messages(
     sources: &mut Sources,
     deliveries: Vec<Delivery>,
-    snapshot: bool,
+    is_snapshot: bool,
 ) -> Result<Vec<EncodedMessage>, ApiError> {
     let mut messages = Vec::new();
     for delivery in &deliveries {
         let Some(entry) = &delivery.entry else { continue };
         if delivery.kind == Type::Deleted {
-            sources.pod_gone(&entry.summary.uid);
+            sources.release_pod(&entry.summary.uid);
         } else {
-            messages.extend(sources.before(entry)?);
+            messages.extend(sources.track_pod(entry)?);
         }
     }
 
-    if snapshot {
+    if is_snapshot {
         messages.push(EncodedMessage::Snapshot(deliveries.into_iter().filter_map(|delivery| delivery.entry).collect()));
     } else {
         messages.extend(deliveries.into_iter().filter_map(pod_message));
     }
 
-    messages.extend(sources.unneeded());
+    messages.extend(sources.remove_unreferenced());
     Ok(messages)
 }
 
@@ -792,6 +851,7 @@ fn pod_message(delivery: Delivery) -> Option<EncodedMessage> {
     if delivery.kind != Type::Deleted {
         return Some(EncodedMessage::Upsert(entry));
     }
+
     let meta = entry.object.meta();
     let gone = PodGone { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
     Some(EncodedMessage::Plain(Box::new(ServerMessage { message: Some(server_message::Message::PodGone(gone)) })))
@@ -804,40 +864,49 @@ fn with_status(pod: &Pod, status: PodStatus) -> Pod {
     Pod { api_version, kind, metadata: pod.metadata.clone(), spec: pod.spec.clone(), status: Some(status) }
 }
 
-fn same_but_for_heartbeats(new: &NodeStatus, old: &NodeStatus) -> bool {
-    let without_heartbeats = |status: &NodeStatus| {
-        let mut status = status.clone();
-        status.conditions.iter_mut().for_each(|condition| condition.last_heartbeat_time = None);
-        status
-    };
-    without_heartbeats(new) == without_heartbeats(old)
+/// A copy of the status without its heartbeat times, which alone are not worth a write.
+fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
+    let mut status = status.clone();
+    for condition in &mut status.conditions {
+        condition.last_heartbeat_time = None;
+    }
+    status
 }
 
 /// The node's pods whose resize waits for free resources.
 #[derive(Default)]
 struct WaitingResizes {
-    /// The priority of each pod, by key, and a number that grows when the watch reports a waiting pod.
-    waiting: Mutex<(HashMap<String, i32>, u64)>,
-    more: Notify,
+    waiting: Mutex<ResizeQueue>,
+    added: Notify,
+}
+
+#[derive(Default)]
+struct ResizeQueue {
+    /// The priority of each pod, by key.
+    priorities: HashMap<String, i32>,
+    /// Incremented whenever the watch reports a pod with a pending resize.
+    version: u64,
 }
 
 impl WaitingResizes {
-    fn note(&self, deliveries: &[Delivery]) {
+    fn observe(&self, deliveries: &[Delivery]) {
         let mut waiting = lock(&self.waiting);
         for delivery in deliveries {
             let Some(pod) = &delivery.entry else { continue };
-            if let Some(priority) = pod.summary.waiting_resize_priority.filter(|_| delivery.kind != Type::Deleted) {
-                waiting.0.insert(pod.key.clone(), priority);
-                waiting.1 += 1;
-                self.more.notify_one();
-            } else if !waiting.0.is_empty() {
-                waiting.0.remove(&pod.key);
+            if let Some(priority) = pod.summary.waiting_resize_priority
+                && delivery.kind != Type::Deleted
+            {
+                waiting.priorities.insert(pod.key.clone(), priority);
+                waiting.version += 1;
+                self.added.notify_one();
+            } else if !waiting.priorities.is_empty() {
+                waiting.priorities.remove(&pod.key);
             }
         }
     }
 
     fn forget(&self, key: &str) {
-        lock(&self.waiting).0.remove(key);
+        lock(&self.waiting).priorities.remove(key);
     }
 
     /// Waits until there are waiting pods. Returns their keys, by descending priority, and the number of changes.
@@ -845,14 +914,15 @@ impl WaitingResizes {
         loop {
             {
                 let waiting = lock(&self.waiting);
-                if !waiting.0.is_empty() {
+                if !waiting.priorities.is_empty() {
                     let mut all: Vec<(i32, &String)> =
-                        waiting.0.iter().map(|(key, priority)| (priority.saturating_neg(), key)).collect();
+                        waiting.priorities.iter().map(|(key, priority)| (priority.saturating_neg(), key)).collect();
                     all.sort();
-                    return (all.into_iter().map(|(_, key)| key.clone()).collect(), waiting.1);
+                    return (all.into_iter().map(|(_, key)| key.clone()).collect(), waiting.version);
                 }
             }
-            self.more.notified().await;
+
+            self.added.notified().await;
         }
     }
 }

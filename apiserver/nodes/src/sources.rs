@@ -25,8 +25,8 @@ pub struct Sources {
     /// The objects that each pod refers to, by the pod's uid.
     wanted: HashMap<String, BTreeSet<Source>>,
     /// The number of pods that refer to each object. With it, the end of a pod takes no search through the others.
-    users: BTreeMap<Source, usize>,
-    /// The objects that have lost their last pod since the last call of [`Sources::unneeded`].
+    reference_counts: BTreeMap<Source, usize>,
+    /// The objects that have lost their last pod since the last call of [`Sources::remove_unreferenced`].
     released: BTreeSet<Source>,
     /// The objects that were sent, with their revisions.
     sent_revision: BTreeMap<Source, i64>,
@@ -40,7 +40,7 @@ impl Sources {
         Sources {
             cache,
             wanted: HashMap::new(),
-            users: BTreeMap::new(),
+            reference_counts: BTreeMap::new(),
             released: BTreeSet::new(),
             sent_revision: BTreeMap::new(),
             watches: BTreeMap::new(),
@@ -52,54 +52,52 @@ impl Sources {
     ///
     /// # Errors
     /// When the objects cannot be watched.
-    pub fn before(&mut self, pod: &CachedObject) -> Result<Vec<EncodedMessage>, ApiError> {
-        let namespace = pod.namespace();
+    pub fn track_pod(&mut self, pod: &CachedObject) -> Result<Vec<EncodedMessage>, ApiError> {
         let uid = &*pod.summary.uid;
-        let source = |reference: &Reference| match reference {
-            Reference::ConfigMap(name) => (Kind::ConfigMap, format!("{namespace}/{name}")),
-            Reference::Secret(name) => (Kind::Secret, format!("{namespace}/{name}")),
-            Reference::Claim(name) => (Kind::PersistentVolumeClaim, format!("{namespace}/{name}")),
-        };
-        let mut wanted: BTreeSet<Source> = pod.summary.references.iter().map(source).collect();
-        let pull_secrets = pod.summary.helpers.iter().flat_map(|helpers| &helpers.pull_secrets);
-        wanted.extend(pull_secrets.map(|key| (Kind::Secret, key.clone())));
+        let wanted = referenced_sources(pod);
 
         let mut messages = Vec::new();
         for (kind, key) in &wanted {
-            let namespace = namespace_of(key);
-            let watch_key = (*kind, namespace.to_owned());
-            if !self.watches.contains_key(&watch_key) {
-                // The watch begins before the object is read, so that no change in between is lost.
-                let filter = Filter::parse(*kind, namespace, "", "")?;
-                let changes = self.cache.subscribe(*kind, filter, self.cache.revision())?;
-                self.watches.insert(watch_key, changes);
-            }
-
+            // Start watching before reading the object, so that no change in between is lost.
+            self.ensure_watch(*kind, namespace_of(key))?;
             if let Some(entry) = self.cache.get(*kind, key) {
                 messages.extend(self.message_if_newer(*kind, &entry));
             }
         }
 
         for source in &wanted {
-            *self.users.entry(source.clone()).or_default() += 1;
+            *self.reference_counts.entry(source.clone()).or_default() += 1;
             self.released.remove(source);
         }
 
         // The references of the pod's previous version end.
-        self.pod_gone(uid);
+        self.release_pod(uid);
         if !wanted.is_empty() {
             self.wanted.insert(uid.to_owned(), wanted);
         }
+
         Ok(messages)
     }
 
-    /// Records that a pod is gone. [`Sources::unneeded`] then removes the sources that only this pod needed.
-    pub fn pod_gone(&mut self, uid: &str) {
+    fn ensure_watch(&mut self, kind: Kind, namespace: &str) -> Result<(), ApiError> {
+        let watch_key = (kind, namespace.to_owned());
+        if self.watches.contains_key(&watch_key) {
+            return Ok(());
+        }
+
+        let filter = Filter::parse(kind, namespace, "", "")?;
+        let changes = self.cache.subscribe(kind, filter, self.cache.revision())?;
+        self.watches.insert(watch_key, changes);
+        Ok(())
+    }
+
+    /// Records that a pod is gone. [`Sources::remove_unreferenced`] then removes the sources that only this pod needed.
+    pub fn release_pod(&mut self, uid: &str) {
         for source in self.wanted.remove(uid).into_iter().flatten() {
-            match self.users.get_mut(&source) {
-                Some(users) if *users > 1 => *users -= 1,
+            match self.reference_counts.get_mut(&source) {
+                Some(count) if *count > 1 => *count -= 1,
                 _ => {
-                    self.users.remove(&source);
+                    self.reference_counts.remove(&source);
                     self.released.insert(source);
                 }
             }
@@ -108,15 +106,16 @@ impl Sources {
 
     /// Forgets the sources that were sent and that no pod needs any more, and ends unneeded watches. Returns the
     /// messages that tell the agent to drop these sources.
-    pub fn unneeded(&mut self) -> Vec<EncodedMessage> {
+    pub fn remove_unreferenced(&mut self) -> Vec<EncodedMessage> {
         if self.released.is_empty() {
             return Vec::new();
         }
 
         self.watches.retain(|(kind, namespace), _| {
-            let first = self.users.range((*kind, format!("{namespace}/"))..).next();
+            let first = self.reference_counts.range((*kind, format!("{namespace}/"))..).next();
             first.is_some_and(|((other, key), _)| other == kind && namespace_of(key) == namespace)
         });
+
         let mut gone = std::mem::take(&mut self.released);
         gone.retain(|source| self.sent_revision.remove(source).is_some());
         gone.into_iter().map(|(kind, key)| gone_message(kind, &key)).collect()
@@ -133,15 +132,17 @@ impl Sources {
                 let kind = *kind;
                 Box::pin(async move { changes.next().await.map(|deliveries| (kind, deliveries)) })
             });
-            select_all(waiting).await.0?
+            let (first_ready, ..) = select_all(waiting).await;
+            first_ready?
         };
-        Ok(deliveries.into_iter().filter_map(|delivery| self.change(kind, delivery)).collect())
+
+        Ok(deliveries.into_iter().filter_map(|delivery| self.message_for_event(kind, delivery)).collect())
     }
 
-    fn change(&mut self, kind: Kind, delivery: Delivery) -> Option<EncodedMessage> {
+    fn message_for_event(&mut self, kind: Kind, delivery: Delivery) -> Option<EncodedMessage> {
         let entry = delivery.entry?;
         let source = (kind, entry.key.clone());
-        if !self.users.contains_key(&source) {
+        if !self.reference_counts.contains_key(&source) {
             return None;
         }
 
@@ -150,7 +151,9 @@ impl Sources {
             if self.sent_revision.get(&source).is_some_and(|sent_revision| *sent_revision > entry.revision) {
                 return None;
             }
-            return self.sent_revision.remove(&source).map(|_| gone_message(kind, &source.1));
+
+            self.sent_revision.remove(&source)?;
+            return Some(gone_message(kind, &entry.key));
         }
 
         self.message_if_newer(kind, &entry)
@@ -163,6 +166,7 @@ impl Sources {
         }
 
         self.sent_revision.insert(source, entry.revision);
+
         let message = match &entry.object.kind {
             Some(object::Kind::ConfigMap(map)) => server_message::Message::ConfigMap(map.clone()),
             Some(object::Kind::Secret(secret)) => server_message::Message::Secret(secret.clone()),
@@ -177,6 +181,25 @@ impl Sources {
             _ => return None,
         };
         Some(plain(message))
+    }
+}
+
+/// The objects that a pod refers to, including the image pull Secrets of its injected sidecars.
+fn referenced_sources(pod: &CachedObject) -> BTreeSet<Source> {
+    let namespace = pod.namespace();
+    let mut sources: BTreeSet<Source> =
+        pod.summary.references.iter().map(|reference| source_of(namespace, reference)).collect();
+
+    let pull_secrets = pod.summary.helpers.iter().flat_map(|sidecars| &sidecars.pull_secrets);
+    sources.extend(pull_secrets.map(|key| (Kind::Secret, key.clone())));
+    sources
+}
+
+fn source_of(namespace: &str, reference: &Reference) -> Source {
+    match reference {
+        Reference::ConfigMap(name) => (Kind::ConfigMap, format!("{namespace}/{name}")),
+        Reference::Secret(name) => (Kind::Secret, format!("{namespace}/{name}")),
+        Reference::Claim(name) => (Kind::PersistentVolumeClaim, format!("{namespace}/{name}")),
     }
 }
 

@@ -41,7 +41,13 @@ pub struct Outbound {
 impl Outbound {
     /// Requests reach pods through `tunnels`.
     pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>, pki: PkiSlot) -> Outbound {
-        let (pool, adapters, answering) = Default::default();
-        Outbound { registry, tunnels, pki, pool, adapters, answering }
+        Outbound {
+            registry,
+            tunnels,
+            pki,
+            pool: pool::Pool::default(),
+            adapters: adapters::Adapters::default(),
+            answering: Mutex::default(),
+        }
     }
 }

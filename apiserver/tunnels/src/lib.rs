@@ -74,14 +74,14 @@ pub struct Tunnels {
 /// A stream that an agent is about to open.
 struct Expected {
     node: String,
-    party: String,
+    tenant: String,
     /// Passes the stream to the request.
     sender: oneshot::Sender<Tunnel>,
 }
 
 /// Whether one more request of this party may wait.
-fn has_room(waiting: &HashMap<String, Expected>, party: &str) -> bool {
-    waiting.len() < WAITING || waiting.values().filter(|expected| expected.party == party).count() < WAITING_FOR_EACH
+fn has_room(waiting: &HashMap<String, Expected>, tenant: &str) -> bool {
+    waiting.len() < WAITING || waiting.values().filter(|expected| expected.tenant == tenant).count() < WAITING_FOR_EACH
 }
 
 /// Removes the id of a request when dropped, so that the agent's stream is refused if it comes too late.
@@ -122,22 +122,22 @@ impl Tunnels {
     /// When the node has no session anywhere, or does not open a stream.
     pub fn open_for<'a>(
         &'a self,
-        party: Tenant,
+        tenant: Tenant,
         node: &'a str,
         request: open_stream::Request,
         pod_uid: &'a str,
     ) -> BoxFuture<'a, Result<Tunnel, ApiError>> {
         Box::pin(async move {
-            let begun = Instant::now();
+            let started = Instant::now();
             let open = OpenStream {
                 stream_id: String::new(),
                 request: Some(request),
                 pod_uid: pod_uid.to_owned(),
-                party: party.0,
+                party: tenant.0,
             };
 
             loop {
-                let missed = match self.sessions.locate(node) {
+                let reason = match self.sessions.locate(node) {
                     SessionLocation::Here => match self.open_here(node, open.clone()).await? {
                         Some(tunnel) => return Ok(tunnel),
                         None => "its session has just ended".to_owned(),
@@ -149,8 +149,9 @@ impl Tunnels {
                     },
                     SessionLocation::Nowhere => "its agent is not connected".to_owned(),
                 };
-                if begun.elapsed() >= self.session_wait(node) {
-                    return Err(ApiError::Unavailable(format!("node {node} has no session: {missed}")));
+
+                if started.elapsed() >= self.session_wait(node) {
+                    return Err(ApiError::Unavailable(format!("node {node} has no session: {reason}")));
                 }
                 tokio::time::sleep(PAUSE).await;
             }
@@ -178,7 +179,7 @@ impl Tunnels {
             if !has_room(&waiting, &open.party) {
                 return Err(ApiError::TooLarge(format!("{WAITING} requests wait for nodes already; try again later")));
             }
-            waiting.insert(id.clone(), Expected { node: node.to_owned(), party: open.party.clone(), sender });
+            waiting.insert(id.clone(), Expected { node: node.to_owned(), tenant: open.party.clone(), sender });
         }
 
         let _registration = Waiting { tunnels: self, id: id.clone() };
@@ -210,15 +211,19 @@ impl Tunnels {
             return Err(ApiError::Invalid("frame: a tunnel begins with open and the id of the OpenStream".into()));
         };
 
-        let mut all = lock(&self.waiting);
-        if let Some(caller) = caller.filter(|caller| all.get(&id).is_some_and(|expected| expected.node != *caller)) {
+        let mut waiting = lock(&self.waiting);
+        if let Some(caller) = caller
+            && let Some(expected) = waiting.get(&id)
+            && expected.node != caller
+        {
             return Err(ApiError::Forbidden(format!("open: the request is for another node than {caller}")));
         }
 
-        let nobody = || ApiError::Precondition("open: nobody waits for this stream (any more)".into());
-        let Expected { node, sender, .. } = all.remove(&id).ok_or_else(nobody)?;
+        let unexpected = || ApiError::Precondition("open: nobody waits for this stream (any more)".into());
+        let Expected { node, sender, .. } = waiting.remove(&id).ok_or_else(unexpected)?;
+
         let (outbound, receiver) = mpsc::channel(FRAMES);
-        sender.send(Tunnel { inbound, outbound, node }).map_err(|_| nobody())?;
+        sender.send(Tunnel { inbound, outbound, node }).map_err(|_| unexpected())?;
         Ok(ReceiverStream::new(receiver))
     }
 }
@@ -272,13 +277,13 @@ mod tests {
     #[test]
     fn the_waiting_requests_of_one_party_lock_no_other_party_out() {
         let mut waiting = HashMap::new();
-        for (party, wanted) in [("ann", WAITING), ("bob", WAITING_FOR_EACH), ("ann", 0), ("", WAITING_FOR_EACH)] {
+        for (tenant, wanted) in [("ann", WAITING), ("bob", WAITING_FOR_EACH), ("ann", 0), ("", WAITING_FOR_EACH)] {
             let before = waiting.len();
-            while has_room(&waiting, party) && waiting.len() - before <= wanted {
-                let expected = Expected { node: "a".into(), party: party.into(), sender: oneshot::channel().0 };
+            while has_room(&waiting, tenant) && waiting.len() - before <= wanted {
+                let expected = Expected { node: "a".into(), tenant: tenant.into(), sender: oneshot::channel().0 };
                 waiting.insert(waiting.len().to_string(), expected);
             }
-            assert_eq!(waiting.len() - before, wanted, "{party:?}");
+            assert_eq!(waiting.len() - before, wanted, "{tenant:?}");
         }
     }
 }
