@@ -7,12 +7,12 @@ use minipod_apiserver_claim_data::decide::{
     agenda::{Action, agenda},
     author::author_of,
     backup_nodes::shared_node_warning,
-    group::Group,
+    fencing::{FencingProof, check_loss, fencing_proof, why_no_failover},
+    group::ClaimGroup,
     images::wanted_by,
-    proof::{Proof, check_loss, proof, why_no_failover},
     record::{self, Commit},
     restore::{node_for_undo, replaced_together, saved_copy},
-    target::{Search, check_disk},
+    target::{NodeSearch, check_disk},
 };
 use minipod_apiserver_storage::ledger::Ledger;
 use minipod_backup::{ClaimCopy, Manifest};
@@ -127,7 +127,7 @@ fn a_group_has_the_claims_of_all_its_pods_on_its_node() {
         world.put(claim(name, node));
     }
     world.pod("p", "two three", "").pod("q", "one two far", "").pod("r", "alone", "");
-    let group = Group::around(&world, &claim("one", "a"), |_| true);
+    let group = ClaimGroup::around(&world, &claim("one", "a"), |_| true);
     assert_eq!((group.names().join(" "), group.pods.len()), ("one three two".to_owned(), 2));
 }
 
@@ -146,10 +146,10 @@ fn a_target_must_fit_every_pod() {
         let mut world = World::default();
         world.put(node("a")).put(node("b")).put(claim("data", "a"));
         world.pod("p", "data", own).pod("q", "data", own).pod("other", "", &format!("nodeName: b, {neighbour}"));
-        let group = Group::around(&world, &claim("data", "a"), |_| true);
+        let group = ClaimGroup::around(&world, &claim("data", "a"), |_| true);
         let ledger_of = |name: &str| Ledger::of_node(&node(name)).ok().map(Arc::new);
         let ranking =
-            Search { view: &world, group: &group, ledger_of: &ledger_of, wanted: "", except: "a", preferred: &[] }
+            NodeSearch { view: &world, group: &group, ledger_of: &ledger_of, wanted: "", except: "a", preferred: &[] }
                 .rank();
         assert_eq!(ranking.nodes.is_empty(), !refusal.is_empty(), "{own} {neighbour}: {ranking:?}");
         assert!(ranking.why_none().contains(refusal), "{ranking:?}");
@@ -174,8 +174,8 @@ fn world_with_backups_on_b() -> World {
 }
 
 fn ranked(world: &World, claim: &Claim, preferred: &[&str]) -> String {
-    let group = Group::of(world, vec![claim.clone()]);
-    let search = Search { view: world, group: &group, ledger_of: &|_| None, wanted: "", except: "", preferred };
+    let group = ClaimGroup::of(world, vec![claim.clone()]);
+    let search = NodeSearch { view: world, group: &group, ledger_of: &|_| None, wanted: "", except: "", preferred };
     search.rank().nodes.join(" ")
 }
 
@@ -237,7 +237,7 @@ fn a_partial_copy_counts_as_room() {
 fn only_an_agent_a_lease_or_an_administrator_proves_the_end_of_pods() {
     let group = |claim: Claim, is_leased: bool| {
         let mut world = World::default();
-        let mut group = Group::of(world.pod("p", "data", "nodeName: a"), vec![claim]);
+        let mut group = ClaimGroup::of(world.pod("p", "data", "nodeName: a"), vec![claim]);
         if is_leased {
             node_loss::require_lease(&mut group.pods[0], at(0));
         }
@@ -245,21 +245,21 @@ fn only_an_agent_a_lease_or_an_administrator_proves_the_end_of_pods() {
     };
     let leased = group(with_standby(claim("data", "a"), 0), true);
     let unleased = group(with_standby(claim("data", "a"), 0), false);
-    let mut deleted_by_force = Group { pods: Vec::new(), ..unleased.clone() };
+    let mut deleted_by_force = ClaimGroup { pods: Vec::new(), ..unleased.clone() };
     deleted_by_force.claims[0].change_data(|data| data.no_failover = "pod p runs without a lease".into());
 
-    let manual = Group { pods: Vec::new(), claims: vec![claim("data", "a")] };
+    let manual = ClaimGroup { pods: Vec::new(), claims: vec![claim("data", "a")] };
     for (node, has_lease_ended, group, want) in [
-        (Some(node("a")), true, &leased, Proof::FromAgent),
-        (Some(silent("a")), false, &leased, Proof::AfterLease),
-        (Some(silent("a")), true, &leased, Proof::Ended),
-        (Some(silent("a")), true, &unleased, Proof::Missing),
-        (Some(silent("a")), true, &deleted_by_force, Proof::Missing),
-        (Some(silent("a")), true, &manual, Proof::Missing),
-        (None, false, &leased, Proof::AfterLease),
-        (None, true, &unleased, Proof::Ended),
+        (Some(node("a")), true, &leased, FencingProof::FromAgent),
+        (Some(silent("a")), false, &leased, FencingProof::AfterLease),
+        (Some(silent("a")), true, &leased, FencingProof::Fenced),
+        (Some(silent("a")), true, &unleased, FencingProof::Missing),
+        (Some(silent("a")), true, &deleted_by_force, FencingProof::Missing),
+        (Some(silent("a")), true, &manual, FencingProof::Missing),
+        (None, false, &leased, FencingProof::AfterLease),
+        (None, true, &unleased, FencingProof::Fenced),
     ] {
-        assert_eq!(proof(node.as_ref(), has_lease_ended, group), want, "{node:?} {has_lease_ended} {group:?}");
+        assert_eq!(fencing_proof(node.as_ref(), has_lease_ended, group), want, "{node:?} {has_lease_ended} {group:?}");
     }
 }
 
@@ -351,8 +351,8 @@ const SCALED_DOWN: &str = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {n
 fn the_claims_of_a_workload_without_pods_move_together() {
     let mut world = World::default();
     world.put(parse(SCALED_DOWN)).put(claim("data-db-0", "a")).put(claim("data-db-1", "a"));
-    assert_eq!(Group::moving(&world, &claim("log-db-1", "a")).names(), ["data-db-1", "log-db-1"]);
-    assert_eq!(Group::moving(world.pod("p", "data-db-1", ""), &claim("log-db-1", "a")).names(), ["log-db-1"]);
+    assert_eq!(ClaimGroup::moving(&world, &claim("log-db-1", "a")).names(), ["data-db-1", "log-db-1"]);
+    assert_eq!(ClaimGroup::moving(world.pod("p", "data-db-1", ""), &claim("log-db-1", "a")).names(), ["log-db-1"]);
 }
 
 /// A stopped StatefulSet with two pods, which have the claims `data-db-N` and `log-db-N`.
@@ -372,12 +372,12 @@ fn the_claims_of_a_stopped_workload_stay_together() {
     let mut world = World::default();
     let data = with_standby(claim("data-db-1", "a"), 0);
     world.put(stopped_set("nodeName: a")).put(data.clone()).put(claim("log-db-1", "a")).put(claim("log-db-0", "a"));
-    let why = |world: &World| why_no_failover(world, &node("a"), &Group::of(world, vec![data.clone()]));
+    let why = |world: &World| why_no_failover(world, &node("a"), &ClaimGroup::of(world, vec![data.clone()]));
     assert_eq!(why(&world).as_deref(), Some("pod db-1 also has the claim log-db-1, which does not fail over"));
     assert_eq!(why(world.put(with_standby(claim("log-db-1", "a"), 0))), None);
 
     world.put(claim("dumps", "a")).pod("reader", "data-db-1 dumps", "nodeName: a");
-    let group = Group::moving(&world, &claim("dumps", "a"));
+    let group = ClaimGroup::moving(&world, &claim("dumps", "a"));
     assert_eq!(group.names(), ["data-db-1", "dumps", "log-db-1"]);
     assert_eq!(Vec::from_iter(group.bound_pods().map(Resource::name)), ["reader"]);
 }
@@ -390,10 +390,10 @@ fn a_stopped_workload_moves_only_to_a_node_on_which_it_can_wake() {
     for (pod_spec, want) in [("", "c b"), (apart, "c"), (large, "")] {
         let mut world = World::default();
         world.put(node("b")).put(node("c")).put(stopped_set(pod_spec)).put(claim("data-db-1", "b"));
-        let group = Group::moving(&world, &claim("data-db-0", "a"));
+        let group = ClaimGroup::moving(&world, &claim("data-db-0", "a"));
         let ledger_of = |name: &str| Ledger::of_node(&node(name)).ok().map(Arc::new);
         let search =
-            Search { view: &world, group: &group, ledger_of: &ledger_of, wanted: "", except: "a", preferred: &[] };
+            NodeSearch { view: &world, group: &group, ledger_of: &ledger_of, wanted: "", except: "a", preferred: &[] };
         assert_eq!(search.rank().nodes.join(" "), want, "{pod_spec}");
     }
 }
@@ -411,10 +411,10 @@ fn a_node_needs_a_pod_that_tolerates_it_and_comes_first_with_the_images() {
 
     world.put(parse(SCALED_DOWN));
     for (name, want) in [("data-db-x", "a b"), ("data-db-1", "c a b")] {
-        let mut group = Group::of(&world, vec![claim(name, "a")]);
+        let mut group = ClaimGroup::of(&world, vec![claim(name, "a")]);
         group.pods = idle_templates(&world, &group.claims);
         let search =
-            Search { view: &world, group: &group, ledger_of: &|_| None, wanted: "", except: "", preferred: &[] };
+            NodeSearch { view: &world, group: &group, ledger_of: &|_| None, wanted: "", except: "", preferred: &[] };
         assert_eq!(search.rank().nodes.join(" "), want, "{name}");
     }
 }
@@ -429,7 +429,7 @@ fn a_node_gets_only_the_logins_of_the_pods_secrets() {
         "containers: [{name: c, image: app, imagePullPolicy: Always}], imagePullSecrets: [{name: s}, {name: gone}]";
     world.pod("p", "data", spec).pod("q", "data", spec);
 
-    let wanted = wanted_by(&world, &Group::of(&world, vec![claim("data", "a")]).pods);
+    let wanted = wanted_by(&world, &ClaimGroup::of(&world, vec![claim("data", "a")]).pods);
     let want = serde_json::json!([{"reference": "app", "policy": "Always", "secrets": [{".dockercfg": "{}"}]}]);
     assert_eq!(serde_json::json!(wanted), want);
 }
@@ -465,7 +465,7 @@ fn change(claim: &mut Claim, sort: &str, node: &str) {
     match sort {
         "failed undo" => return,
         "move" => {}
-        _ => record::note_restore(claim, &hold),
+        _ => record::record_restore(claim, &hold),
     }
 
     record::commit(

@@ -3,11 +3,11 @@
 use std::iter::from_fn;
 
 use futures_util::FutureExt;
-use minipod_apiserver_claim_data::{decide::agenda::Action, places::Places, turns::Turns};
+use minipod_apiserver_claim_data::{decide::agenda::Action, named_locks::NamedLocks, slots::JobSlots};
 
 #[test]
 fn a_namespace_can_use_up_only_its_own_share() {
-    let places = Places::default();
+    let places = JobSlots::default();
     let all_it_gets = |namespace: &str| Vec::from_iter(from_fn(|| places.try_take(Action::Backup, namespace)).take(99));
     let mut held = Vec::from_iter((0..19).map(|team| all_it_gets(&team.to_string())));
     assert_eq!(Vec::from_iter(held.iter().map(Vec::len)), [&[8, 8][..], &[1; 16], &[0]].concat());
@@ -27,7 +27,7 @@ fn a_namespace_can_use_up_only_its_own_share() {
 
 #[test]
 fn jobs_get_their_turns_in_order_and_hold_nothing_while_they_wait() {
-    let turns = Turns::default();
+    let turns = NamedLocks::default();
     let names = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
     let running = turns.try_take(names("a")).expect("free");
     let [mut cancelled, mut first, mut second] = ["a", "b a", "a b"].map(|text| turns.take(names(text)).boxed());

@@ -26,19 +26,19 @@ use minipod_proto::{
 use serde::Serialize;
 
 use crate::{
-    agent::Agent,
     confirmations::Confirmations,
     decide::author::author_of,
-    places::Places,
-    setback::{Attempt, Setback},
-    turns::Turns,
+    error::{JobError, JobResult},
+    named_locks::NamedLocks,
+    node_task::NodeTask,
+    slots::JobSlots,
 };
 
 /// Pause between two looks at something that only the cache or another job changes.
 pub(crate) const POLL: Duration = Duration::from_millis(20);
 /// Pause between two checks whether the nodes of a running copy are still there.
 const NODE_POLL: Duration = Duration::from_millis(250);
-/// Two sorts for [`request_turn`].
+/// Two sorts for [`request_lock_name`].
 pub(crate) const MOVE: &str = "move";
 pub(crate) const PROMOTION: &str = "promotion";
 
@@ -47,12 +47,12 @@ pub struct Cluster {
     pub(crate) chain: Arc<WriteChain>,
     pub(crate) tunnels: Arc<Tunnels>,
     pub(crate) sessions: Arc<Sessions>,
-    pub(crate) keeper: Arc<Keeper>,
-    pub(crate) image_keepers: ImageKeepers,
+    pub(crate) key_manager: Arc<Keeper>,
+    pub(crate) image_replicas: ImageKeepers,
     /// How long a node may be silent.
     pub(crate) node_grace: Duration,
-    pub(crate) places: Places,
-    pub(crate) turns: Turns,
+    pub(crate) slots: JobSlots,
+    pub(crate) locks: NamedLocks,
     pub(crate) confirmations: Confirmations,
 }
 
@@ -69,20 +69,20 @@ impl Cluster {
     #[must_use]
     pub fn new(
         chain: &Arc<WriteChain>,
-        image_keepers: &ImageKeepers,
+        image_replicas: &ImageKeepers,
         sessions: &Arc<Sessions>,
-        keeper: &Arc<Keeper>,
+        key_manager: &Arc<Keeper>,
         node_grace: Duration,
     ) -> Arc<Cluster> {
         Arc::new(Cluster {
             chain: Arc::clone(chain),
-            tunnels: Arc::clone(&image_keepers.tunnels),
+            tunnels: Arc::clone(&image_replicas.tunnels),
             sessions: Arc::clone(sessions),
-            keeper: Arc::clone(keeper),
-            image_keepers: image_keepers.clone(),
+            key_manager: Arc::clone(key_manager),
+            image_replicas: image_replicas.clone(),
             node_grace,
-            places: Places::default(),
-            turns: Turns::default(),
+            slots: JobSlots::default(),
+            locks: NamedLocks::default(),
             confirmations: Confirmations::default(),
         })
     }
@@ -99,14 +99,14 @@ impl Cluster {
         self.registry().now().unix_ms()
     }
 
-    pub(crate) fn claim(&self, namespace: &str, name: &str) -> Attempt<Claim> {
+    pub(crate) fn claim(&self, namespace: &str, name: &str) -> JobResult<Claim> {
         let entry = self.cache().get(Kind::PersistentVolumeClaim, &format!("{namespace}/{name}"));
-        let missing = || Setback::Fail(format!("persistentvolumeclaim {name:?} not found"));
+        let missing = || JobError::Fail(format!("persistentvolumeclaim {name:?} not found"));
         entry.and_then(|entry| entry.object.as_claim().cloned()).ok_or_else(missing)
     }
 
     /// The user whose rights a plan or a restore has.
-    pub(crate) fn author(&self, meta: &ObjectMeta) -> Attempt<User> {
+    pub(crate) fn author(&self, meta: &ObjectMeta) -> JobResult<User> {
         // A server that has just started may not have read the roles yet.
         self.chain.access.roles.refresh();
         author_of(self.cache(), meta)
@@ -131,18 +131,22 @@ impl Cluster {
     }
 
     /// Checks that a node exists and is heard.
-    pub(crate) fn check_node(&self, name: &str) -> Attempt<()> {
+    pub(crate) fn check_node(&self, name: &str) -> JobResult<()> {
         match self.cache().get(Kind::Node, name) {
-            None => Err(Setback::Wait(format!("node {name} does not exist"))),
+            None => Err(JobError::Wait(format!("node {name} does not exist"))),
             Some(entry) if entry.object.as_node().is_some_and(is_marked_silent) => {
-                Err(Setback::Wait(format!("node {name} is silent")))
+                Err(JobError::Wait(format!("node {name} is silent")))
             }
             Some(_) => Ok(()),
         }
     }
 
     /// Does `work`, unless one of these nodes is lost first. Their connections might take longer to break.
-    pub(crate) async fn while_heard<T>(&self, nodes: &[&str], work: impl Future<Output = Attempt<T>>) -> Attempt<T> {
+    pub(crate) async fn while_reachable<T>(
+        &self,
+        nodes: &[&str],
+        work: impl Future<Output = JobResult<T>>,
+    ) -> JobResult<T> {
         let loss = async {
             loop {
                 nodes.iter().try_for_each(|node| self.check_node(node))?;
@@ -158,13 +162,13 @@ impl Cluster {
         }
     }
 
-    /// As [`Agent::inspect`], unless the node is lost first.
-    pub(crate) async fn inspect(&self, node: &str, copies: &[CopyName], measure_ms: u64) -> Attempt<Inspection> {
-        self.while_heard(&[node], Agent::inspect(&self.tunnels, node, copies, measure_ms)).await
+    /// As [`NodeTask::inspect`], unless the node is lost first.
+    pub(crate) async fn inspect(&self, node: &str, copies: &[CopyName], measure_ms: u64) -> JobResult<Inspection> {
+        self.while_reachable(&[node], NodeTask::inspect(&self.tunnels, node, copies, measure_ms)).await
     }
 
     /// As [`Cluster::change_claims`], for the same change in the record of each claim.
-    pub(crate) async fn change_records(&self, claims: &[Claim], change: impl Fn(&mut DataRecord)) -> Attempt<()> {
+    pub(crate) async fn change_records(&self, claims: &[Claim], change: impl Fn(&mut DataRecord)) -> JobResult<()> {
         let change_claim = |_, claim: &mut Claim| {
             claim.change_data(&change);
             Ok(())
@@ -173,7 +177,7 @@ impl Cluster {
     }
 
     /// Fails if a claim is gone, or has got another uid, node or epoch than in `claims`. Writes nothing.
-    pub(crate) async fn check_same_copies(&self, claims: &[Claim]) -> Attempt<()> {
+    pub(crate) async fn check_same_copies(&self, claims: &[Claim]) -> JobResult<()> {
         self.change_claims(claims, &[], |_, _| Ok(())).await
     }
 
@@ -183,8 +187,8 @@ impl Cluster {
         &self,
         claims: &[Claim],
         guards: &[Guard],
-        change: impl Fn(usize, &mut Claim) -> Attempt<()>,
-    ) -> Attempt<()> {
+        change: impl Fn(usize, &mut Claim) -> JobResult<()>,
+    ) -> JobResult<()> {
         let kind = Kind::PersistentVolumeClaim;
         for _ in 0..MAX_WRITE_ATTEMPTS {
             let mut all_guards = guards.to_vec();
@@ -195,7 +199,7 @@ impl Cluster {
                 let stored = entry.as_ref().and_then(|entry| entry.object.as_claim());
                 let stored = stored.filter(|it| it.copy_id() == seen.copy_id() && it.node() == seen.node());
                 let Some((entry, stored)) = entry.as_ref().zip(stored) else {
-                    return Err(Setback::Wait(format!("persistentvolumeclaim {:?} has changed", seen.name())));
+                    return Err(JobError::Wait(format!("persistentvolumeclaim {:?} has changed", seen.name())));
                 };
 
                 let mut next = stored.clone();
@@ -215,18 +219,18 @@ impl Cluster {
                 CommitOutcome::Conflict { present } => {
                     let revisions = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
                     if guards.iter().zip(revisions).any(|(guard, revision)| guard.revision != revision) {
-                        return Err(Setback::Wait("the claim's node has changed".to_owned()));
+                        return Err(JobError::Wait("the claim's node has changed".to_owned()));
                     }
                     self.registry().catch_up().await?;
                 }
             }
         }
 
-        Err(Setback::Wait("others keep changing the claims".to_owned()))
+        Err(JobError::Wait("others keep changing the claims".to_owned()))
     }
 
     /// Replaces the status of an object, unless the object is gone. Waits until the cache has the change.
-    pub(crate) async fn write_status(&self, kind: Kind, meta: &ObjectMeta, status: &impl Serialize) -> Attempt<()> {
+    pub(crate) async fn write_status(&self, kind: Kind, meta: &ObjectMeta, status: &impl Serialize) -> JobResult<()> {
         let status = serde_json::json!(status);
         let key = keys::object_key(kind, &meta.namespace, &meta.name)?;
         let written = self.registry().modify_without_admission(kind, &key, |stored: &Object| {
@@ -259,17 +263,17 @@ pub(crate) fn uids(claims: &[Claim]) -> Vec<String> {
 }
 
 /// The turns that a move or a restore has during a whole attempt. Nobody else deletes spare copies meanwhile.
-pub(crate) fn changing_turns(claims: &[Claim]) -> Vec<String> {
+pub(crate) fn change_lock_names(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| format!("change {}", claim.uid())).collect()
 }
 
 /// The turn that the first of the requests of one sort has during all its attempts. The others then cost nothing.
-pub(crate) fn request_turn(sort: &str, namespace: &str, claim: &str) -> String {
-    format!("{sort} of {namespace}/{claim}")
+pub(crate) fn request_lock_name(category: &str, namespace: &str, claim: &str) -> String {
+    format!("{category} of {namespace}/{claim}")
 }
 
 /// The turns that a backup has while it reads claims. A change has them from its hold on, unless its pods end slowly.
-pub(crate) fn reading_turns(claims: &[Claim]) -> Vec<String> {
+pub(crate) fn backup_lock_names(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| format!("read {}", claim.uid())).collect()
 }
 
@@ -289,6 +293,6 @@ pub(crate) async fn at_step(step: &str, subject: &str) {
 /// Runs blocking code of the backup library.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, minipod_backup::Error> + Send + 'static,
-) -> Attempt<T> {
-    Ok(tokio::task::spawn_blocking(work).await.map_err(|_| Setback::Wait("the API server is ending".to_owned()))??)
+) -> JobResult<T> {
+    Ok(tokio::task::spawn_blocking(work).await.map_err(|_| JobError::Wait("the API server is ending".to_owned()))??)
 }

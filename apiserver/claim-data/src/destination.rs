@@ -33,10 +33,10 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
-    agent::Agent,
     cluster::blocking,
-    decide::location::{self, USED_PLACE},
-    setback::{Attempt, Setback},
+    decide::location::{self, USED_LOCATION},
+    error::{JobError, JobResult},
+    node_task::NodeTask,
 };
 
 /// The key files of the repositories are cheap to open, so a password must be too long to guess.
@@ -51,17 +51,17 @@ enum Passwords {
 }
 
 /// An open destination. In all functions the empty namespace stands for the cluster's repository.
-pub struct Destination {
+pub struct DestinationClient {
     pub name: String,
     pub spec: DestinationSpec,
     files: SharedStorage,
     passwords: Passwords,
     /// The work on the node that has the directory.
-    _server: Option<Agent>,
+    _server: Option<NodeTask>,
 }
 
-impl Destination {
-    pub fn find(cluster: &Cluster, name: &str) -> Attempt<BackupDestination> {
+impl DestinationClient {
+    pub fn find(cluster: &Cluster, name: &str) -> JobResult<BackupDestination> {
         let all = cluster.cache().all(Kind::BackupDestination);
         let found = find_destination(&all, name, |entry| &entry.key);
         found.and_then(|entry| BackupDestination::read(&entry.object)).ok_or_else(|| {
@@ -70,7 +70,7 @@ impl Destination {
                 true => "an administrator must define one with minictl backup destination".to_owned(),
                 false => format!("want one of {}", names.join(", ")),
             };
-            Setback::Fail(format!("backupdestination {name:?} not found: {advice}"))
+            JobError::Fail(format!("backupdestination {name:?} not found: {advice}"))
         })
     }
 
@@ -82,8 +82,8 @@ impl Destination {
     }
 
     /// Checks that the plans of a namespace may write to a destination.
-    pub fn check_use(cluster: &Cluster, name: &str, namespace: &str) -> Attempt<()> {
-        let found = Destination::find(cluster, name)?;
+    pub fn check_use(cluster: &Cluster, name: &str, namespace: &str) -> JobResult<()> {
+        let found = DestinationClient::find(cluster, name)?;
         if only_namespace_passwords(cluster, &found.metadata.name).is_some() {
             return Err(read_only_error(&found.metadata.name));
         }
@@ -91,12 +91,12 @@ impl Destination {
             return Ok(());
         }
         let advice = "minictl backup destinations lists those that it may use";
-        Err(Setback::Fail(format!("backupdestination {name} is not for namespace {namespace}: {advice}")))
+        Err(JobError::Fail(format!("backupdestination {name} is not for namespace {namespace}: {advice}")))
     }
 
-    pub async fn open(cluster: &Cluster, name: &str) -> Attempt<Destination> {
+    pub async fn open(cluster: &Cluster, name: &str) -> JobResult<DestinationClient> {
         cluster.registry().catch_up().await?;
-        let found = Destination::find(cluster, name)?;
+        let found = DestinationClient::find(cluster, name)?;
         let had_backups = location::is_used(&found);
         let BackupDestination { metadata, spec, .. } = found;
         let name = metadata.name;
@@ -105,28 +105,34 @@ impl Destination {
             if let Some(saved) = only_namespace_passwords(cluster, &name) {
                 let files = minipod_backup::read_only(files);
                 let passwords = Passwords::Namespaces(saved);
-                return Ok(Destination { name: name.clone(), spec: spec.clone(), files, passwords, _server: server });
+                return Ok(DestinationClient {
+                    name: name.clone(),
+                    spec: spec.clone(),
+                    files,
+                    passwords,
+                    _server: server,
+                });
             }
 
             let is_used = has_keys(minipod_backup::subdirectory(Arc::clone(&files), CLUSTER_REPOSITORY)).await?;
             if !is_used && had_backups {
-                return Err(Setback::Fail(format!(
+                return Err(JobError::Fail(format!(
                     "the place had backups, and is empty now: is its disk mounted? To begin anew, run minictl annotate \
-                     backupdestination {name} {USED_PLACE}-"
+                     backupdestination {name} {USED_LOCATION}-"
                 )));
             }
             let passwords = Passwords::Cluster(password(cluster, &name, is_used).await?);
-            Ok(Destination { name: name.clone(), spec: spec.clone(), files, passwords, _server: server })
+            Ok(DestinationClient { name: name.clone(), spec: spec.clone(), files, passwords, _server: server })
         };
-        opened.await.map_err(|setback| setback.about(&format!("backupdestination {name}")))
+        opened.await.map_err(|error| error.context(&format!("backupdestination {name}")))
     }
 
     /// The password of one repository.
-    pub async fn password(&self, namespace: &str) -> Attempt<Password> {
+    pub async fn password(&self, namespace: &str) -> JobResult<Password> {
         let saved = match &self.passwords {
             Passwords::Cluster(password) => return Ok(derive(password, namespace)),
             Passwords::Namespaces(_) if namespace.is_empty() => {
-                return Err(Setback::Fail(format!(
+                return Err(JobError::Fail(format!(
                     "backupdestination {0} lacks the cluster's password, so it restores only single namespaces: \
                      minictl backup restore latest --from {0} -n NAMESPACE",
                     self.name
@@ -137,7 +143,7 @@ impl Destination {
 
         let files = self.files(namespace);
         blocking(move || first_that_opens(&files, saved)).await?.ok_or_else(|| {
-            Setback::Fail(format!(
+            JobError::Fail(format!(
                 "backupdestination {0} lacks the password of namespace {namespace}: add it with minictl backup \
                  destination {0} --password-file FILE",
                 self.name
@@ -150,7 +156,7 @@ impl Destination {
     }
 
     /// A password without a connection to the destination, which may be away when a user needs the password.
-    pub async fn stored_password(cluster: &Cluster, name: &str, namespace: &str) -> Attempt<Option<Password>> {
+    pub async fn stored_password(cluster: &Cluster, name: &str, namespace: &str) -> JobResult<Option<Password>> {
         cluster.registry().catch_up().await?;
         Ok(stored(cluster, name).map(|password| derive(&password, namespace)))
     }
@@ -162,7 +168,7 @@ impl Destination {
     }
 
     /// `None` if the repository does not exist yet.
-    pub async fn repository(&self, namespace: &str) -> Attempt<Option<Arc<Repository>>> {
+    pub async fn repository(&self, namespace: &str) -> JobResult<Option<Arc<Repository>>> {
         let files = self.files(namespace);
         if self.is_read_only() && !namespace.is_empty() && !has_keys(Arc::clone(&files)).await? {
             return Ok(None);
@@ -173,7 +179,7 @@ impl Destination {
     }
 
     /// The backups in a repository, the oldest first.
-    pub async fn backups(&self, namespace: &str) -> Attempt<Vec<Manifest>> {
+    pub async fn backups(&self, namespace: &str) -> JobResult<Vec<Manifest>> {
         match self.repository(namespace).await? {
             Some(repository) => blocking(move || repository.backups()).await,
             None => Ok(Vec::new()),
@@ -181,7 +187,7 @@ impl Destination {
     }
 
     /// The namespaces that have a repository, in order.
-    pub async fn namespaces(&self, cluster: &Cluster) -> Attempt<Vec<String>> {
+    pub async fn namespaces(&self, cluster: &Cluster) -> JobResult<Vec<String>> {
         let files = Arc::clone(&self.files);
         let listed = blocking(move || Ok(files.directories(namespace_repository("").trim_end_matches('/')))).await?;
         let names: BTreeSet<String> = match listed {
@@ -191,7 +197,7 @@ impl Destination {
                 let saved = self.backups("").await?.into_iter().flat_map(|whole| whole.namespaces);
                 saved.chain(cluster.cache().all(Kind::Namespace).iter().map(|entry| entry.key.clone())).collect()
             }
-            Err(error) => return Err(Setback::Retry(format!("list the repositories: {error}"))),
+            Err(error) => return Err(JobError::Retry(format!("list the repositories: {error}"))),
         };
 
         let mut found = Vec::new();
@@ -211,9 +217,9 @@ impl Destination {
 
     /// Slows files down to the destination's rate, which all jobs of this API server share.
     pub fn paced(&self, files: SharedStorage) -> SharedStorage {
-        static PACES: Mutex<BTreeMap<(String, u64), Arc<RateLimiter>>> = Mutex::new(BTreeMap::new());
+        static RATE_LIMITERS: Mutex<BTreeMap<(String, u64), Arc<RateLimiter>>> = Mutex::new(BTreeMap::new());
         let Some(rate) = bytes_of(&self.spec.bytes_per_second) else { return files };
-        let mut paces = lock(&PACES);
+        let mut paces = lock(&RATE_LIMITERS);
         paces.retain(|_, pace| Arc::strong_count(pace) > 1);
         let pace = paces.entry((self.name.clone(), rate)).or_insert_with(|| RateLimiter::new(rate));
         minipod_backup::rate_limited(files, Arc::clone(pace))
@@ -221,7 +227,7 @@ impl Destination {
 
     /// Opens or creates the repository that has these files. That of the cluster is created first, because it shows
     /// whether a later password is the right one.
-    pub async fn create_repository(&self, namespace: &str, files: SharedStorage) -> Attempt<Arc<Repository>> {
+    pub async fn create_repository(&self, namespace: &str, files: SharedStorage) -> JobResult<Arc<Repository>> {
         if self.is_read_only() {
             return Err(read_only_error(&self.name));
         }
@@ -237,12 +243,13 @@ impl Destination {
         repository.await.map(Arc::new)
     }
 
-    /// Records that this cluster makes backups at a [`location::place`] of a destination.
-    pub async fn mark_used(cluster: &Cluster, name: &str, place: &str) -> Attempt<()> {
+    /// Records that this cluster makes backups at a [`location::location`] of a destination.
+    pub async fn mark_used(cluster: &Cluster, name: &str, location: &str) -> JobResult<()> {
         let note = |stored: &Object| {
             let mut next = stored.clone();
-            let before = next.meta_mut().and_then(|meta| meta.annotations.insert(USED_PLACE.into(), place.into()));
-            Ok(if before.as_deref() == Some(place) { UpdateDecision::Keep } else { UpdateDecision::put(next) })
+            let before =
+                next.meta_mut().and_then(|meta| meta.annotations.insert(USED_LOCATION.into(), location.into()));
+            Ok(if before.as_deref() == Some(location) { UpdateDecision::Keep } else { UpdateDecision::put(next) })
         };
         cluster.registry().modify_without_admission(Kind::BackupDestination, name, note).await?;
         Ok(())
@@ -250,9 +257,9 @@ impl Destination {
 }
 
 /// The size of a repository.
-pub async fn used_bytes(files: SharedStorage) -> Attempt<u64> {
+pub async fn used_bytes(files: SharedStorage) -> JobResult<u64> {
     let used = blocking(move || Ok(minipod_backup::used_bytes(&*files))).await?;
-    used.map_err(|error| Setback::Retry(format!("measure the repository: {error}")))
+    used.map_err(|error| JobError::Retry(format!("measure the repository: {error}")))
 }
 
 fn bytes_of(quantity: &str) -> Option<u64> {
@@ -290,19 +297,21 @@ fn first_that_opens(files: &SharedStorage, passwords: Vec<String>) -> Result<Opt
     Ok(None)
 }
 
-fn read_only_error(destination: &str) -> Setback {
-    Setback::Fail(format!(
+fn read_only_error(destination: &str) -> JobError {
+    JobError::Fail(format!(
         "backupdestination {destination} is read-only, because it lacks the cluster's password. For new backups, give \
          it an empty directory or bucket: minictl backup destination {destination} --directory NODE:/PATH"
     ))
 }
 
-async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(SharedStorage, Option<Agent>)> {
+async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> JobResult<(SharedStorage, Option<NodeTask>)> {
     if let Some(directory) = &spec.directory {
         let advice = "if its directory has a new place, name that with minictl backup destination";
-        cluster.check_node(&directory.node).map_err(|away| Setback::Wait(format!("{}: {advice}", away.message())))?;
+        cluster
+            .check_node(&directory.node)
+            .map_err(|unavailable| JobError::Wait(format!("{}: {advice}", unavailable.message())))?;
         let work = Work::ServeDirectory { path: directory.path.clone() };
-        let mut agent = Agent::start(&cluster.tunnels, &directory.node, &work).await?;
+        let mut agent = NodeTask::start(&cluster.tunnels, &directory.node, &work).await?;
         agent.passed().await?;
         let (input, output) = agent.blocking_ends();
         return Ok((minipod_backup::remote(input, output), Some(agent)));
@@ -313,7 +322,7 @@ async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(SharedSt
     let [access_key, secret_key, ca_pem] = S3_KEYS.map(|key| values.get(key).map(text).unwrap_or_default());
     if access_key.is_empty() || secret_key.is_empty() {
         let [id, key, _] = S3_KEYS;
-        return Err(Setback::Fail(format!("want a Secret {SECRETS_NAMESPACE}/{secret_name} with {id} and {key}")));
+        return Err(JobError::Fail(format!("want a Secret {SECRETS_NAMESPACE}/{secret_name} with {id} and {key}")));
     }
 
     let session_token = values.get(S3_TOKEN_KEY).map(text).unwrap_or_default();
@@ -335,18 +344,18 @@ fn text(value: &Bytes) -> String {
 }
 
 /// Whether these files are a repository.
-async fn has_keys(files: SharedStorage) -> Attempt<bool> {
+async fn has_keys(files: SharedStorage) -> JobResult<bool> {
     let keys = blocking(move || Ok(files.list("keys"))).await?;
-    Ok(!keys.map_err(|error| Setback::Retry(error.to_string()))?.is_empty())
+    Ok(!keys.map_err(|error| JobError::Retry(error.to_string()))?.is_empty())
 }
 
 /// Reads the destination's password. Makes one if the destination has neither a password nor backups.
-async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> Attempt<String> {
+async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> JobResult<String> {
     let name = password_secret(destination);
     if secret(cluster, &name).is_none() {
         if has_backups {
             let advice = "give it with minictl backup destination --password-file";
-            return Err(Setback::Fail(format!(
+            return Err(JobError::Fail(format!(
                 "the place has backups already, and their password is missing: {advice}"
             )));
         }
@@ -361,6 +370,6 @@ async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> At
 
     stored(cluster, destination).ok_or_else(|| {
         let wanted = format!("the key {PASSWORD_KEY} with at least {MIN_PASSWORD_CHARS} random characters");
-        Setback::Fail(format!("Secret {SECRETS_NAMESPACE}/{name}: want {wanted}"))
+        JobError::Fail(format!("Secret {SECRETS_NAMESPACE}/{name}: want {wanted}"))
     })
 }

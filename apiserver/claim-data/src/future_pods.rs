@@ -10,7 +10,7 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
-    decide::group::{Group, is_template},
+    decide::group::{ClaimGroup, is_template},
 };
 
 /// So many pods of a group pass admission, and with it the webhooks.
@@ -18,7 +18,7 @@ const MAX_PODS: usize = 8;
 
 /// The group for the choice of a node. Its pods without a uid have passed admission, or have the refusal as their
 /// status.
-pub async fn add_to(cluster: &Cluster, group: &Group) -> Group {
+pub async fn add_to(cluster: &Cluster, group: &ClaimGroup) -> ClaimGroup {
     let mut group = group.clone();
     if group.pods.is_empty() {
         group.pods = consumers::idle_templates(cluster.cache(), &group.claims);

@@ -10,9 +10,9 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
-    agent::{Agent, wrong_answer},
     decide::idle::{may_be_idle, snapshots_of_one_instant, supports_checks, with_latest_time},
-    setback::{Attempt, Setback},
+    error::{JobError, JobResult},
+    node_task::{NodeTask, unexpected_response},
 };
 
 /// Whether a claim whose data is unchanged may have the idle mark. An older server would take its copy for an old one.
@@ -23,7 +23,7 @@ pub fn is_allowed(cluster: &Cluster, claim: &Claim) -> bool {
 }
 
 /// Returns whether the volume is equal to its recorded copy, and the standby's node still has that copy.
-pub async fn is_current(cluster: &Cluster, claim: &Claim, copy: &Standby) -> Attempt<bool> {
+pub async fn is_current(cluster: &Cluster, claim: &Claim, copy: &Standby) -> JobResult<bool> {
     let source = claim.node().unwrap_or_default();
     if !supports_checks(cluster.cache(), source) || !supports_checks(cluster.cache(), &copy.node) {
         return Ok(false);
@@ -32,13 +32,13 @@ pub async fn is_current(cluster: &Cluster, claim: &Claim, copy: &Standby) -> Att
     // A write after this time may come too late for the comparison.
     let time_ms = cluster.now_ms();
     let work = Work::CompareSnapshot { claim: CopyName::of(claim), snapshot: copy.snapshot };
-    match cluster.while_heard(&[source], Agent::ask(&cluster.tunnels, source, &work)).await? {
+    match cluster.while_reachable(&[source], NodeTask::ask(&cluster.tunnels, source, &work)).await? {
         Some(Report::Compared { is_unchanged: true }) => {
             let exists = |key: &str| cluster.cache().has(Kind::PersistentVolumeClaim, key);
             cluster.confirmations.remember(claim, copy.snapshot, time_ms, exists);
         }
         Some(Report::Compared { is_unchanged: false }) => return Ok(false),
-        _ => return Err(wrong_answer(source)),
+        _ => return Err(unexpected_response(source)),
     }
 
     let state = ask_standby(cluster, claim, copy, Some(time_ms)).await?;
@@ -46,7 +46,7 @@ pub async fn is_current(cluster: &Cluster, claim: &Claim, copy: &Standby) -> Att
 }
 
 /// The recorded copy, with the time of the last check that this server or the standby's agent remembers.
-pub async fn recall(cluster: &Cluster, claim: &Claim, copy: &Standby) -> Attempt<Standby> {
+pub async fn recall(cluster: &Cluster, claim: &Claim, copy: &Standby) -> JobResult<Standby> {
     let state = ask_standby(cluster, claim, copy, None).await?;
 
     Ok(with_last_check(cluster, claim, copy, &state))
@@ -59,12 +59,12 @@ fn with_last_check(cluster: &Cluster, claim: &Claim, copy: &Standby, state: &Sta
 }
 
 /// The copies that a promotion of these claims would use, each with its latest known time.
-pub async fn copies_to_promote(cluster: &Cluster, claims: &[Claim]) -> Attempt<Vec<Standby>> {
+pub async fn copies_to_promote(cluster: &Cluster, claims: &[Claim]) -> JobResult<Vec<Standby>> {
     let mut copies = Vec::new();
     let mut available = Vec::new();
     for claim in claims {
         let stored = cluster.claim(claim.namespace(), claim.name())?.data().standby;
-        let copy = stored.ok_or_else(|| Setback::Wait(format!("claim {} has no standby copy now", claim.name())))?;
+        let copy = stored.ok_or_else(|| JobError::Wait(format!("claim {} has no standby copy now", claim.name())))?;
 
         let state = ask_standby(cluster, claim, &copy, None).await?;
         copies.push(with_last_check(cluster, claim, &copy, &state));
@@ -80,7 +80,7 @@ pub async fn copies_to_promote(cluster: &Cluster, claims: &[Claim]) -> Attempt<V
 }
 
 /// The oldest of the copies on `node`. An idle volume's copy can be current while that of its busy neighbour lags.
-pub async fn oldest_copy(cluster: &Cluster, claims: &[Claim], node: &str) -> Attempt<Option<Standby>> {
+pub async fn oldest_copy(cluster: &Cluster, claims: &[Claim], node: &str) -> JobResult<Option<Standby>> {
     let mut copies = Vec::new();
     for claim in claims {
         if let Some(copy) = claim.data().standby.filter(|copy| copy.node == node) {
@@ -97,14 +97,14 @@ async fn ask_standby(
     claim: &Claim,
     copy: &Standby,
     current_at_ms: Option<i64>,
-) -> Attempt<StandbyState> {
+) -> JobResult<StandbyState> {
     if !supports_checks(cluster.cache(), &copy.node) {
         return Ok(StandbyState::default());
     }
 
     let work = Work::CheckStandby { claim: CopyName::of(claim), snapshot: copy.snapshot, current_at_ms };
-    match cluster.while_heard(&[&copy.node], Agent::ask(&cluster.tunnels, &copy.node, &work)).await? {
+    match cluster.while_reachable(&[&copy.node], NodeTask::ask(&cluster.tunnels, &copy.node, &work)).await? {
         Some(Report::Standby(state)) => Ok(state),
-        _ => Err(wrong_answer(&copy.node)),
+        _ => Err(unexpected_response(&copy.node)),
     }
 }

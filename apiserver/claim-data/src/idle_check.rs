@@ -14,8 +14,8 @@ use minipod_proto::{
 use crate::{
     Cluster,
     decide::idle::with_latest_time,
+    error::JobResult,
     idle::{is_allowed, is_current, recall},
-    setback::Attempt,
     size, standby,
 };
 
@@ -25,7 +25,7 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 const RECALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks an idle claim. Returns the time until the next check.
-pub async fn check(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
+pub async fn check(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let data = claim.data();
     if !data.standby_idle {
         return Ok(Duration::ZERO);

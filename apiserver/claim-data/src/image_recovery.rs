@@ -10,7 +10,7 @@ use minipod_component_base::grpc_service;
 use minipod_proto::v1::{BackupName, RestoredImage, image_recovery_server};
 use tonic::{Request, Response, Status};
 
-use crate::{cluster::blocking, destination::Destination, protect::read_saved_blob, service::ClaimDataApi};
+use crate::{cluster::blocking, destination::DestinationClient, protect::read_saved_blob, service::ClaimDataApi};
 
 type RestoreImagesStream = BoxStream<'static, Result<RestoredImage, Status>>;
 
@@ -26,13 +26,13 @@ struct ImageRestore {
     /// `None` if the destination has no repository of the cluster.
     found: Option<Arc<FoundBlobs>>,
     /// The connection through which `found` reads.
-    _destination: Destination,
+    _destination: DestinationClient,
 }
 
 impl ClaimDataApi {
     async fn restore_images(&self, request: Request<BackupName>) -> Result<Response<RestoreImagesStream>, Status> {
         self.0.registry().catch_up().await?;
-        let keepers = self.0.image_keepers.clone();
+        let keepers = self.0.image_replicas.clone();
         let images = keepers.images();
         let blobs = images.iter().flat_map(|image| &image.status.versions).flat_map(ImageVersion::blobs);
         let digests = BTreeSet::from_iter(blobs.map(|blob| blob.digest));
@@ -40,7 +40,7 @@ impl ClaimDataApi {
             return Ok(Response::new(stream::empty().boxed()));
         }
 
-        let destination = Destination::open(&self.0, &request.get_ref().destination).await?;
+        let destination = DestinationClient::open(&self.0, &request.get_ref().destination).await?;
         let found = match destination.repository("").await? {
             Some(repository) => Some(Arc::new(blocking(move || repository.find_blobs(&digests)).await?)),
             None => None,

@@ -10,7 +10,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`service`], `care_service`, `image_recovery`, [`metrics`] | answer users |
+//! | [`service`], `maintenance_service`, `image_recovery`, [`metrics`] | answer users |
 //! | [`runner`] | starts and ends the jobs |
 //! | `upkeep` | deletes spare copies, and creates the moves of drains and failovers |
 //! | `change` | a VolumeMove or a VolumeRestore: gives claims another node or content |
@@ -20,36 +20,36 @@
 //! | `idle`, `idle_check`, `confirmations` | check the standby copies of volumes that do not change |
 //! | `shelf`, `destination`, `lock` | open and lock the repositories of a BackupDestination |
 //! | `cluster`, `agent`, `setback` | the jobs' access to the store and to nodes, and their errors |
-//! | [`places`], [`turns`] | limit the jobs that work at once, and keep them apart |
+//! | [`slots`], [`named_locks`] | limit the jobs that work at once, and keep them apart |
 //! | `future_pods` | the pods that a workload would make for a claim |
 //! | [`decide`] | the decisions, without I/O |
 #![forbid(unsafe_code)]
 
-mod agent;
 mod backup;
-mod care;
-mod care_service;
 mod change;
 mod cluster;
+mod cluster_destination;
 mod confirmations;
 pub mod decide;
 mod destination;
+mod error;
 mod future_pods;
+mod housekeeping;
 mod idle;
 mod idle_check;
 mod image_recovery;
 mod lock;
+mod maintenance;
+mod maintenance_service;
 pub mod metrics;
-pub mod places;
+pub mod named_locks;
+mod node_task;
 pub mod protect;
 pub mod runner;
 pub mod service;
-mod setback;
-mod shelf;
 mod size;
+pub mod slots;
 mod standby;
-pub mod turns;
-mod upkeep;
 
 pub use cluster::Cluster;
-pub use upkeep::remove_spares_of_deleted;
+pub use housekeeping::remove_spares_of_deleted;

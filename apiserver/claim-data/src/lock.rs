@@ -1,7 +1,7 @@
 //! A lock in the store that makes one API server the only writer of a repository.
 //!
 //! A prune deletes blocks at once, so it must not run beside a backup that relies on them. The holder writes its key
-//! again and again. Another server takes a key that has not changed for [`TAKEOVER`], and the holder has stopped its
+//! again and again. Another server takes a key that has not changed for [`TAKEOVER_TIMEOUT`], and the holder has stopped its
 //! writes by then. Both measure with their own monotonic clock.
 
 use std::{
@@ -24,10 +24,10 @@ use crate::{Cluster, cluster::POLL};
 
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// The holder begins a change of the repository only within this time after it has sent a renewal.
-const VALID: Duration = Duration::from_secs(8);
-const TAKEOVER: Duration = Duration::from_secs(15);
+const LEASE_DURATION: Duration = Duration::from_secs(8);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause between two looks at a key that another job holds.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 struct Lease {
@@ -62,15 +62,15 @@ pub struct RepositoryLock {
 
 impl RepositoryLock {
     /// Waits for the lock. Cancel safe. `turn` is dropped when the key is free again.
-    pub async fn take(cluster: &Arc<Cluster>, key: Vec<u8>, turn: impl Send + 'static) -> RepositoryLock {
+    pub async fn take(cluster: &Arc<Cluster>, key: Vec<u8>, guard: impl Send + 'static) -> RepositoryLock {
         let (wanted, unwanted) = oneshot::channel();
-        let (tell, taken) = oneshot::channel();
+        let (acquired, taken) = oneshot::channel();
         let lock = RepositoryLock { lease: Arc::default(), _wanted: wanted };
         let token = minipod_backup::new_password().into_bytes();
         let holder = Holder { cluster: Arc::clone(cluster), key, token, lease: Arc::clone(&lock.lease) };
         tokio::spawn(async move {
-            holder.run(tell, unwanted).await;
-            drop(turn);
+            holder.run(acquired, unwanted).await;
+            drop(guard);
         });
 
         // Without an answer the API server is ending, and the lease permits nothing.
@@ -80,7 +80,7 @@ impl RepositoryLock {
 
     /// The same files, as long as the lock lasts. A write that finds no room sets `is_full`.
     pub fn fence(&self, files: SharedStorage, is_full: &Arc<AtomicBool>) -> SharedStorage {
-        Arc::new(Fenced { files, lease: Arc::clone(&self.lease), is_full: Arc::clone(is_full) })
+        Arc::new(FencedStorage { files, lease: Arc::clone(&self.lease), is_full: Arc::clone(is_full) })
     }
 }
 
@@ -93,31 +93,31 @@ struct Holder {
 }
 
 impl Holder {
-    async fn run(self, tell: oneshot::Sender<()>, mut unwanted: oneshot::Receiver<()>) {
+    async fn run(self, acquired: oneshot::Sender<()>, mut unwanted: oneshot::Receiver<()>) {
         let store = &self.cluster.registry().storage;
-        let mut tell = Some(tell);
+        let mut acquired = Some(acquired);
         let mut is_wanted = true;
 
         // The revision that this server may replace, and that of another holder with the time since which it is known.
         let mut revision = 0;
-        let mut foreign = (0, Instant::now());
+        let mut other_holder = (0, Instant::now());
         loop {
             let sent = Instant::now();
             let put = KeyWrite::Put(self.key.clone(), self.token.clone());
-            let mut pause = LOOK_EVERY;
+            let mut pause = POLL_INTERVAL;
             match store.txn(vec![Guard::new(self.key.clone(), revision)], vec![put]).await {
                 Ok(CommitOutcome::Done { revision: written }) => {
                     (revision, pause) = (written, RENEW_EVERY);
-                    self.lease.set(is_wanted.then_some(sent + VALID));
-                    if let Some(tell) = tell.take() {
-                        let _ = tell.send(());
+                    self.lease.set(is_wanted.then_some(sent + LEASE_DURATION));
+                    if let Some(acquired) = acquired.take() {
+                        let _ = acquired.send(());
                     }
                 }
                 Ok(CommitOutcome::Conflict { present }) => match present.into_iter().flatten().next() {
                     Some(item) if item.value == self.token => revision = item.revision,
-                    _ if tell.is_none() => return,
-                    Some(item) if item.revision != foreign.0 => foreign = (item.revision, Instant::now()),
-                    Some(item) if foreign.1.elapsed() >= TAKEOVER => revision = item.revision,
+                    _ if acquired.is_none() => return,
+                    Some(item) if item.revision != other_holder.0 => other_holder = (item.revision, Instant::now()),
+                    Some(item) if other_holder.1.elapsed() >= TAKEOVER_TIMEOUT => revision = item.revision,
                     _ => revision = 0,
                 },
                 Err(_) => {}
@@ -133,7 +133,7 @@ impl Holder {
                 if self.lease.changes.load(Ordering::SeqCst) == 0 {
                     break;
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
 
@@ -148,13 +148,13 @@ impl Drop for Holder {
     }
 }
 
-struct Fenced {
+struct FencedStorage {
     files: SharedStorage,
     lease: Arc<Lease>,
     is_full: Arc<AtomicBool>,
 }
 
-impl Fenced {
+impl FencedStorage {
     fn files(&self) -> io::Result<&SharedStorage> {
         let lost = || io::Error::other("this API server no longer has the repository's lock");
         self.lease.confirm().then_some(&self.files).ok_or_else(lost)
@@ -171,7 +171,7 @@ impl Fenced {
     }
 }
 
-impl Storage for Fenced {
+impl Storage for FencedStorage {
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
         self.files()?.list(dir)
     }

@@ -11,11 +11,10 @@ use minipod_clock::Timers;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use crate::{
-    Cluster, backup, care, change,
-    decide::agenda::{Action, Due, Job, KINDS, agenda, only_looks},
-    idle_check,
-    setback::Attempt,
-    standby, upkeep,
+    Cluster, backup, change,
+    decide::agenda::{Action, Job, KINDS, ScheduledJob, agenda, is_read_only_check},
+    error::JobResult,
+    housekeeping, idle_check, maintenance, standby,
 };
 
 /// Changes within this time cause only one plan.
@@ -25,10 +24,10 @@ const TICK: Duration = Duration::from_millis(500);
 /// The agenda is read again after this time. The times of jobs are those of the wall clock, which may be set meanwhile.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
 /// Pause after a job that has failed.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The election of the API server that does the cluster's work.
-pub trait Lead: Send + Sync {
+pub trait LeaderElection: Send + Sync {
     /// Whether no other server leads.
     fn may_lead(&self) -> bool;
     /// Takes or renews the lead. Returns whether this server has it.
@@ -41,7 +40,7 @@ struct Jobs {
     tasks: JoinSet<(Job, Duration)>,
     running: HashMap<Job, AbortHandle>,
     not_before: HashMap<Job, Instant>,
-    agenda: Vec<Due>,
+    agenda: Vec<ScheduledJob>,
     /// `None` after a change of the objects.
     agenda_read_at: Option<Instant>,
     /// The time that the reading took. It decodes every request, also thousands that only wait.
@@ -51,7 +50,7 @@ struct Jobs {
 }
 
 /// Runs the jobs of all claims and plans.
-pub async fn run(cluster: Arc<Cluster>, lead: Arc<impl Lead>) {
+pub async fn run(cluster: Arc<Cluster>, election: Arc<impl LeaderElection>) {
     let follower = cluster.cache().follow(|kind, _| KINDS.contains(&kind));
     let mut jobs = Jobs::default();
     let mut sleep = None;
@@ -63,27 +62,27 @@ pub async fn run(cluster: Arc<Cluster>, lead: Arc<impl Lead>) {
                 jobs.agenda_read_at = None;
                 tokio::time::sleep((jobs.agenda_cost * 10).clamp(DEBOUNCE, TICK)).await;
             }
-            Some(done) = jobs.tasks.join_next() => jobs.note_end(done),
+            Some(done) = jobs.tasks.join_next() => jobs.record_completion(done),
             () = tokio::time::sleep(sleep.unwrap_or(MAX_SLEEP)), if sleep.is_some() => {}
         }
         while let Some(done) = jobs.tasks.try_join_next() {
-            jobs.note_end(done);
+            jobs.record_completion(done);
         }
-        sleep = jobs.start_due(&cluster, &*lead).await;
+        sleep = jobs.start_due(&cluster, &*election).await;
     }
 }
 
 impl Jobs {
-    fn note_end(&mut self, done: Result<(Job, Duration), JoinError>) {
-        if let Ok((job, pause)) = done {
+    fn record_completion(&mut self, done: Result<(Job, Duration), JoinError>) {
+        if let Ok((job, delay)) = done {
             self.running.remove(&job);
-            self.not_before.insert(job, Instant::now() + pause);
+            self.not_before.insert(job, Instant::now() + delay);
         }
     }
 
     /// Returns the time until the next call; `None` if only a change can bring work.
-    async fn start_due(&mut self, cluster: &Arc<Cluster>, lead: &impl Lead) -> Option<Duration> {
-        let may_lead = lead.may_lead();
+    async fn start_due(&mut self, cluster: &Arc<Cluster>, election: &impl LeaderElection) -> Option<Duration> {
+        let may_lead = election.may_lead();
         self.running.retain(|job, task| {
             let is_wanted = may_lead && object_of(cluster, job).is_some();
             if !is_wanted {
@@ -106,8 +105,8 @@ impl Jobs {
         let mut next = None;
         let mut due = Vec::new();
         for (job, due_ms) in &self.agenda {
-            let pause = self.not_before.get(job).map_or(Duration::ZERO, |time| *time - now);
-            let wait = Duration::from_millis(u64::try_from(due_ms - timers.now_ms).unwrap_or(0)).max(pause);
+            let delay = self.not_before.get(job).map_or(Duration::ZERO, |time| *time - now);
+            let wait = Duration::from_millis(u64::try_from(due_ms - timers.now_ms).unwrap_or(0)).max(delay);
             if !wait.is_zero() {
                 next = Some(wait.min(next.unwrap_or(MAX_SLEEP)));
             } else if !self.running.contains_key(job) {
@@ -119,9 +118,9 @@ impl Jobs {
             return next;
         }
 
-        let needs_lead = due.iter().chain(self.running.keys()).any(|job| !only_looks(job.action));
+        let needs_leader = due.iter().chain(self.running.keys()).any(|job| !is_read_only_check(job.action));
         // The first call after a takeover only takes the lead. The jobs read their objects again anyway.
-        if may_lead && (!needs_lead || lead.confirm().await || lead.confirm().await) {
+        if may_lead && (!needs_leader || election.confirm().await || election.confirm().await) {
             for job in due {
                 let task = self.tasks.spawn(perform(Arc::clone(cluster), job.clone()));
                 self.running.insert(job, task);
@@ -138,20 +137,20 @@ fn object_of(cluster: &Cluster, job: &Job) -> Option<Arc<CachedObject>> {
 
 /// Does a job. Returns it with the pause before it may run again.
 async fn perform(cluster: Arc<Cluster>, job: Job) -> (Job, Duration) {
-    let outcome = in_place(&cluster, &job).await;
-    let pause = outcome.unwrap_or_else(|setback| {
-        tracing::debug!(action = ?job.action, key = job.key, reason = setback.message(), "a job is tried again");
-        RETRY_PAUSE
+    let outcome = run_in_slot(&cluster, &job).await;
+    let delay = outcome.unwrap_or_else(|error| {
+        tracing::debug!(action = ?job.action, key = job.key, reason = error.message(), "a job is tried again");
+        RETRY_DELAY
     });
-    (job, pause.max(DEBOUNCE))
+    (job, delay.max(DEBOUNCE))
 }
 
-async fn in_place(cluster: &Arc<Cluster>, job: &Job) -> Attempt<Duration> {
+async fn run_in_slot(cluster: &Arc<Cluster>, job: &Job) -> JobResult<Duration> {
     let Some(seen) = object_of(cluster, job) else { return Ok(Duration::ZERO) };
-    let _place = match job.action {
+    let _slot = match job.action {
         // The first three take a place only while they copy, and a failover waits for none.
         Action::Change | Action::Backup | Action::RenewStandby | Action::FailOver => None,
-        action => Some(cluster.places.take(action, &seen.object.meta().namespace).await),
+        action => Some(cluster.slots.take(action, &seen.object.meta().namespace).await),
     };
 
     // A finished plan may have got a new spec during the wait.
@@ -161,22 +160,22 @@ async fn in_place(cluster: &Arc<Cluster>, job: &Job) -> Attempt<Duration> {
     }
 }
 
-async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<CachedObject>) -> Attempt<Duration> {
+async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<CachedObject>) -> JobResult<Duration> {
     let object = &*entry.object;
     let claim = object.as_claim().cloned().unwrap_or_default();
     match job.action {
         Action::Change => change::run(cluster, object).await?,
-        Action::Expire => upkeep::delete(cluster, job.kind, object.meta()).await?,
+        Action::Expire => housekeeping::delete(cluster, job.kind, object.meta()).await?,
         Action::Schedule => backup::schedule(cluster, object).await?,
         Action::Backup => backup::run(cluster, object).await?,
-        Action::Care => care::run(cluster, object).await?,
+        Action::Care => maintenance::run(cluster, object).await?,
         Action::ReportOverdue => return Ok(backup::report_overdue(cluster, object)),
         Action::RenewStandby => return standby::renew(cluster, &claim).await,
         Action::CheckIdle | Action::EndIdle => return idle_check::check(cluster, &claim).await,
-        Action::TellLosses => return upkeep::tell_losses(cluster, &claim).await.map(|()| Duration::ZERO),
-        Action::Tidy => return upkeep::tidy(cluster, &claim).await,
-        Action::FailOver => return upkeep::fail_over(cluster, &claim).await,
-        Action::Drain => return upkeep::follow_drain(cluster, &claim).await,
+        Action::TellLosses => return housekeeping::report_lost_writes(cluster, &claim).await.map(|()| Duration::ZERO),
+        Action::Tidy => return housekeeping::clean_up(cluster, &claim).await,
+        Action::FailOver => return housekeeping::fail_over(cluster, &claim).await,
+        Action::Drain => return housekeeping::follow_drain(cluster, &claim).await,
     }
 
     Ok(Duration::ZERO)

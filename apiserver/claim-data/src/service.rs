@@ -21,8 +21,8 @@ use minipod_proto::{
 use tonic::{Request, Response, Status};
 
 use crate::{
-    Cluster, agent::Agent, backup::SavedObject, cluster::blocking, decide::plan::CLUSTER_PREFIX,
-    destination::Destination, protect, shelf::ClusterShelf,
+    Cluster, backup::SavedObject, cluster::blocking, cluster_destination::ClusterDestination,
+    decide::plan::CLUSTER_PREFIX, destination::DestinationClient, node_task::NodeTask, protect,
 };
 
 /// The time in which a node measures all its claims of one request. Clients wait 15 s.
@@ -44,13 +44,13 @@ fn check_namespace(request: &BackupName) -> Result<(), Status> {
 pub struct ClaimDataApi(pub Arc<Cluster>);
 
 impl ClaimDataApi {
-    pub(crate) async fn open(&self, request: &BackupName) -> Result<Destination, Status> {
+    pub(crate) async fn open(&self, request: &BackupName) -> Result<DestinationClient, Status> {
         check_namespace(request)?;
-        Ok(Destination::open(&self.0, &request.destination).await?)
+        Ok(DestinationClient::open(&self.0, &request.destination).await?)
     }
 
     /// An API server of an earlier release takes no lock for its backups, and names them only in the plan's message.
-    pub(crate) async fn shelf_to_change(&self, request: &BackupName) -> Result<ClusterShelf, Status> {
+    pub(crate) async fn writable_destination(&self, request: &BackupName) -> Result<ClusterDestination, Status> {
         self.0.registry().catch_up().await?;
         let mut plans = ClusterView::list(self.0.cache(), Kind::BackupPlan, &request.namespace);
         plans.extend(ClusterView::list(self.0.cache(), Kind::ClusterBackupPlan, ""));
@@ -58,10 +58,10 @@ impl ClaimDataApi {
         if plans.any(|plan| plan.status.phase == Phase::Copying && plan.status.unfinished.is_empty()) {
             return Err(Status::failed_precondition("an earlier release is making a backup: try again after its end"));
         }
-        Ok(ClusterShelf::new(&self.0, &request.destination))
+        Ok(ClusterDestination::new(&self.0, &request.destination))
     }
 
-    async fn find(&self, destination: &Destination, request: &BackupName) -> Result<Manifest, Status> {
+    async fn find(&self, destination: &DestinationClient, request: &BackupName) -> Result<Manifest, Status> {
         let found = destination.backups(&request.namespace).await?.into_iter().rfind(|it| it.name == request.name);
         let BackupName { destination, name, .. } = request;
         found.ok_or_else(|| Status::not_found(format!("backup {name:?} not found in destination {destination}")))
@@ -69,7 +69,8 @@ impl ClaimDataApi {
 
     async fn measure_on(&self, node: String, copies: Vec<CopyName>) -> Vec<measured_claims::Claim> {
         let each_ms = (MEASURE_MS / copies.len() as u64).max(1);
-        let found = tokio::time::timeout(NODE_TIMEOUT, Agent::inspect(&self.0.tunnels, &node, &copies, each_ms)).await;
+        let found =
+            tokio::time::timeout(NODE_TIMEOUT, NodeTask::inspect(&self.0.tunnels, &node, &copies, each_ms)).await;
         let Ok(Ok(found)) = found else { return Vec::new() };
         let measured = copies.into_iter().zip(found.claims).filter(|(_, found)| found.exists).map(|(copy, found)| {
             let CopyName { namespace, name, .. } = copy;
@@ -117,8 +118,8 @@ impl ClaimDataApi {
     async fn list_backups(&self, request: Request<BackupName>) -> Result<Response<BackupList>, Status> {
         let request = request.into_inner();
         check_namespace(&request)?;
-        let shelf = ClusterShelf::new(&self.0, &request.destination);
-        Ok(Response::new(BackupList { backups: protect::summaries(&shelf, &request.namespace).await? }))
+        let destination = ClusterDestination::new(&self.0, &request.destination);
+        Ok(Response::new(BackupList { backups: protect::summaries(&destination, &request.namespace).await? }))
     }
 
     async fn read_backup(&self, request: Request<BackupName>) -> Result<Response<ReadBackupStream>, Status> {
@@ -137,7 +138,7 @@ impl ClaimDataApi {
 
         let objects = serde_json::Deserializer::from_slice(&lines).into_iter::<SavedObject>().map(|saved| {
             let saved = saved.map_err(|error| Status::data_loss(format!("{OBJECTS_FILE} of the backup: {error}")))?;
-            Ok(match self.0.chain.access.check(&user, &[saved.right(&request.namespace)]) {
+            Ok(match self.0.chain.access.check(&user, &[saved.permission(&request.namespace)]) {
                 Ok(()) => BackupObject { json: saved.object.to_string(), withheld: String::new() },
                 Err(_) => BackupObject { json: String::new(), withheld: saved.resource },
             })
@@ -162,17 +163,18 @@ impl ClaimDataApi {
 
         let found = self.find(&destination, &request).await?;
         drop(destination);
-        protect::delete(&self.shelf_to_change(&request).await?, &request.namespace, &found).await?;
+        protect::delete(&self.writable_destination(&request).await?, &request.namespace, &found).await?;
         Ok(Response::new(BackupList { backups: vec![protect::summary(found)] }))
     }
 
     async fn password(&self, request: Request<BackupName>) -> Result<Response<BackupPassword>, Status> {
         let request = request.into_inner();
         keys::object_key(Kind::BackupDestination, "", &request.destination)?;
-        let password = match Destination::stored_password(&self.0, &request.destination, &request.namespace).await? {
-            Some(password) => password,
-            None => self.open(&request).await?.password(&request.namespace).await?,
-        };
+        let password =
+            match DestinationClient::stored_password(&self.0, &request.destination, &request.namespace).await? {
+                Some(password) => password,
+                None => self.open(&request).await?.password(&request.namespace).await?,
+            };
         Ok(Response::new(BackupPassword { password: password.0 }))
     }
 

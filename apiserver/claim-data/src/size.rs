@@ -11,12 +11,12 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
-    agent::Agent,
     decide::{
         disk::{ResizeFailure, record_size},
         target::check_disk,
     },
-    setback::{Attempt, Setback, mebibytes},
+    error::{JobError, JobResult, mebibytes},
+    node_task::NodeTask,
 };
 
 /// A claim that changes slowly gets the event `NearlyFull` this often. Events are kept for an hour.
@@ -24,13 +24,13 @@ const WARN_EVERY_MS: i64 = 600_000;
 /// Time limit for measuring a claim. It delays the next round.
 const MEASURE_MS: u64 = 1_000;
 
-async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> Attempt<InspectedClaim> {
+async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> JobResult<InspectedClaim> {
     let found = cluster.inspect(claim.node().unwrap_or_default(), &[CopyName::of(claim)], measure_ms).await?;
     Ok(found.claims.first().copied().unwrap_or_default())
 }
 
 /// Lets the claim's disk grow to the requested size, and records the size that it has then.
-pub async fn settle(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
+pub async fn reconcile(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     let data = claim.data();
     let wanted_bytes = claim.size_bytes();
 
@@ -51,7 +51,7 @@ pub async fn settle(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
     if disk_bytes < wanted_bytes && !awaits_copy {
         match grow(cluster, claim).await {
             Ok(()) => disk_bytes = wanted_bytes,
-            Err(setback) => failure = Some(describe(claim, disk_bytes, &setback)),
+            Err(error) => failure = Some(describe(claim, disk_bytes, &error)),
         }
     }
 
@@ -68,33 +68,36 @@ pub async fn settle(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
     Ok(())
 }
 
-fn describe(claim: &Claim, disk_bytes: u64, setback: &Setback) -> ResizeFailure {
+fn describe(claim: &Claim, disk_bytes: u64, error: &JobError) -> ResizeFailure {
     let request = claims::size(claim).unwrap_or_default().to_owned();
     let message = format!(
         "the claim cannot grow to {request}: {}; make room, or lower spec.resources.requests.storage to {} or more",
-        setback.message(),
+        error.message(),
         Quantity::from_size(disk_bytes)
     );
     ResizeFailure { request, message }
 }
 
 /// Lets the disk on the claim's node grow. The disk of the standby copy follows in the next round.
-async fn grow(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
+async fn grow(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     let larger = CopyName { disk_bytes: Some(claim.size_bytes()), ..CopyName::of(claim) };
-    match check_standby_has_room(cluster, claim, &larger).await {
+    match check_standby_has_space(cluster, claim, &larger).await {
         // A full claim must be able to grow while its copy is away, but not to a size that has failed before.
-        Err(Setback::Wait(_)) if claim.resize_problem().is_none() => {}
+        Err(JobError::Wait(_)) if claim.resize_problem().is_none() => {}
         checked => checked?,
     }
     let node = claim.node().unwrap_or_default();
-    cluster.while_heard(&[node], Agent::ask(&cluster.tunnels, node, &Work::Grow { claim: larger })).await.map(drop)
+    cluster
+        .while_reachable(&[node], NodeTask::ask(&cluster.tunnels, node, &Work::Grow { claim: larger }))
+        .await
+        .map(drop)
 }
 
-async fn check_standby_has_room(cluster: &Cluster, claim: &Claim, larger: &CopyName) -> Attempt<()> {
-    let node = claim.data().standby.ok_or_else(|| Setback::Wait("it has no standby copy".to_owned()))?.node;
+async fn check_standby_has_space(cluster: &Cluster, claim: &Claim, larger: &CopyName) -> JobResult<()> {
+    let node = claim.data().standby.ok_or_else(|| JobError::Wait("it has no standby copy".to_owned()))?.node;
     let copies = std::slice::from_ref(larger);
     let found = cluster.inspect(&node, copies, 0).await?;
-    check_disk(copies, &[0], &found).map_err(|why| Setback::Fail(format!("node {node}: {why}")))
+    check_disk(copies, &[0], &found).map_err(|why| JobError::Fail(format!("node {node}: {why}")))
 }
 
 /// Records an event if a claim is nearly full. The last look was at `previous_ms`, and `changed_bytes` are new since.

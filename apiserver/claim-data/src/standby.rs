@@ -16,45 +16,45 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
-    agent::{Agent, wrong_answer},
     cluster::{POLL, uids},
     decide::{
         agenda::Action,
         disk::is_standby_old,
-        group::{Group, has_standby},
-        proof::why_no_failover,
+        fencing::why_no_failover,
+        group::{ClaimGroup, has_standby},
         record,
-        target::{Ranking, Search, check_disk},
+        target::{NodeRanking, NodeSearch, check_disk},
     },
+    error::{JobError, JobResult},
     idle,
-    setback::{Attempt, Setback},
+    node_task::{NodeTask, unexpected_response},
     size,
 };
 
 /// A standby copy stays on a silent node for this long. A reboot should not cost a copy of all data.
-const PATIENCE_MS: i64 = 300_000;
+const UNREACHABLE_GRACE_MS: i64 = 300_000;
 /// Pause while another job has the claims.
-const BUSY_PAUSE: Duration = Duration::from_millis(500);
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The problem of a copy that is old although no round has failed.
 const SLOW: &str = "its renewal is slow, or waits for other copies";
 /// A failed round is repeated within this time.
 const RETRIED_WITHIN_MS: i64 = 5_000;
 
 /// Makes one round for a claim and the other claims of its pods. Returns the pause until the next try.
-pub async fn renew(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
+pub async fn renew(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let begun = Instant::now();
-    tell_if_old(cluster, claim, begun).await;
-    let mut renewal = Box::pin(renew_in_turn(cluster, claim));
+    report_if_stale(cluster, claim, begun).await;
+    let mut renewal = Box::pin(renew_under_lock(cluster, claim));
     loop {
-        match tokio::time::timeout(BUSY_PAUSE, &mut renewal).await {
+        match tokio::time::timeout(BUSY_RETRY_DELAY, &mut renewal).await {
             Ok(outcome) => return outcome,
-            Err(_) => tell_if_old(cluster, claim, begun).await,
+            Err(_) => report_if_stale(cluster, claim, begun).await,
         }
     }
 }
 
 /// Records an event and a problem, once, if the copy that `seen` names is still the claim's and has become old.
-async fn tell_if_old(cluster: &Cluster, seen: &Claim, begun: Instant) {
+async fn report_if_stale(cluster: &Cluster, seen: &Claim, begun: Instant) {
     let before = seen.data();
     if !is_standby_old(&before, cluster.now_ms(), i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX)) {
         return;
@@ -63,7 +63,7 @@ async fn tell_if_old(cluster: &Cluster, seen: &Claim, begun: Instant) {
     let note = |_, claim: &mut Claim| {
         let data = claim.data();
         if data.standby != before.standby || !data.standby_problem.is_empty() {
-            return Err(Setback::Wait("the copy is renewed, or has its event".to_owned()));
+            return Err(JobError::Wait("the copy is renewed, or has its event".to_owned()));
         }
         claim.change_data(|data| SLOW.clone_into(&mut data.standby_problem));
         Ok(())
@@ -76,24 +76,24 @@ async fn tell_if_old(cluster: &Cluster, seen: &Claim, begun: Instant) {
 }
 
 /// The present state of the claims whose copies are renewed together.
-fn group_of(cluster: &Cluster, seen: &Claim) -> Attempt<Group> {
+fn group_of(cluster: &Cluster, seen: &Claim) -> JobResult<ClaimGroup> {
     let claim = cluster.claim(seen.namespace(), seen.name())?;
-    Ok(Group::around(cluster.cache(), &claim, |other| has_standby(other) && !other.is_lost()))
+    Ok(ClaimGroup::around(cluster.cache(), &claim, |other| has_standby(other) && !other.is_lost()))
 }
 
-async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
+async fn renew_under_lock(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
     let group = group_of(cluster, claim)?;
-    let Some(turn) = cluster.turns.try_take(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
+    let Some(guard) = cluster.locks.try_take(uids(&group.claims)) else { return Ok(BUSY_RETRY_DELAY) };
     let mut pause = Duration::ZERO;
     for claim in &group.claims {
-        if size::settle(cluster, claim).await.is_err() {
-            pause = BUSY_PAUSE;
+        if size::reconcile(cluster, claim).await.is_err() {
+            pause = BUSY_RETRY_DELAY;
         }
     }
 
     // A promotion needs the turn, and must not wait for a place.
-    drop(turn);
-    let place = cluster.places.take(Action::RenewStandby, claim.namespace()).await;
+    drop(guard);
+    let slot = cluster.slots.take(Action::RenewStandby, claim.namespace()).await;
     let present = cluster.claim(claim.namespace(), claim.name())?;
     let data = present.data();
     if present.copy_id() != claim.copy_id() || data.standby != claim.data().standby || data.hold.is_some() {
@@ -101,19 +101,19 @@ async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
     }
 
     let group = group_of(cluster, claim)?;
-    let Some(turn) = cluster.turns.try_take(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
+    let Some(guard) = cluster.locks.try_take(uids(&group.claims)) else { return Ok(BUSY_RETRY_DELAY) };
     let begun_ms = cluster.now_ms();
     let sent_bytes = AtomicU64::default();
     let renewed = match choose_node(cluster, &group).await {
-        Ok(target) => round_with(cluster, &group, &target, Scope::ChangedClaims, &sent_bytes).await,
-        Err(setback) => Err(setback),
+        Ok(target) => round_with(cluster, &group, &target, RoundScope::ChangedClaims, &sent_bytes).await,
+        Err(error) => Err(error),
     };
 
-    drop((turn, place));
+    drop((guard, slot));
     let previous_ms = match &renewed {
         Ok(()) => data.standby.map_or(0, |copy| copy.time_ms()),
-        Err(setback) => {
-            tell_failure(cluster, &present, &group, setback).await?;
+        Err(error) => {
+            report_failure(cluster, &present, &group, error).await?;
             begun_ms - RETRIED_WITHIN_MS
         }
     };
@@ -124,19 +124,19 @@ async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
     renewed.map(|()| pause)
 }
 
-async fn tell_failure(cluster: &Cluster, claim: &Claim, group: &Group, setback: &Setback) -> Attempt<()> {
+async fn report_failure(cluster: &Cluster, claim: &Claim, group: &ClaimGroup, error: &JobError) -> JobResult<()> {
     if matches!(claim.data().standby_problem.as_str(), "" | SLOW) {
-        let message = format!("the standby copy is not renewed: {}", setback.message());
+        let message = format!("the standby copy is not renewed: {}", error.message());
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "StandbyFailed", message);
     }
-    cluster.change_records(&group.claims, |data| setback.message().clone_into(&mut data.standby_problem)).await
+    cluster.change_records(&group.claims, |data| error.message().clone_into(&mut data.standby_problem)).await
 }
 
-async fn choose_node(cluster: &Cluster, group: &Group) -> Attempt<String> {
+async fn choose_node(cluster: &Cluster, group: &ClaimGroup) -> JobResult<String> {
     let records: Vec<_> = group.claims.iter().map(Claim::data).collect();
     if let Some(copy) = records.iter().find_map(|data| data.standby.as_ref()) {
-        let is_recent =
-            records.iter().any(|data| data.standby_idle) || (cluster.now_ms() - copy.time_ms()).abs() < PATIENCE_MS;
+        let is_recent = records.iter().any(|data| data.standby_idle)
+            || (cluster.now_ms() - copy.time_ms()).abs() < UNREACHABLE_GRACE_MS;
         let exists = cluster.cache().has(Kind::Node, &copy.node);
         match cluster.check_node(&copy.node) {
             Ok(()) => return Ok(copy.node.clone()),
@@ -150,37 +150,37 @@ async fn choose_node(cluster: &Cluster, group: &Group) -> Attempt<String> {
     let except = group.claims.first().and_then(Claim::node).unwrap_or_default();
     let group = &crate::future_pods::add_to(cluster, group).await;
     let ranking =
-        Search { view: cluster.cache(), group, ledger_of: &|_| None, wanted: "", except, preferred: &begun }.rank();
-    first_with_room(cluster, ranking, group, &vec![0; group.claims.len()]).await
+        NodeSearch { view: cluster.cache(), group, ledger_of: &|_| None, wanted: "", except, preferred: &begun }.rank();
+    first_with_space(cluster, ranking, group, &vec![0; group.claims.len()]).await
 }
 
 /// The first node of a ranking whose disk has room for the group. `data_bytes` has the amount of each claim.
-pub async fn first_with_room(
+pub async fn first_with_space(
     cluster: &Cluster,
-    mut ranking: Ranking,
-    group: &Group,
+    mut ranking: NodeRanking,
+    group: &ClaimGroup,
     data_bytes: &[u64],
-) -> Attempt<String> {
+) -> JobResult<String> {
     /// Time limit for measuring the partial copy of an earlier try.
     const MEASURE_MS: u64 = 5_000;
     let copies: Vec<CopyName> = group.claims.iter().map(CopyName::of).collect();
     let mut unreachable = None;
     for node in std::mem::take(&mut ranking.nodes) {
-        match Agent::inspect(&cluster.tunnels, &node, &copies, MEASURE_MS).await {
+        match NodeTask::inspect(&cluster.tunnels, &node, &copies, MEASURE_MS).await {
             Ok(found) => match check_disk(&copies, data_bytes, &found) {
                 Ok(()) => return Ok(node),
                 Err(why) => ranking.refusals.insert(0, format!("node {node}: {why}")),
             },
-            Err(setback) => unreachable = Some(setback),
+            Err(error) => unreachable = Some(error),
         }
     }
 
-    Err(unreachable.unwrap_or_else(|| Setback::Fail(ranking.why_none())))
+    Err(unreachable.unwrap_or_else(|| JobError::Fail(ranking.why_none())))
 }
 
 /// What a round sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
+pub enum RoundScope {
     /// The differences of the claims that have changed.
     ChangedClaims,
     /// The differences of all claims, each from a new snapshot.
@@ -190,20 +190,20 @@ pub enum Scope {
 }
 
 /// The round of a move, which skips no claim.
-pub async fn round(cluster: &Cluster, group: &Group, target: &str, progress: &AtomicU64) -> Attempt<()> {
-    round_with(cluster, group, target, Scope::AllClaims, progress).await
+pub async fn round(cluster: &Cluster, group: &ClaimGroup, target: &str, progress: &AtomicU64) -> JobResult<()> {
+    round_with(cluster, group, target, RoundScope::AllClaims, progress).await
 }
 
 /// Copies the group's claims to `target`, and records the copies. Adds the sent bytes to `progress`.
 pub async fn round_with(
     cluster: &Cluster,
-    group: &Group,
+    group: &ClaimGroup,
     target: &str,
-    scope: Scope,
+    scope: RoundScope,
     progress: &AtomicU64,
-) -> Attempt<()> {
+) -> JobResult<()> {
     let claims = group.claims.iter().map(|seen| cluster.claim(seen.namespace(), seen.name()));
-    let records: Vec<_> = claims.map(|claim| Ok(claim?.data())).collect::<Attempt<_>>()?;
+    let records: Vec<_> = claims.map(|claim| Ok(claim?.data())).collect::<JobResult<_>>()?;
     let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
     let now = cluster.registry().now();
     if !records.iter().all(|data| record::has_standby_disk(data, target)) {
@@ -212,14 +212,15 @@ pub async fn round_with(
 
     let mut members = Vec::new();
     for (claim, data) in group.claims.iter().zip(records) {
-        let is_skipped = scope == Scope::ChangedClaims && data.standby.as_ref().is_some_and(|copy| copy.node == target);
+        let is_skipped =
+            scope == RoundScope::ChangedClaims && data.standby.as_ref().is_some_and(|copy| copy.node == target);
         members.push(Member { claim, recorded: data.standby.unwrap_or_default(), is_skipped });
     }
 
     let mut round = Round { cluster, source, target, scope, progress, members };
-    let snapshot = cluster.while_heard(&[source, target], round.copy()).await?;
+    let snapshot = cluster.while_reachable(&[source, target], round.copy()).await?;
 
-    let no_failover = failover_obstacle(cluster, &Group::of(cluster.cache(), group.claims.clone()));
+    let no_failover = failover_obstacle(cluster, &ClaimGroup::of(cluster.cache(), group.claims.clone()));
     let copy = Standby { node: target.to_owned(), snapshot, time: now.into() };
     cluster
         .change_claims(&group.claims, &[], |position, claim| {
@@ -229,7 +230,7 @@ pub async fn round_with(
 }
 
 /// Why the group's claims must not fail over; empty if they may.
-fn failover_obstacle(cluster: &Cluster, group: &Group) -> String {
+fn failover_obstacle(cluster: &Cluster, group: &ClaimGroup) -> String {
     let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
     let node = cluster.node_state(source).node;
 
@@ -238,7 +239,7 @@ fn failover_obstacle(cluster: &Cluster, group: &Group) -> String {
 
 /// Whether the claim's pods call for no round. A new pod can prevent a failover, or combine claims whose copies are on
 /// different nodes.
-pub fn record_fits_pods(cluster: &Cluster, claim: &Claim) -> Attempt<bool> {
+pub fn record_fits_pods(cluster: &Cluster, claim: &Claim) -> JobResult<bool> {
     let group = group_of(cluster, claim)?;
     let data = claim.data();
     let nodes: BTreeSet<String> = group.claims.iter().filter_map(|member| Some(member.data().standby?.node)).collect();
@@ -247,10 +248,10 @@ pub fn record_fits_pods(cluster: &Cluster, claim: &Claim) -> Attempt<bool> {
 }
 
 /// See [`Work::Snapshot`]. Returns the number of the snapshots.
-pub async fn take_snapshots(cluster: &Cluster, source: &str, claims: Vec<CopyName>, recorded: u64) -> Attempt<u64> {
-    match Agent::ask(&cluster.tunnels, source, &Work::Snapshot { claims, recorded }).await? {
-        Some(Report::Snapshots(numbers)) => numbers.first().copied().ok_or_else(|| wrong_answer(source)),
-        _ => Err(wrong_answer(source)),
+pub async fn take_snapshots(cluster: &Cluster, source: &str, claims: Vec<CopyName>, recorded: u64) -> JobResult<u64> {
+    match NodeTask::ask(&cluster.tunnels, source, &Work::Snapshot { claims, recorded }).await? {
+        Some(Report::Snapshots(numbers)) => numbers.first().copied().ok_or_else(|| unexpected_response(source)),
+        _ => Err(unexpected_response(source)),
     }
 }
 
@@ -265,12 +266,12 @@ struct Member<'a> {
 
 impl Member<'_> {
     /// Writes the result of the round into the stored `claim`.
-    fn record(&self, cluster: &Cluster, claim: &mut Claim, of_round: &Standby, no_failover: &str) -> Attempt<()> {
+    fn record(&self, cluster: &Cluster, claim: &mut Claim, of_round: &Standby, no_failover: &str) -> JobResult<()> {
         let before = claim.data();
         let mut copy = of_round.clone();
         if self.is_skipped {
             let Some(stored) = before.standby.filter(|stored| stored.snapshot == self.recorded.snapshot) else {
-                return Err(Setback::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
+                return Err(JobError::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
             };
 
             // A busy neighbour causes no write to the record of an idle claim.
@@ -296,14 +297,14 @@ struct Round<'a> {
     cluster: &'a Cluster,
     source: &'a str,
     target: &'a str,
-    scope: Scope,
+    scope: RoundScope,
     progress: &'a AtomicU64,
     members: Vec<Member<'a>>,
 }
 
 impl Round<'_> {
     /// Returns the number of the newest snapshot.
-    async fn copy(&mut self) -> Attempt<u64> {
+    async fn copy(&mut self) -> JobResult<u64> {
         let Round { cluster, source, target, scope, progress, .. } = *self;
         let newest = self.members.iter().map(|member| member.recorded.snapshot).max().unwrap_or(0);
 
@@ -328,7 +329,7 @@ impl Round<'_> {
 
             let claim = &CopyName::of(member.claim);
             let work = Work::ReceiveSnapshot { claim: claim.clone(), snapshot, recorded: member.recorded.snapshot };
-            let receiver = Agent::start(&cluster.tunnels, target, &work).await?;
+            let receiver = NodeTask::start(&cluster.tunnels, target, &work).await?;
             Transfer { cluster, source, claim, snapshot, scope, progress }.run(receiver).await?;
         }
 
@@ -336,7 +337,7 @@ impl Round<'_> {
     }
 
     /// Stops skipping the claims whose copies are not current. Returns whether there were any.
-    async fn include_changed(&mut self) -> Attempt<bool> {
+    async fn include_changed(&mut self) -> JobResult<bool> {
         let mut has_found = false;
         for member in &mut self.members {
             if member.is_skipped && !idle::is_current(self.cluster, member.claim, &member.recorded).await? {
@@ -359,16 +360,16 @@ struct Transfer<'a> {
     source: &'a str,
     claim: &'a CopyName,
     snapshot: u64,
-    scope: Scope,
+    scope: RoundScope,
     progress: &'a AtomicU64,
 }
 
 impl Transfer<'_> {
-    async fn run(&self, mut receiver: Agent) -> Attempt<()> {
+    async fn run(&self, mut receiver: NodeTask) -> JobResult<()> {
         let Some(Report::Snapshots(bases)) = receiver.next().await? else { return Err(receiver.failure().await) };
-        let bases = if self.scope == Scope::AllData { Vec::new() } else { bases };
+        let bases = if self.scope == RoundScope::AllData { Vec::new() } else { bases };
         let work = Work::SendSnapshot { claim: self.claim.clone(), snapshot: self.snapshot, bases };
-        let mut sender = Agent::start(&self.cluster.tunnels, self.source, &work).await?;
+        let mut sender = NodeTask::start(&self.cluster.tunnels, self.source, &work).await?;
         let before = self.progress.load(Ordering::Relaxed);
         let bytes = sender.bytes_to(&receiver);
         let count = async {
@@ -382,7 +383,7 @@ impl Transfer<'_> {
         tokio::select! {
             () = bytes => {}
             () = count => {}
-            setback = receiver.failure() => return Err(setback),
+            error = receiver.failure() => return Err(error),
         }
 
         // The receiver must not take a part of the stream for the whole.

@@ -16,7 +16,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::ObservedLeader;
-use minipod_apiserver_claim_data::runner::Lead;
+use minipod_apiserver_claim_data::runner::LeaderElection;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, keys};
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::registry::Registry;
@@ -64,7 +64,7 @@ impl Leader {
     }
 }
 
-impl Lead for Leader {
+impl LeaderElection for Leader {
     /// Whether no other server leads, as far as the cache knows.
     fn may_lead(&self) -> bool {
         self.registry.cache.unhealthy_reason().is_none() && self.is_free(self.registry.cache.leader().as_ref())

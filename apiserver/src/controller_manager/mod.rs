@@ -30,7 +30,7 @@ use std::{
 pub(crate) use leader::Leader;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_claim_data::runner::Lead;
+use minipod_apiserver_claim_data::runner::LeaderElection;
 use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_storage::error::ApiError;

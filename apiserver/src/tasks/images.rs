@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_claim_data::runner::Lead;
+use minipod_apiserver_claim_data::runner::LeaderElection;
 use minipod_apiserver_images::ImageUpkeep;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::cluster_images::{HolderState, OLD_VERSION_GRACE};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_claim_data::protect::{self, Setback, Shelf};
+use minipod_apiserver_claim_data::protect::{self, Destination, JobError};
 use minipod_proto::{Kind, claim_work::PAUSE_EXCEEDED};
 
 use self::{
@@ -85,7 +85,7 @@ impl History {
         match event {
             "kill" => world.kill_node_of(claim),
             "remove" => world.remove_node_of(claim),
-            "too slow" => drop(world.state().troubles.insert(claim.into(), Setback::Fail(PAUSE_EXCEEDED.into()))),
+            "too slow" => drop(world.state().troubles.insert(claim.into(), JobError::Fail(PAUSE_EXCEEDED.into()))),
             "give up" => world.remove(Kind::PersistentVolumeClaim, claim),
             "revive" => world.revive(claim),
             "heal" => self.heal(),

@@ -1,4 +1,4 @@
-//! The model's side of [`Shelf`] and [`Origin`]. Its nodes save real files with the real library.
+//! The model's side of [`Destination`] and [`BackupEnvironment`]. Its nodes save real files with the real library.
 
 use std::{fs, io::Cursor, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use futures_util::{
 };
 use minipod_api_types::ClusterView;
 use minipod_apiserver_claim_data::protect::{
-    Attempt, ClaimsJob, LockedRepository, Origin, Setback, Shelf, WakeOutcome,
+    BackupEnvironment, ClaimsJob, Destination, JobError, JobResult, LockedRepository, WakeOutcome,
 };
 use minipod_apiserver_images::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest, Repository, SourceVolume};
@@ -55,7 +55,7 @@ impl World {
     }
 }
 
-impl Shelf for World {
+impl Destination for World {
     fn name(&self) -> &str {
         "nas"
     }
@@ -81,18 +81,18 @@ impl Shelf for World {
         })
     }
 
-    fn namespaces(&self) -> BoxFuture<'_, Attempt<Vec<String>>> {
+    fn namespaces(&self) -> BoxFuture<'_, JobResult<Vec<String>>> {
         Box::pin(ready(Ok(self.state().repositories.keys().filter(|name| !name.is_empty()).cloned().collect())))
     }
 
-    fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Attempt<Vec<Manifest>>> {
-        Box::pin(ready(self.repository(namespace).backups().map_err(Setback::from)))
+    fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, JobResult<Vec<Manifest>>> {
+        Box::pin(ready(self.repository(namespace).backups().map_err(JobError::from)))
     }
 
-    fn lock<'a>(&'a self, namespace: &'a str, _: Duration) -> BoxFuture<'a, Attempt<LockedRepository>> {
+    fn lock<'a>(&'a self, namespace: &'a str, _: Duration) -> BoxFuture<'a, JobResult<LockedRepository>> {
         let lock = Arc::clone(self.state().locks.entry(namespace.to_owned()).or_default());
         if Arc::strong_count(&lock) > 2 {
-            return Box::pin(ready(Err(Setback::Wait("the repository is busy".to_owned()))));
+            return Box::pin(ready(Err(JobError::Wait("the repository is busy".to_owned()))));
         }
 
         let repository = self.repository(namespace);
@@ -106,14 +106,14 @@ impl Shelf for World {
         })))
     }
 
-    fn note_claim<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()> {
+    fn record_backup<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()> {
         let mut claim = claim.clone();
         claim.change_data(|data| (data.backup, data.backup_problem) = (backup, problem));
         self.put(claim);
         Box::pin(ready(()))
     }
 
-    fn note_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()> {
+    fn record_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()> {
         let mut record = self.destination().care();
         record.damage.remove(namespace);
         record.damage.extend(damage.map(|sentence| (namespace.to_owned(), sentence)));
@@ -129,7 +129,7 @@ pub struct ModelOrigin {
 }
 
 impl ModelOrigin {
-    fn save_claim(&self, job: &ClaimsJob<'_>, claim: &Claim) -> Attempt<ClaimCopy> {
+    fn save_claim(&self, job: &ClaimsJob<'_>, claim: &Claim) -> JobResult<ClaimCopy> {
         let time_ms = self.world.now().unix_ms();
         let mut state = self.world.state();
         state.journal.push(claim.key());
@@ -157,7 +157,7 @@ impl ModelOrigin {
         Ok(ClaimCopy { name: tree.claim, uid: claim.uid().to_owned(), snapshot, time_ms, ..ClaimCopy::default() })
     }
 
-    fn write(&self, repository: &Repository, manifest: &Manifest) -> Attempt<Manifest> {
+    fn write(&self, repository: &Repository, manifest: &Manifest) -> JobResult<Manifest> {
         if manifest.namespace.is_empty() {
             self.world.save_store(&manifest.name);
         }
@@ -188,16 +188,16 @@ impl Drop for WokenPod {
     }
 }
 
-impl Origin for ModelOrigin {
+impl BackupEnvironment for ModelOrigin {
     fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
-        Box::pin(ready(!matches!(self.world.state().troubles.get(&claim.key()), Some(Setback::Wait(_)))))
+        Box::pin(ready(!matches!(self.world.state().troubles.get(&claim.key()), Some(JobError::Wait(_)))))
     }
 
-    fn permit(&self, _: &str) -> Attempt<()> {
+    fn permit(&self, _: &str) -> JobResult<()> {
         Ok(())
     }
 
-    fn begin(&self, status: PlanStatus) -> BoxFuture<'_, Attempt<()>> {
+    fn begin(&self, status: PlanStatus) -> BoxFuture<'_, JobResult<()>> {
         self.world.set_status(&self.namespace, &status);
         Box::pin(ready(Ok(())))
     }
@@ -205,7 +205,7 @@ impl Origin for ModelOrigin {
     /// A workload with the image `gone` does not wake.
     fn wake<'a>(&'a self, stand_in: &'a Pod) -> BoxFuture<'a, WakeOutcome> {
         self.world.state().journal.push(format!("wake {}", stand_in.name()));
-        let failure = (stand_in.spec().containers[0].image == "gone").then(|| Setback::Retry("no image".to_owned()));
+        let failure = (stand_in.spec().containers[0].image == "gone").then(|| JobError::Retry("no image".to_owned()));
         let mut pod = stand_in.clone();
         pod.meta_mut().uid = "real".into();
         pod.status_mut().phase = if failure.is_some() { "Pending" } else { "Running" }.into();
@@ -214,12 +214,12 @@ impl Origin for ModelOrigin {
     }
 
     /// The program `false` fails.
-    fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, Attempt<()>> {
+    fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>> {
         self.world.state().journal.push(format!("{} in {}", hook.command[0], pod.name()));
-        Box::pin(ready(if hook.command[0] == "false" { Err(Setback::Fail("exit code 1".to_owned())) } else { Ok(()) }))
+        Box::pin(ready(if hook.command[0] == "false" { Err(JobError::Fail("exit code 1".to_owned())) } else { Ok(()) }))
     }
 
-    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>> {
+    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>> {
         let deleted = std::mem::take(&mut self.world.state().deleted_by_next_save);
         self.world.remove(minipod_proto::Kind::Namespace, deleted);
         if self.world.state().hanging == job.claims[0].key() {
@@ -236,7 +236,7 @@ impl Origin for ModelOrigin {
         stream::iter([content.ok_or_else(|| tonic::Status::unavailable("its keeper is silent"))]).boxed()
     }
 
-    fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>> {
+    fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, JobResult<Manifest>> {
         Box::pin(ready(self.write(&into.repository, &manifest)))
     }
 }

@@ -2,7 +2,7 @@
 
 use minipod_apiserver_claim_data::{
     decide::retention::expired,
-    protect::{self, Setback, Shelf},
+    protect::{self, Destination, JobError},
 };
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_proto::{
@@ -108,7 +108,7 @@ async fn the_care_tells_the_claims_of_a_repository_that_has_vanished() {
     world.pass_days(1).await;
     world.state().repositories.remove("shop");
     world.disk.state().files.retain(|name, _| !name.starts_with(&dir_of("shop")));
-    protect::care(&*world, &world.destination()).await;
+    protect::maintain(&*world, &world.destination()).await;
     let records = CLAIMS.map(|key| world.claim(key).unwrap().data());
     let gone = (false, "its repository in destination nas is gone");
     assert_eq!(records.each_ref().map(|it| (it.backup.is_some(), &*it.backup_problem)), [(true, ""), gone, gone]);
@@ -197,7 +197,7 @@ async fn a_claim_that_exceeds_its_pause_is_frozen_once_a_day_and_only_warns_the_
     for (namespace, phase) in [("blog", Phase::Failed), ("", Phase::Succeeded)] {
         let world = World::new();
         world.add_plan(namespace, "'0 * * * *', keep: 1").await;
-        world.state().troubles.insert("blog/posts".into(), Setback::Fail(PAUSE_EXCEEDED.into()));
+        world.state().troubles.insert("blog/posts".into(), JobError::Fail(PAUSE_EXCEEDED.into()));
         for (seconds, freezes) in [(HOUR, true), (120, false), (HOUR, false), (18 * HOUR, false), (HOUR, true)] {
             world.pass(seconds).await;
             assert_eq!(journal(&world).contains(&"blog/posts".to_owned()), freezes, "after {seconds} s");

@@ -12,7 +12,7 @@ use minipod_apiserver_claim_data::{
         content::claims_of,
         plan,
     },
-    protect::{self, Setback, Shelf},
+    protect::{self, Destination, JobError},
 };
 use minipod_backup::Repository;
 use minipod_proto::{
@@ -60,7 +60,7 @@ pub struct WorldState {
     pub seconds: i64,
     pub clock_error_seconds: i64,
     /// The claims that cannot be saved. `Wait` stands for a dead node.
-    pub troubles: BTreeMap<String, Setback>,
+    pub troubles: BTreeMap<String, JobError>,
     /// The claim whose backup never ends.
     pub hanging: &'static str,
     /// The namespace that goes while a node saves the next claim.
@@ -191,7 +191,7 @@ impl World {
     }
 
     pub fn kill_node_of(&self, key: &str) {
-        self.state().troubles.insert(key.to_owned(), Setback::Wait("its node is silent".to_owned()));
+        self.state().troubles.insert(key.to_owned(), JobError::Wait("its node is silent".to_owned()));
     }
 
     pub fn remove_node_of(&self, key: &str) {
@@ -250,13 +250,13 @@ impl World {
             }
             Action::Backup => {
                 let origin = Arc::new(ModelOrigin { world: Arc::clone(self), namespace: namespace.to_owned() });
-                let (status, _) = protect::attempt(self.clone(), origin, self.plan(namespace)).await;
+                let (status, _) = protect::run_attempt(self.clone(), origin, self.plan(namespace)).await;
                 if self.has_survived() {
                     self.set_status(namespace, &status);
                 }
             }
             _ => {
-                let record = protect::care(&**self, &self.destination()).await;
+                let record = protect::maintain(&**self, &self.destination()).await;
                 if self.has_survived() {
                     self.set_care(&CareRecord { damage: self.destination().care().damage, ..record });
                 }

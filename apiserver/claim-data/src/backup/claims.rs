@@ -12,13 +12,13 @@ use minipod_proto::{
     v1::PersistentVolumeClaim as Claim,
 };
 
-use super::run::Run;
+use super::run::BackupRun;
 use crate::{
-    agent::{Agent, wrong_answer},
-    cluster::{at_step, reading_turns},
+    cluster::{at_step, backup_lock_names},
     decide::{plan, retention::copies_of},
+    error::{JobError, JobResult},
+    node_task::{NodeTask, unexpected_response},
     protect::ClaimsJob,
-    setback::{Attempt, Setback},
 };
 
 /// Time limit for measuring a claim, which only the display of the progress needs.
@@ -27,18 +27,19 @@ const DEFAULT_MAX_PAUSE_SECONDS: u32 = 30;
 /// A node that reads no byte for this long hangs. Agents of earlier releases count nothing in their second pass.
 const STALLED: Duration = Duration::from_secs(6 * 3_600);
 /// Pause between two looks at the progress and at the plan.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
+pub async fn save(run: &BackupRun, job: ClaimsJob<'_>) -> JobResult<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
     let namespace = job.claims.first().map_or("", Resource::namespace);
-    let _step = run.shelf.step(namespace, "a move, a restore or another backup uses a claim");
-    let _turn = cluster.turns.take(reading_turns(job.claims)).await;
-    let _step = run.shelf.step(namespace, "a node reads claims");
+    let _step = run.destination.step(namespace, "a move, a restore or another backup uses a claim");
+    let _guard = cluster.locks.take(backup_lock_names(job.claims)).await;
+    let _step = run.destination.step(namespace, "a node reads claims");
 
     // The claims may have moved while earlier groups were saved. If one is gone, the next attempt leaves it out.
     let present = job.claims.iter().map(|seen| cluster.claim(namespace, seen.name()));
-    let claims = present.collect::<Attempt<Vec<Claim>>>().map_err(|gone| Setback::Retry(gone.message().to_owned()))?;
+    let claims =
+        present.collect::<JobResult<Vec<Claim>>>().map_err(|gone| JobError::Retry(gone.message().to_owned()))?;
     let node = claims.first().and_then(Claim::node).unwrap_or_default();
     let copies: Vec<CopyName> = claims.iter().map(CopyName::of).collect();
     let sources: Vec<BackupSource> = copies.iter().map(|claim| source(run, &job, claim, node)).collect();
@@ -52,25 +53,26 @@ pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
     // A node knows the use of a claim's disk without a walk.
     let measure_ms = if copies.iter().all(|copy| copy.disk_bytes.is_some()) { 0 } else { MEASURE_MS };
     let nodes = [node];
-    let report = cluster.while_heard(&nodes, async {
-        let found = Agent::inspect(&cluster.tunnels, node, &copies, measure_ms).await.map_err(Setback::passing)?;
+    let report = cluster.while_reachable(&nodes, async {
+        let found =
+            NodeTask::inspect(&cluster.tunnels, node, &copies, measure_ms).await.map_err(JobError::into_retryable)?;
         if found.claims.iter().any(|claim| !claim.exists) {
-            return Err(Setback::Retry(format!("node {node} does not have the claim's directory")));
+            return Err(JobError::Retry(format!("node {node} does not have the claim's directory")));
         }
-        let mut agent = Agent::start(&cluster.tunnels, node, &work).await.map_err(Setback::passing)?;
+        let mut agent = NodeTask::start(&cluster.tunnels, node, &work).await.map_err(JobError::into_retryable)?;
         run.count(Arc::clone(&agent.progress), found.claims.iter().map(|claim| claim.bytes).sum());
         agent.serve(Arc::clone(&job.into.files));
         at_step("saving", &run.plan.metadata.name).await;
         until_report(run, &mut agent).await
     });
-    let Some(Report::Saved { time_ms, snapshots }) = report.await? else { return Err(wrong_answer(node)) };
+    let Some(Report::Saved { time_ms, snapshots }) = report.await? else { return Err(unexpected_response(node)) };
 
     // A directory that the claim has left lacks the writes on the new node.
     cluster.registry().catch_up().await?;
     let has_stayed =
         |seen: &Claim| cluster.claim(namespace, seen.name()).is_ok_and(|now| now.copy_id() == seen.copy_id());
     if snapshots.len() != copies.len() || !claims.iter().all(has_stayed) {
-        return Err(Setback::Wait("it has moved during its backup".to_owned()));
+        return Err(JobError::Wait("it has moved during its backup".to_owned()));
     }
 
     let saved = sources.into_iter().zip(snapshots).map(|(source, saved)| ClaimCopy {
@@ -89,7 +91,7 @@ pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
     Ok(saved.collect())
 }
 
-fn source(run: &Run, job: &ClaimsJob<'_>, claim: &CopyName, node: &str) -> BackupSource {
+fn source(run: &BackupRun, job: &ClaimsJob<'_>, claim: &CopyName, node: &str) -> BackupSource {
     let mut earlier = copies_of(job.earlier, &claim.name).into_iter().map(|(_, copy)| copy);
     let parent = earlier.find(|copy| copy.uid == claim.uid && copy.node == node);
     BackupSource {
@@ -100,20 +102,20 @@ fn source(run: &Run, job: &ClaimsJob<'_>, claim: &CopyName, node: &str) -> Backu
 }
 
 /// A slow part of the cluster's backup outlives its job, so it has to notice the end of its plan by itself.
-async fn until_report(run: &Run, agent: &mut Agent) -> Attempt<Option<Report>> {
+async fn until_report(run: &BackupRun, agent: &mut NodeTask) -> JobResult<Option<Report>> {
     let mut seen_bytes = 0;
     let mut since = Instant::now();
     while plan::exists(run.cluster.cache(), &run.plan) {
-        if let Ok(report) = tokio::time::timeout(LOOK_EVERY, agent.next()).await {
+        if let Ok(report) = tokio::time::timeout(POLL_INTERVAL, agent.next()).await {
             return report;
         }
         let bytes = agent.progress.load(Ordering::Relaxed);
         if bytes != seen_bytes {
             (seen_bytes, since) = (bytes, Instant::now());
         } else if since.elapsed() > STALLED {
-            return Err(Setback::Retry(format!("its node has read nothing for {} hours", STALLED.as_secs() / 3_600)));
+            return Err(JobError::Retry(format!("its node has read nothing for {} hours", STALLED.as_secs() / 3_600)));
         }
     }
 
-    Err(Setback::Retry("the plan is deleted".to_owned()))
+    Err(JobError::Retry("the plan is deleted".to_owned()))
 }

@@ -12,32 +12,32 @@ use minipod_proto::{
     v1::{ExecStart, Pod, exec_frame::Frame},
 };
 
-use super::run::Run;
-use crate::setback::{Attempt, Setback};
+use super::run::BackupRun;
+use crate::error::{JobError, JobResult};
 
 const DEFAULT_TIMEOUT_SECONDS: u32 = 300;
 /// A message has this much of the end of a failed program's standard error.
 const SHOWN_BYTES: usize = 300;
 
-pub async fn run_hook(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
+pub async fn run_hook(run: &BackupRun, hook: &Hook, pod: &Pod) -> JobResult<()> {
     let seconds = hook.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS);
     let nodes = [pod.node_name().unwrap_or_default()];
-    let program = run.cluster.while_heard(&nodes, run_in(run, hook, pod));
+    let program = run.cluster.while_reachable(&nodes, run_in(run, hook, pod));
     let ran = tokio::time::timeout(Duration::from_secs(seconds.into()), program).await;
-    ran.unwrap_or_else(|_| Err(Setback::Fail(format!("it has not ended within {seconds} s"))))
+    ran.unwrap_or_else(|_| Err(JobError::Fail(format!("it has not ended within {seconds} s"))))
 }
 
 /// Returns the plan's author, if that user may run programs in the pod. The empty name stands for all pods.
-pub fn permit_exec(run: &Run, namespace: &str, pod: &str) -> Attempt<User> {
+pub fn permit_exec(run: &BackupRun, namespace: &str, pod: &str) -> JobResult<User> {
     let namespace = namespace.to_owned();
     let name = pod.to_owned();
-    let right = Permission { subresource: "exec", namespace, name, ..Permission::new("create", "", "pods") };
+    let permission = Permission { subresource: "exec", namespace, name, ..Permission::new("create", "", "pods") };
     let author = run.author()?;
-    run.cluster.chain.access.check(&author, &[right])?;
+    run.cluster.chain.access.check(&author, &[permission])?;
     Ok(author)
 }
 
-async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
+async fn run_in(run: &BackupRun, hook: &Hook, pod: &Pod) -> JobResult<()> {
     let author = permit_exec(run, pod.namespace(), pod.name())?;
     let start = ExecStart {
         namespace: pod.namespace().to_owned(),
@@ -59,12 +59,12 @@ async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
             }
             Some(Frame::ExitCode(0)) => return Ok(()),
             Some(Frame::ExitCode(code)) => {
-                return Err(Setback::Fail(format!("exit code {code}: {:?}", String::from_utf8_lossy(&errors).trim())));
+                return Err(JobError::Fail(format!("exit code {code}: {:?}", String::from_utf8_lossy(&errors).trim())));
             }
-            Some(Frame::Error(why)) => return Err(Setback::Fail(why)),
+            Some(Frame::Error(why)) => return Err(JobError::Fail(why)),
             _ => {}
         }
     }
 
-    Err(Setback::Wait("the connection has ended before the program".to_owned()))
+    Err(JobError::Wait("the connection has ended before the program".to_owned()))
 }

@@ -21,51 +21,51 @@ use std::{sync::Arc, time::Duration};
 use minipod_proto::{data_kinds::BackupPlan, v1::Object};
 
 pub use self::objects::SavedObject;
-use self::run::Run;
+use self::run::BackupRun;
 use crate::{
     Cluster,
     cluster::at_step,
     decide::plan::{next_time, scheduled},
-    destination::Destination,
+    destination::DestinationClient,
+    error::JobResult,
     protect,
-    setback::Attempt,
 };
 
 /// Pause between two writes of the progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 /// Pause between two looks at the claims of a plan that rests.
-const REST_PAUSE: Duration = Duration::from_secs(2);
+const SUSPENDED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The event about an overdue backup is repeated this often, because events are kept for an hour.
 const OVERDUE_EVERY: Duration = Duration::from_secs(1_800);
 
 /// Sets the time of the next backup after a change of the plan or of the clock.
-pub async fn schedule(cluster: &Cluster, object: &Object) -> Attempt<()> {
+pub async fn schedule(cluster: &Cluster, object: &Object) -> JobResult<()> {
     // The other objects of the plan's manifest may follow it.
     tokio::time::sleep(PROGRESS_EVERY).await;
     let Some(plan) = read_again(cluster, object).await? else { return Ok(()) };
     let mut status = scheduled(cluster.cache(), &plan, cluster.registry().now());
-    if let Some(flaw) = flaw_of(cluster, &plan).filter(|_| !plan.spec.suspend) {
-        cluster.warn(plan.kind(), &plan.metadata, "BackupWillFail", flaw.clone());
-        status.message = flaw;
+    if let Some(mistake) = configuration_error(cluster, &plan).filter(|_| !plan.spec.suspend) {
+        cluster.warn(plan.kind(), &plan.metadata, "BackupWillFail", mistake.clone());
+        status.message = mistake;
     }
     cluster.write_status(plan.kind(), &plan.metadata, &status).await
 }
 
 /// The plan as the store has it now.
-async fn read_again(cluster: &Cluster, seen: &Object) -> Attempt<Option<BackupPlan>> {
+async fn read_again(cluster: &Cluster, seen: &Object) -> JobResult<Option<BackupPlan>> {
     cluster.registry().catch_up().await?;
     let entry = seen.kind_of().and_then(|kind| cluster.cache().get(kind, &seen.key()));
     Ok(entry.and_then(|entry| BackupPlan::read(&entry.object)).filter(|plan| plan.metadata.uid == seen.meta().uid))
 }
 
 /// A mistake in a plan that would otherwise show only at the time of its first backup.
-fn flaw_of(cluster: &Cluster, plan: &BackupPlan) -> Option<String> {
+fn configuration_error(cluster: &Cluster, plan: &BackupPlan) -> Option<String> {
     let mut claims = plan.spec.claims.iter().map(|name| cluster.claim(&plan.metadata.namespace, name));
-    let setback = Destination::check_use(cluster, &plan.spec.destination, &plan.metadata.namespace)
+    let error = DestinationClient::check_use(cluster, &plan.spec.destination, &plan.metadata.namespace)
         .err()
         .or_else(|| claims.find_map(Result::err));
     let never = next_time(plan, cluster.registry().now()).is_none().then(|| "the schedule has no next time".to_owned());
-    setback.map(|it| format!("at the plan's last change: {}", it.message())).or(never)
+    error.map(|it| format!("at the plan's last change: {}", it.message())).or(never)
 }
 
 /// Returns the pause until the next report.
@@ -80,11 +80,11 @@ pub fn report_overdue(cluster: &Cluster, object: &Object) -> Duration {
 }
 
 /// Makes one attempt.
-pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
+pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
     // If the plan has changed meanwhile, the next agenda says whether a backup is still due.
     let seen = BackupPlan::read(object);
     let Some(plan) = read_again(cluster, object).await?.filter(|now| Some(now) == seen.as_ref()) else { return Ok(()) };
-    let run = Arc::new(Run::new(cluster, plan.clone()));
+    let run = Arc::new(BackupRun::new(cluster, plan.clone()));
     let progress = async {
         loop {
             tokio::time::sleep(PROGRESS_EVERY).await;
@@ -92,7 +92,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
         }
     };
     let (status, outcome) = tokio::select! {
-        ended = protect::attempt(run.shelf.clone(), run.clone(), plan.clone()) => ended,
+        ended = protect::run_attempt(run.destination.clone(), run.clone(), plan.clone()) => ended,
         never = progress => never,
     };
 
@@ -100,7 +100,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
     let meta = &plan.metadata;
     let Some(outcome) = outcome else {
         cluster.write_status(kind, meta, &status).await?;
-        tokio::time::sleep(REST_PAUSE).await;
+        tokio::time::sleep(SUSPENDED_POLL_INTERVAL).await;
         return Ok(());
     };
 

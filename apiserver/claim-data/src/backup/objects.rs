@@ -8,8 +8,8 @@ use minipod_identity::User;
 use minipod_proto::{Kind, data_kinds::OBJECTS_FILE};
 use serde::{Deserialize, Serialize};
 
-use super::run::Run;
-use crate::{cluster::at_step, protect::LockedRepository, setback::Attempt};
+use super::run::BackupRun;
+use crate::{cluster::at_step, error::JobResult, protect::LockedRepository};
 
 /// A line of the file with the objects. The group and the resource say which right a reader needs.
 #[derive(Serialize, Deserialize)]
@@ -21,25 +21,25 @@ pub struct SavedObject {
 
 impl SavedObject {
     /// The right that lets a user read this object of a namespace.
-    pub fn right(&self, namespace: &str) -> Permission {
-        right_to_read(&self.group, &self.resource, namespace)
+    pub fn permission(&self, namespace: &str) -> Permission {
+        read_permission(&self.group, &self.resource, namespace)
     }
 }
 
-pub fn right_to_read(group: &str, resource: &str, namespace: &str) -> Permission {
+pub fn read_permission(group: &str, resource: &str, namespace: &str) -> Permission {
     let is_namespace = group.is_empty() && resource == Kind::Namespace.plural();
     let (verb, name) = if is_namespace { ("get", namespace) } else { ("list", "") };
     Permission { namespace: namespace.to_owned(), name: name.to_owned(), ..Permission::new(verb, group, resource) }
 }
 
-pub async fn save(run: &Run, into: &LockedRepository, mut manifest: Manifest) -> Attempt<Manifest> {
+pub async fn save(run: &BackupRun, into: &LockedRepository, mut manifest: Manifest) -> JobResult<Manifest> {
     at_step("saved", &run.plan.metadata.name).await;
     let lines = Cursor::new(objects(run, &run.author()?, &mut manifest));
     into.call(move |repository| repository.finish(&manifest, vec![(OBJECTS_FILE.to_owned(), Box::new(lines))])).await
 }
 
 /// The objects that the author may read, one a line. A backup of chosen claims has only those.
-fn objects(run: &Run, author: &User, manifest: &mut Manifest) -> Vec<u8> {
+fn objects(run: &BackupRun, author: &User, manifest: &mut Manifest) -> Vec<u8> {
     let cache = run.cluster.cache();
     let namespace = manifest.namespace.clone();
     let own = (Kind::Namespace, Vec::from_iter(cache.get(Kind::Namespace, &namespace)));
@@ -59,7 +59,12 @@ fn objects(run: &Run, author: &User, manifest: &mut Manifest) -> Vec<u8> {
             }
 
             let api = run.cluster.chain.extensions.resource_of(kind, &entry.key);
-            if run.cluster.chain.access.check(author, &[right_to_read(api.group(), api.plural(), &namespace)]).is_err()
+            if run
+                .cluster
+                .chain
+                .access
+                .check(author, &[read_permission(api.group(), api.plural(), &namespace)])
+                .is_err()
             {
                 denied.insert(api.plural().to_owned());
                 continue;

@@ -1,4 +1,4 @@
-//! The real cluster as the [`Origin`] of one attempt, and the attempt's progress.
+//! The real cluster as the [`BackupEnvironment`] of one attempt, and the attempt's progress.
 
 use std::{
     sync::{
@@ -25,11 +25,11 @@ use minipod_proto::{
 use super::{claims, exec, objects, store, wake};
 use crate::{
     Cluster,
+    cluster_destination::ClusterDestination,
     decide::location,
-    destination::Destination,
-    protect::{ClaimsJob, LockedRepository, Origin, Shelf, WakeOutcome},
-    setback::{Attempt, Setback},
-    shelf::ClusterShelf,
+    destination::DestinationClient,
+    error::{JobError, JobResult},
+    protect::{BackupEnvironment, ClaimsJob, Destination, LockedRepository, WakeOutcome},
 };
 
 /// Time limit for a node's answer whether it has a claim's directory.
@@ -37,35 +37,35 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The status names the steps of so many namespaces.
 const SHOWN_STEPS: usize = 3;
 
-pub struct Run {
+pub struct BackupRun {
     pub cluster: Arc<Cluster>,
     pub plan: BackupPlan,
-    pub shelf: Arc<ClusterShelf>,
+    pub destination: Arc<ClusterDestination>,
     /// The destination's place when the attempt began.
-    place: String,
+    location: String,
     /// The status that was written last. The lock keeps the writes in order.
     status: tokio::sync::Mutex<PlanStatus>,
     /// For each group of claims that has begun: the counter of its bytes that are read, and all its bytes.
     parts: Mutex<Vec<(Arc<AtomicU64>, u64)>>,
 }
 
-impl Run {
-    pub fn new(cluster: &Arc<Cluster>, plan: BackupPlan) -> Run {
-        let shelf = Arc::new(ClusterShelf::new(cluster, &plan.spec.destination));
-        let found = Destination::find(cluster, shelf.name()).unwrap_or_default();
-        let place = location::place(&found.spec);
-        Run {
-            place,
+impl BackupRun {
+    pub fn new(cluster: &Arc<Cluster>, plan: BackupPlan) -> BackupRun {
+        let destination = Arc::new(ClusterDestination::new(cluster, &plan.spec.destination));
+        let found = DestinationClient::find(cluster, destination.name()).unwrap_or_default();
+        let location = location::location(&found.spec);
+        BackupRun {
+            location,
             cluster: Arc::clone(cluster),
             status: plan.status.clone().into(),
             plan,
-            shelf,
+            destination,
             parts: Mutex::default(),
         }
     }
 
     /// The backup has the rights that this user has now.
-    pub fn author(&self) -> Attempt<User> {
+    pub fn author(&self) -> JobResult<User> {
         self.cluster.author(&self.plan.metadata)
     }
 
@@ -84,7 +84,7 @@ impl Run {
     /// Writes what the attempt does, or waits for.
     pub async fn show_progress(&self) {
         let mut written = self.status.lock().await;
-        let steps = self.shelf.steps().into_iter().take(SHOWN_STEPS).map(|(namespace, step)| {
+        let steps = self.destination.steps().into_iter().take(SHOWN_STEPS).map(|(namespace, step)| {
             if namespace == self.plan.metadata.namespace {
                 step.to_string()
             } else {
@@ -112,7 +112,7 @@ impl Run {
     }
 }
 
-impl Origin for Run {
+impl BackupEnvironment for BackupRun {
     fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let copies = [CopyName::of(claim)];
@@ -122,55 +122,55 @@ impl Origin for Run {
         })
     }
 
-    fn permit(&self, namespace: &str) -> Attempt<()> {
+    fn permit(&self, namespace: &str) -> JobResult<()> {
         let kind = self.plan.kind();
         let own = &self.plan.metadata.namespace;
-        let mut rights =
+        let mut permissions =
             vec![Permission { namespace: own.clone(), ..Permission::new("create", kind.group(), kind.plural()) }];
         if namespace.is_empty() {
-            rights.push(Permission::new("create", kind.group(), "stores"));
-            rights.push(Permission::new("export", kind.group(), "clusterkeys"));
+            permissions.push(Permission::new("create", kind.group(), "stores"));
+            permissions.push(Permission::new("export", kind.group(), "clusterkeys"));
         } else {
-            rights.push(objects::right_to_read("", Kind::PersistentVolumeClaim.plural(), namespace));
+            permissions.push(objects::read_permission("", Kind::PersistentVolumeClaim.plural(), namespace));
         }
 
-        let allowed = self.cluster.chain.access.check(&self.author()?, &rights);
-        allowed.map_err(|status| Setback::Fail(format!("the plan's author lacks a right: {}", status.message())))?;
-        Destination::check_use(&self.cluster, self.shelf.name(), own)
+        let allowed = self.cluster.chain.access.check(&self.author()?, &permissions);
+        allowed.map_err(|status| JobError::Fail(format!("the plan's author lacks a right: {}", status.message())))?;
+        DestinationClient::check_use(&self.cluster, self.destination.name(), own)
     }
 
-    fn begin(&self, status: PlanStatus) -> BoxFuture<'_, Attempt<()>> {
+    fn begin(&self, status: PlanStatus) -> BoxFuture<'_, JobResult<()>> {
         Box::pin(async move {
-            Destination::mark_used(&self.cluster, self.shelf.name(), &self.place).await?;
+            DestinationClient::mark_used(&self.cluster, self.destination.name(), &self.location).await?;
             let mut written = self.status.lock().await;
             *written = PlanStatus { done_bytes: 0, total_bytes: 0, ..status };
             self.cluster.write_status(self.plan.kind(), &self.plan.metadata, &*written).await
         })
     }
 
-    fn wake<'a>(&'a self, stand_in: &'a Pod) -> BoxFuture<'a, WakeOutcome> {
+    fn wake<'a>(&'a self, placeholder: &'a Pod) -> BoxFuture<'a, WakeOutcome> {
         Box::pin(async move {
-            let _step = self.shelf.step(stand_in.namespace(), "a workload wakes from its sleep for a hook");
-            wake::wake(self, stand_in).await
+            let _step = self.destination.step(placeholder.namespace(), "a workload wakes from its sleep for a hook");
+            wake::wake(self, placeholder).await
         })
     }
 
-    fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, Attempt<()>> {
+    fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>> {
         Box::pin(async move {
-            let _step = self.shelf.step(pod.namespace(), "a hook runs");
+            let _step = self.destination.step(pod.namespace(), "a hook runs");
             exec::run_hook(self, hook, pod).await
         })
     }
 
-    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>> {
+    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>> {
         Box::pin(claims::save(self, job))
     }
 
     fn read_blob(&self, blob: &ImageBlob) -> BlobStream {
-        self.cluster.image_keepers.read(blob)
+        self.cluster.image_replicas.read(blob)
     }
 
-    fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>> {
+    fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, JobResult<Manifest>> {
         match manifest.namespace.is_empty() {
             true => Box::pin(store::save(self, into, manifest)),
             false => Box::pin(objects::save(self, into, manifest)),

@@ -13,29 +13,29 @@ use minipod_proto::{
 };
 use tokio::{task::JoinSet, time::Instant};
 
-use super::{exec::permit_exec, run::Run};
+use super::{exec::permit_exec, run::BackupRun};
 use crate::{
     Cluster,
+    error::{JobError, JobResult},
     protect::WakeOutcome,
-    setback::{Attempt, Setback},
 };
 
 /// A third of the hold, so that the hold outlasts a change of the leading API server.
 const RENEW_EVERY: Duration = Duration::from_secs(DEFAULT_HOLD_S as u64 / 3);
 /// Pause between two looks at the pods.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub async fn wake(run: &Run, stand_in: &Pod) -> WakeOutcome {
+pub async fn wake(run: &BackupRun, placeholder: &Pod) -> WakeOutcome {
     let mut renewal = JoinSet::new();
-    let failure = wake_and_renew(run, stand_in, &mut renewal).await.err();
+    let failure = wake_and_renew(run, placeholder, &mut renewal).await.err();
     WakeOutcome { guard: Arc::new(renewal), failure }
 }
 
-async fn wake_and_renew(run: &Run, stand_in: &Pod, renewal: &mut JoinSet<()>) -> Attempt<()> {
-    let Some((kind, name)) = templates::workload_of(stand_in) else { return Ok(()) };
+async fn wake_and_renew(run: &BackupRun, placeholder: &Pod, renewal: &mut JoinSet<()>) -> JobResult<()> {
+    let Some((kind, name)) = templates::workload_of(placeholder) else { return Ok(()) };
     // Only the pods of a StatefulSet have names that a role can know.
-    permit_exec(run, stand_in.namespace(), if kind == Kind::StatefulSet { stand_in.name() } else { "" })?;
-    let key = format!("{}/{name}", stand_in.namespace());
+    permit_exec(run, placeholder.namespace(), if kind == Kind::StatefulSet { placeholder.name() } else { "" })?;
+    let key = format!("{}/{name}", placeholder.namespace());
     let cluster = Arc::clone(&run.cluster);
     let held_key = key.clone();
     renewal.spawn(async move {
@@ -49,7 +49,7 @@ async fn wake_and_renew(run: &Run, stand_in: &Pod, renewal: &mut JoinSet<()>) ->
     until_ready(run.cluster.cache(), kind, &key).await
 }
 
-async fn hold(cluster: &Cluster, kind: Kind, key: &str) -> Attempt<()> {
+async fn hold(cluster: &Cluster, kind: Kind, key: &str) -> JobResult<()> {
     let now = cluster.registry().now();
     let change = |workload: &Object| {
         Ok(kept_awake(workload, "the hook of a backup", DEFAULT_HOLD_S, now)
@@ -60,30 +60,30 @@ async fn hold(cluster: &Cluster, kind: Kind, key: &str) -> Attempt<()> {
 }
 
 /// Each pod gets the longest time of a wake, because a StatefulSet starts them one after the other.
-async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> Attempt<()> {
+async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> JobResult<()> {
     let mut fewest = usize::MAX;
     let mut since = Instant::now();
     while let Some(workload) = view.get(kind, key) {
-        let lacking = count_lacking(view, &workload);
+        let lacking = count_missing_pods(view, &workload);
         if lacking == 0 {
             break;
         } else if lacking < fewest {
             (fewest, since) = (lacking, Instant::now());
         }
 
-        if let Some(obstacle) = lasting_obstacle(&workload) {
-            return Err(Setback::Retry(obstacle));
+        if let Some(obstacle) = permanent_wake_error(&workload) {
+            return Err(JobError::Retry(obstacle));
         } else if since.elapsed().as_secs() >= u64::from(MAX_WAKE_TIMEOUT_S) {
-            return Err(Setback::Retry(format!("a pod was not ready within {MAX_WAKE_TIMEOUT_S} s: ask minictl why")));
+            return Err(JobError::Retry(format!("a pod was not ready within {MAX_WAKE_TIMEOUT_S} s: ask minictl why")));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     Ok(())
 }
 
 /// The number of stand-ins that no ready pod has replaced yet.
-fn count_lacking(view: &dyn ClusterView, workload: &Object) -> usize {
+fn count_missing_pods(view: &dyn ClusterView, workload: &Object) -> usize {
     // Until the controller has seen the wake, a ready pod may be one that it is about to delete.
     let is_stopped = templates::stopped_state(workload).is_some();
     let listed = if is_stopped { Vec::new() } else { view.list(Kind::Pod, &workload.meta().namespace) };
@@ -93,7 +93,7 @@ fn count_lacking(view: &dyn ClusterView, workload: &Object) -> usize {
 }
 
 /// The reason of a failed wake, unless its pods may only be slow.
-fn lasting_obstacle(workload: &Object) -> Option<String> {
+fn permanent_wake_error(workload: &Object) -> Option<String> {
     templates::stopped_state(workload).filter(|state| *state == State::WakeFailed)?;
     let CannotWake { cause, message, .. } = CannotWake::of(&workload.to_json()["status"])?;
     (cause != Obstacle::NoReadyPod).then_some(message)

@@ -10,22 +10,23 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
-use super::{choice::WithoutImage, source::Source, status::Status, verify::Verification};
+use super::{node_selection::MissingImagePolicy, source::Source, status::ChangeStatus, verify::Verification};
 use crate::{
     Cluster,
-    agent::Agent,
     cluster::{MOVE, PROMOTION},
     decide::{
         agenda::is_drained,
-        group::{Group, has_standby, is_ephemeral},
+        fencing::{FencingProof, fencing_proof, why_missing},
+        group::{ClaimGroup, has_standby, is_ephemeral},
         images::wanted_by,
-        proof::{Proof, proof, why_missing},
         restore::replaced_together,
     },
-    future_pods, idle,
-    places::Place,
-    setback::{Attempt, Setback},
-    upkeep::PROMOTED,
+    error::{JobError, JobResult},
+    future_pods,
+    housekeeping::PROMOTED,
+    idle,
+    node_task::NodeTask,
+    slots::JobSlot,
 };
 
 /// Time limit for measuring a claim before its move. A larger claim shows too small a total at first.
@@ -33,7 +34,7 @@ const MEASURE_MS: u64 = 20_000;
 /// All claims change in one transaction of the store, which has at most 128 operations.
 const MAX_CLAIMS: usize = 100;
 
-pub enum Request {
+pub enum ChangeRequest {
     Move(MoveSpec),
     Restore(RestoreSpec),
 }
@@ -42,7 +43,7 @@ pub enum Request {
 pub struct Change {
     /// The claim that the request names first.
     pub subject: String,
-    pub group: Group,
+    pub group: ClaimGroup,
     /// The node that gets the data.
     pub target: String,
     pub source: Source,
@@ -54,51 +55,51 @@ pub struct Change {
     /// The reason and the message of the event.
     pub event: (&'static str, String),
     /// The place for the first copy.
-    pub place: Option<Place>,
+    pub slot: Option<JobSlot>,
     /// A sentence for each image that the node of a restore cannot get.
     pub missing_images: Vec<String>,
 }
 
-pub enum Begun {
+pub enum BeginOutcome {
     Change(Box<Change>),
     /// The claim is as the user wants it.
     Done(String),
     /// The cause of an automatic move has passed.
-    Needless,
+    Unnecessary,
 }
 
-impl Request {
+impl ChangeRequest {
     pub fn first_claim(&self) -> &str {
         match self {
-            Request::Move(spec) => &spec.claim,
-            Request::Restore(spec) => spec.claims.first().map_or("", |claim| &claim.name),
+            ChangeRequest::Move(spec) => &spec.claim,
+            ChangeRequest::Restore(spec) => spec.claims.first().map_or("", |claim| &claim.name),
         }
     }
 
     pub fn is_promotion(&self) -> bool {
-        matches!(self, Request::Move(MoveSpec { promote: true, .. }))
+        matches!(self, ChangeRequest::Move(MoveSpec { promote: true, .. }))
     }
 
     /// The requests of one sort wait for the same things. A restore need not wait for the node that a move waits for.
-    pub fn sort(&self) -> String {
+    pub fn category(&self) -> String {
         match self {
-            Request::Move(spec) => if spec.promote { PROMOTION } else { MOVE }.to_owned(),
-            Request::Restore(spec) if spec.undo => "undo".to_owned(),
-            Request::Restore(spec) => format!("restore (from {})", spec.destination),
+            ChangeRequest::Move(spec) => if spec.promote { PROMOTION } else { MOVE }.to_owned(),
+            ChangeRequest::Restore(spec) if spec.undo => "undo".to_owned(),
+            ChangeRequest::Restore(spec) => format!("restore (from {})", spec.destination),
         }
     }
 
     /// The claims that change together.
-    pub fn group(&self, cluster: &Cluster, status: &Status) -> Attempt<Group> {
+    pub fn group(&self, cluster: &Cluster, status: &ChangeStatus) -> JobResult<ClaimGroup> {
         let read = |name: &str| {
             let claim = cluster.claim(&status.meta.namespace, name)?;
             if !claim.is_directory() {
                 let why = "is no directory of a node, so minipod neither moves nor restores its data";
-                return Err(Setback::Fail(format!("persistentvolumeclaim {name:?} {why}")));
+                return Err(JobError::Fail(format!("persistentvolumeclaim {name:?} {why}")));
             }
 
             if is_ephemeral(&claim) {
-                return Err(Setback::Fail(format!(
+                return Err(JobError::Fail(format!(
                     "persistentvolumeclaim {name:?} is ephemeral: it ends with its pod"
                 )));
             }
@@ -106,20 +107,23 @@ impl Request {
         };
         let first = read(self.first_claim())?;
         let group = match self {
-            Request::Restore(spec) => {
-                let named = spec.claims.iter().map(|claim| read(&claim.name)).collect::<Attempt<_>>()?;
-                Group::of(cluster.cache(), if spec.undo { replaced_together(cluster.cache(), named) } else { named })
+            ChangeRequest::Restore(spec) => {
+                let named = spec.claims.iter().map(|claim| read(&claim.name)).collect::<JobResult<_>>()?;
+                ClaimGroup::of(
+                    cluster.cache(),
+                    if spec.undo { replaced_together(cluster.cache(), named) } else { named },
+                )
             }
-            Request::Move(spec) if spec.promote => {
+            ChangeRequest::Move(spec) if spec.promote => {
                 let copy_node = |claim: &Claim| claim.data().standby.map(|copy| copy.node);
-                Group::around(cluster.cache(), &first, |it| has_standby(it) && copy_node(it) == copy_node(&first))
+                ClaimGroup::around(cluster.cache(), &first, |it| has_standby(it) && copy_node(it) == copy_node(&first))
             }
-            Request::Move(_) => Group::moving(cluster.cache(), &first),
+            ChangeRequest::Move(_) => ClaimGroup::moving(cluster.cache(), &first),
         };
 
         if group.claims.len() > MAX_CLAIMS {
             let count = group.claims.len();
-            return Err(Setback::Fail(format!(
+            return Err(JobError::Fail(format!(
                 "{count} claims would have to change at once: want at most {MAX_CLAIMS}"
             )));
         }
@@ -134,46 +138,51 @@ impl Request {
     }
 }
 
-pub async fn begin(cluster: &Cluster, request: &Request, status: &Status, group: Group) -> Attempt<Begun> {
+pub async fn begin(
+    cluster: &Cluster,
+    request: &ChangeRequest,
+    status: &ChangeStatus,
+    group: ClaimGroup,
+) -> JobResult<BeginOutcome> {
     if let Some(deleted) = group.claims.iter().find(|claim| claim.meta().deletion_timestamp.is_some()) {
-        return Err(Setback::Fail(format!("persistentvolumeclaim {:?} is being deleted", deleted.name())));
+        return Err(JobError::Fail(format!("persistentvolumeclaim {:?} is being deleted", deleted.name())));
     }
 
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
     let group = if request.is_promotion() { group } else { future_pods::add_to(cluster, &group).await };
     let images = wanted_by(cluster.cache(), &group.pods);
-    let beginning = Beginning { cluster, status, first, group, images };
+    let beginning = ChangePlanner { cluster, status, first, group, images };
     let spec = match request {
-        Request::Move(spec) => spec,
-        Request::Restore(spec) if spec.undo => return beginning.undo(spec).await,
-        Request::Restore(spec) => return beginning.restore(spec).await,
+        ChangeRequest::Move(spec) => spec,
+        ChangeRequest::Restore(spec) if spec.undo => return beginning.undo(spec).await,
+        ChangeRequest::Restore(spec) => return beginning.restore(spec).await,
     };
     let Some(node) = beginning.first.node() else {
         let why = "has no data yet: it gets its node with its first pod";
-        return Err(Setback::Fail(format!("persistentvolumeclaim {:?} {why}", spec.claim)));
+        return Err(JobError::Fail(format!("persistentvolumeclaim {:?} {why}", spec.claim)));
     };
 
     // Another move has taken the claim along with a second claim of its pod.
     let has_left = spec.node.is_empty() && node != status.get().from_node;
     if has_left || (node == spec.node && !spec.promote) {
         status.change(|progress| node.clone_into(&mut progress.to_node));
-        return Ok(Begun::Done(format!("the data is on node {node} already")));
+        return Ok(BeginOutcome::Done(format!("the data is on node {node} already")));
     }
 
     if spec.promote { beginning.promote(spec).await } else { beginning.move_away(spec).await }
 }
 
-pub struct Beginning<'a> {
+pub struct ChangePlanner<'a> {
     pub cluster: &'a Cluster,
-    pub status: &'a Status,
+    pub status: &'a ChangeStatus,
     /// The claim that the request names first.
     pub first: Claim,
-    pub group: Group,
+    pub group: ClaimGroup,
     /// The images of the group's pods.
     pub images: Vec<WantedImage>,
 }
 
-impl Beginning<'_> {
+impl ChangePlanner<'_> {
     pub fn node(&self) -> &str {
         self.first.node().unwrap_or_default()
     }
@@ -193,45 +202,46 @@ impl Beginning<'_> {
             ended: None,
             former: Role::Replaced,
             event,
-            place: None,
+            slot: None,
             missing_images: Vec::new(),
         }
     }
 
-    async fn move_away(self, spec: &MoveSpec) -> Attempt<Begun> {
-        let Beginning { cluster, status, .. } = self;
+    async fn move_away(self, spec: &MoveSpec) -> JobResult<BeginOutcome> {
+        let ChangePlanner { cluster, status, .. } = self;
         let from = self.node().to_owned();
         let state = cluster.node_state(&from).node;
         if status.has_cause(data_kinds::DRAIN) && !is_drained(cluster.cache(), &from) {
-            return Ok(Begun::Needless);
+            return Ok(BeginOutcome::Unnecessary);
         }
 
         let way_out = "promote its standby copy, or restore a backup";
         if let Some(lost) = self.group.claims.iter().find(|claim| claim.is_lost() || state.is_none()) {
-            return Err(Setback::Fail(format!("persistentvolumeclaim {:?} is Lost: {way_out}", lost.name())));
+            return Err(JobError::Fail(format!("persistentvolumeclaim {:?} is Lost: {way_out}", lost.name())));
         }
 
-        cluster.check_node(&from).map_err(|it| Setback::Wait(format!("{}: wait for it, {way_out}", it.message())))?;
+        cluster.check_node(&from).map_err(|it| JobError::Wait(format!("{}: wait for it, {way_out}", it.message())))?;
         if state.is_some_and(|node| !node.declares(features::CLAIM_WORK)) {
-            return Err(Setback::Fail(format!("no node fits: the agent of node {from} is too old to send data")));
+            return Err(JobError::Fail(format!("no node fits: the agent of node {from} is too old to send data")));
         }
 
-        let place = Some(status.place(cluster).await);
+        let slot = Some(status.acquire_slot(cluster).await);
         let found = cluster.inspect(&from, &self.copies(), MEASURE_MS).await?;
         if let Some((claim, _)) = self.group.claims.iter().zip(&found.claims).find(|(_, found)| !found.exists) {
-            return Err(Setback::Retry(format!("node {from} has no directory for claim {}", claim.name())));
+            return Err(JobError::Retry(format!("node {from} has no directory for claim {}", claim.name())));
         }
 
         let data_bytes: Vec<u64> = found.claims.iter().map(|it| it.bytes).collect();
-        let target = self.choose(self.rank(&spec.node, &from, &[])?, &data_bytes, WithoutImage::Refuse).await?.name;
+        let target =
+            self.choose(self.rank(&spec.node, &from, &[])?, &data_bytes, MissingImagePolicy::Refuse).await?.name;
         self.announce(&target, data_bytes.iter().sum()).await?;
         let source = Source::from_node(cluster, &self.group, &target).await?;
         let event = ("Moved", format!("the data has moved from node {from} to node {target}"));
-        Ok(Begun::Change(Box::new(Change { place, ..self.change(target, source, event) })))
+        Ok(BeginOutcome::Change(Box::new(Change { slot, ..self.change(target, source, event) })))
     }
 
-    async fn promote(self, spec: &MoveSpec) -> Attempt<Begun> {
-        let Beginning { cluster, status, .. } = self;
+    async fn promote(self, spec: &MoveSpec) -> JobResult<BeginOutcome> {
+        let ChangePlanner { cluster, status, .. } = self;
         let from = self.node().to_owned();
         let copies: Option<Vec<_>> = self.group.claims.iter().map(|claim| claim.data().standby).collect();
         let Some((recorded, copy)) = copies.zip(self.first.data().standby) else {
@@ -240,36 +250,39 @@ impl Beginning<'_> {
             } else {
                 "a class without a standby copy"
             };
-            return Err(Setback::Fail(format!("persistentvolumeclaim {:?} has {why}: restore a backup", spec.claim)));
+            return Err(JobError::Fail(format!("persistentvolumeclaim {:?} has {why}: restore a backup", spec.claim)));
         };
 
         if !spec.node.is_empty() && spec.node != copy.node {
-            return Err(Setback::Fail(format!("spec.node: the standby copy is on node {}", copy.node)));
+            return Err(JobError::Fail(format!("spec.node: the standby copy is on node {}", copy.node)));
         }
-        if let Some(why) = Group::moving(cluster.cache(), &self.first).host_path_obstacle(&copy.node) {
-            return Err(Setback::Fail(why));
+        if let Some(why) = ClaimGroup::moving(cluster.cache(), &self.first).host_path_obstacle(&copy.node) {
+            return Err(JobError::Fail(why));
         }
 
         let ended = self.fence()?;
         let survivors = if ended.is_none() { self.claims_with_data().await? } else { Vec::new() };
         if survivors.len() == self.group.claims.len() {
             if status.has_cause(data_kinds::FAILOVER) {
-                return Ok(Begun::Needless);
+                return Ok(BeginOutcome::Unnecessary);
             }
             let advice =
                 format!("minictl volume move {} takes it to the standby's node, and loses nothing", spec.claim);
-            return Err(Setback::Fail(format!("node {from} works and has the data: {advice}")));
+            return Err(JobError::Fail(format!("node {from} works and has the data: {advice}")));
         }
 
         if !cluster.cache().has(Kind::Node, &copy.node) {
-            return Err(Setback::Fail(format!("node {}, which had the copy, is deleted: restore a backup", copy.node)));
+            return Err(JobError::Fail(format!(
+                "node {}, which had the copy, is deleted: restore a backup",
+                copy.node
+            )));
         }
 
         if !survivors.is_empty() {
             // These claims leave good data behind, because their pods also have a claim that is lost.
-            let group = &Group { claims: survivors, pods: Vec::new() };
-            let verification = Verification { cluster, group, target: &copy.node, has_turn: true };
-            cluster.while_heard(&[&from, &copy.node], verification.run()).await?;
+            let group = &ClaimGroup { claims: survivors, pods: Vec::new() };
+            let verification = Verification { cluster, group, target: &copy.node, holds_lock: true };
+            cluster.while_reachable(&[&from, &copy.node], verification.run()).await?;
         }
 
         // A node may be away without being marked as silent. After the hold, that would use up an attempt.
@@ -289,12 +302,12 @@ impl Beginning<'_> {
 
         let source = Source::Standby(copies.iter().map(|copy| newer.unwrap_or(copy.snapshot)).collect());
         let change = self.change(copy.node, source, (PROMOTED, message));
-        Ok(Begun::Change(Box::new(Change { ended, former: Role::SetAside, ..change })))
+        Ok(BeginOutcome::Change(Box::new(Change { ended, former: Role::SetAside, ..change })))
     }
 
     /// The claims whose directories their node still has.
-    async fn claims_with_data(&self) -> Attempt<Vec<Claim>> {
-        let inspection = Agent::inspect(&self.cluster.tunnels, self.node(), &self.copies(), 0).await?;
+    async fn claims_with_data(&self) -> JobResult<Vec<Claim>> {
+        let inspection = NodeTask::inspect(&self.cluster.tunnels, self.node(), &self.copies(), 0).await?;
         let claims = self.group.claims.iter().zip(inspection.claims);
 
         Ok(claims.filter(|(_, found)| found.exists).map(|(claim, _)| claim.clone()).collect())
@@ -306,19 +319,21 @@ impl Beginning<'_> {
     }
 
     /// See [`Change::ended`].
-    pub fn fence(&self) -> Attempt<Option<Vec<Guard>>> {
+    pub fn fence(&self) -> JobResult<Option<Vec<Guard>>> {
         let Some(node) = self.group.claims.iter().find_map(Claim::node) else { return Ok(None) };
         if self.group.claims.iter().filter_map(Claim::node).any(|other| other != node) {
-            return Err(Setback::Fail("the claims are on several nodes: restore those of each node apart".to_owned()));
+            return Err(JobError::Fail("the claims are on several nodes: restore those of each node apart".to_owned()));
         }
 
         let state = self.cluster.node_state(node);
-        match proof(state.node.as_ref(), state.has_lease_ended, &self.group) {
-            Proof::FromAgent => Ok(None),
-            Proof::Ended => Ok(Some(state.guards.to_vec())),
+        match fencing_proof(state.node.as_ref(), state.has_lease_ended, &self.group) {
+            FencingProof::FromAgent => Ok(None),
+            FencingProof::Fenced => Ok(Some(state.guards.to_vec())),
             _ if Bug::PromoteWithoutProof.is_injected() => Ok(Some(Vec::new())),
-            Proof::AfterLease => Err(Setback::Wait(format!("the lease of the pods on node {node} has not ended yet"))),
-            Proof::Missing => Err(Setback::Fail(why_missing(node))),
+            FencingProof::AfterLease => {
+                Err(JobError::Wait(format!("the lease of the pods on node {node} has not ended yet")))
+            }
+            FencingProof::Missing => Err(JobError::Fail(why_missing(node))),
         }
     }
 }

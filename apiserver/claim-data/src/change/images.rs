@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 
 use crate::{
     Cluster,
-    setback::{Attempt, Setback},
+    error::{JobError, JobResult},
 };
 
 /// Time limit for the pulls of a move. A team may control the registry.
@@ -22,7 +22,7 @@ pub const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 const NEVER: &str = "Never";
 
 /// The images for the pods of one namespace.
-pub struct ImageSupply<'a> {
+pub struct ImagePuller<'a> {
     pub cluster: &'a Cluster,
     pub namespace: &'a str,
     pub wanted: &'a [WantedImage],
@@ -30,19 +30,19 @@ pub struct ImageSupply<'a> {
     pub deadline: Instant,
 }
 
-impl ImageSupply<'_> {
+impl ImagePuller<'_> {
     /// Lets a node pull the images that it lacks. Returns a sentence for each one that it cannot get.
-    pub async fn missing_on(&self, node: &str) -> Attempt<Vec<String>> {
+    pub async fn missing_on(&self, node: &str) -> JobResult<Vec<String>> {
         let mut missing = Vec::new();
         for image in self.wanted {
-            let why = self.cluster.while_heard(&[node], self.provide_in_time(node, image)).await?;
+            let why = self.cluster.while_reachable(&[node], self.provide_in_time(node, image)).await?;
             missing.extend(why.map(|why| format!("node {node} lacks image {}: {why}", image.reference)));
         }
         Ok(missing)
     }
 
     /// This function and the next two return the reason if the node cannot get the image.
-    async fn provide_in_time(&self, node: &str, image: &WantedImage) -> Attempt<Option<String>> {
+    async fn provide_in_time(&self, node: &str, image: &WantedImage) -> JobResult<Option<String>> {
         if Instant::now() < self.deadline
             && let Ok(answer) = timeout_at(self.deadline, self.provide(node, image)).await
         {
@@ -52,7 +52,7 @@ impl ImageSupply<'_> {
         Ok(why.map(|_| "the pulls have taken too long; try minictl image pull".to_owned()))
     }
 
-    async fn provide(&self, node: &str, image: &WantedImage) -> Attempt<Option<String>> {
+    async fn provide(&self, node: &str, image: &WantedImage) -> JobResult<Option<String>> {
         let work = Work::ProvideImage(image.clone());
         let Some(refusal) = self.refusal(node, Request::ClaimWork(claim_work::encode(&work))).await? else {
             return Ok(None);
@@ -60,11 +60,11 @@ impl ImageSupply<'_> {
         match refusal.code() {
             Code::FailedPrecondition => Ok(Some(refusal.message().to_owned())),
             Code::Unimplemented => self.provide_by_earlier_agent(node, image).await,
-            _ => Err(Setback::Wait(format!("node {node}: {}", refusal.message()))),
+            _ => Err(JobError::Wait(format!("node {node}: {}", refusal.message()))),
         }
     }
 
-    async fn provide_by_earlier_agent(&self, node: &str, image: &WantedImage) -> Attempt<Option<String>> {
+    async fn provide_by_earlier_agent(&self, node: &str, image: &WantedImage) -> JobResult<Option<String>> {
         let is_listed = self.cluster.node_state(node).node.is_some_and(|node| images::is_on(&node, &image.reference));
         // A node's status has no ids.
         if (is_listed && image.policy != "Always") || image.reference.starts_with("sha256:") {
@@ -75,10 +75,10 @@ impl ImageSupply<'_> {
         }
 
         let mut first_refusal = None;
-        let mut logins = image.secrets.clone();
-        logins.push(Default::default());
-        for login in logins {
-            let secret = login.into_iter().map(|(key, value)| (key, value.0.into())).collect();
+        let mut pull_secrets = image.secrets.clone();
+        pull_secrets.push(Default::default());
+        for credentials in pull_secrets {
+            let secret = credentials.into_iter().map(|(key, value)| (key, value.0.into())).collect();
             let pull = ImagePullRequest { image: image.reference.clone(), secret, ..ImagePullRequest::default() };
             let Some(refusal) = self.refusal(node, Request::ImagePull(pull)).await? else { return Ok(None) };
             first_refusal.get_or_insert(refusal.message().to_owned());
@@ -88,7 +88,7 @@ impl ImageSupply<'_> {
     }
 
     /// Waits for the end of a request, and returns the agent's error.
-    async fn refusal(&self, node: &str, request: Request) -> Attempt<Option<Status>> {
+    async fn refusal(&self, node: &str, request: Request) -> JobResult<Option<Status>> {
         let tunnel = self.cluster.tunnels.open_for(Tenant::claims(self.namespace), node, request, "").await?;
         Ok(tunnel.last_answer(|_| Some(())).await.err())
     }

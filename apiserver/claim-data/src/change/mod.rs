@@ -18,8 +18,8 @@
 //! | `status.rs` | shows the progress |
 
 mod begin;
-mod choice;
 mod images;
+mod node_selection;
 mod placement;
 mod restore;
 mod source;
@@ -39,35 +39,35 @@ use minipod_proto::{
 };
 
 use self::{
-    begin::{Begun, Request},
-    status::Status,
+    begin::{BeginOutcome, ChangeRequest},
+    status::ChangeStatus,
 };
 use crate::{
-    Cluster, care,
-    cluster::{POLL, at_step, changing_turns, request_turn, uids},
-    decide::group::Group,
-    setback::{Attempt, Setback},
-    turns::Turn,
-    upkeep,
+    Cluster,
+    cluster::{POLL, at_step, change_lock_names, request_lock_name, uids},
+    decide::group::ClaimGroup,
+    error::{JobError, JobResult},
+    housekeeping, maintenance,
+    named_locks::NamedLockGuard,
 };
 
 /// So many attempts may fail with an error, or after they have ended the pods.
-const ATTEMPTS: u32 = 3;
+const MAX_ATTEMPTS: u32 = 3;
 /// The shortest and the longest pause between two attempts, and between two questions to a disruption budget.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(15);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// The operation waits this long for its pods. A pod that takes longer has a problem of its own.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
+pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
     let (request, status) = match object.kind_of() {
         Some(Kind::VolumeMove) => {
             let VolumeMove { metadata, spec, status } = VolumeMove::read(object).unwrap_or_default();
-            (Request::Move(spec), Status::new(Kind::VolumeMove, metadata, status))
+            (ChangeRequest::Move(spec), ChangeStatus::new(Kind::VolumeMove, metadata, status))
         }
         _ => {
             let VolumeRestore { metadata, spec, status } = VolumeRestore::read(object).unwrap_or_default();
-            (Request::Restore(spec), Status::new(Kind::VolumeRestore, metadata, status))
+            (ChangeRequest::Restore(spec), ChangeStatus::new(Kind::VolumeRestore, metadata, status))
         }
     };
     let stored = status.get();
@@ -78,19 +78,19 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
         () = status.keep_written(cluster, stored) => return Ok(()),
     };
 
-    if let (Request::Restore(spec), Some(parts)) = (&request, status.suspect_parts.get()) {
-        care::after_damage(cluster, spec, &status.meta.namespace, parts.clone());
+    if let (ChangeRequest::Restore(spec), Some(parts)) = (&request, status.suspect_parts.get()) {
+        maintenance::after_damage(cluster, spec, &status.meta.namespace, parts.clone());
     }
 
     match outcome {
         Ok(Some(message)) => {
             // A second run of the job could repeat a restore, so a lost warning must not keep it from finishing.
-            if let Err(setback) = placement::warn_of_shared_node(cluster, &status).await {
-                tracing::warn!(name = status.meta.name, reason = setback.message(), "a warning is not recorded");
+            if let Err(error) = placement::warn_of_shared_node(cluster, &status).await {
+                tracing::warn!(name = status.meta.name, reason = error.message(), "a warning is not recorded");
             }
             status.finish(cluster, Phase::Succeeded, message).await
         }
-        Ok(None) => upkeep::delete(cluster, status.kind, &status.meta).await,
+        Ok(None) => housekeeping::delete(cluster, status.kind, &status.meta).await,
         Err(message) => {
             let reason = if status.kind == Kind::VolumeMove { "MoveFailed" } else { "RestoreFailed" };
             if let Ok(claim) = cluster.claim(&status.meta.namespace, request.first_claim()) {
@@ -102,73 +102,73 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
 }
 
 /// Returns the last message. `None` means that the cluster has made the request by itself, and needs it no longer.
-async fn attempts(cluster: &Cluster, request: &Request, status: &Status) -> Result<Option<String>, String> {
+async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatus) -> Result<Option<String>, String> {
     let mut first_in_line = None;
     // After a change of the leader, a request that has committed must notice that before the next one commits.
     if !is_committed(cluster, request, status) {
         // This records the claims and their node before the wait. The first attempt reports an error.
         let _ = request.group(cluster, status);
-        let sort = request.sort();
-        let name = request_turn(&sort, &status.meta.namespace, request.first_claim());
-        first_in_line = Some(status.turn(cluster, vec![name], &format!("an earlier {sort}")).await);
+        let category = request.category();
+        let name = request_lock_name(&category, &status.meta.namespace, request.first_claim());
+        first_in_line = Some(status.acquire_lock(cluster, vec![name], &format!("an earlier {category}")).await);
     }
 
     let begun = Instant::now();
     let mut failures = 0;
     loop {
-        let setback = match Box::pin(attempt(cluster, request, status, &mut first_in_line)).await {
+        let error = match Box::pin(attempt(cluster, request, status, &mut first_in_line)).await {
             Ok(message) => return Ok(message),
-            Err(setback) => setback,
+            Err(error) => error,
         };
-        tracing::info!(name = status.meta.name, reason = setback.message(), "an attempt to change claims has failed");
-        failures += u32::from(matches!(setback, Setback::Retry(_)) || status.get().phase == Phase::Switching);
+        tracing::info!(name = status.meta.name, reason = error.message(), "an attempt to change claims has failed");
+        failures += u32::from(matches!(error, JobError::Retry(_)) || status.get().phase == Phase::Switching);
 
         // The transaction may have succeeded although its answer was lost. The next attempt finds that out.
         let is_certain = cluster.registry().catch_up().await.is_ok() && !is_committed(cluster, request, status);
-        if is_certain && (failures >= ATTEMPTS || matches!(setback, Setback::Fail(_))) {
-            return Err(setback.message().to_owned());
+        if is_certain && (failures >= MAX_ATTEMPTS || matches!(error, JobError::Fail(_))) {
+            return Err(error.message().to_owned());
         }
 
-        status.set(Phase::Waiting, setback.message().to_owned());
-        tokio::time::sleep(if request.is_promotion() { RETRY_PAUSE } else { pause_after(begun) }).await;
+        status.set(Phase::Waiting, error.message().to_owned());
+        tokio::time::sleep(if request.is_promotion() { RETRY_DELAY } else { retry_delay(begun) }).await;
     }
 }
 
 /// The pause grows with the wait, so that a request which waits for days costs little.
-fn pause_after(begun: Instant) -> Duration {
-    (begun.elapsed() / 20).clamp(RETRY_PAUSE, MAX_PAUSE)
+fn retry_delay(begun: Instant) -> Duration {
+    (begun.elapsed() / 20).clamp(RETRY_DELAY, MAX_RETRY_DELAY)
 }
 
-fn is_committed(cluster: &Cluster, request: &Request, status: &Status) -> bool {
+fn is_committed(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatus) -> bool {
     cluster.claim(&status.meta.namespace, request.first_claim()).is_ok_and(|it| it.data().changed_by == status.meta.uid)
 }
 
 async fn attempt(
     cluster: &Cluster,
-    request: &Request,
-    status: &Status,
-    first_in_line: &mut Option<Turn>,
-) -> Attempt<Option<String>> {
+    request: &ChangeRequest,
+    status: &ChangeStatus,
+    first_in_line: &mut Option<NamedLockGuard>,
+) -> JobResult<Option<String>> {
     cluster.registry().catch_up().await?;
     let mut stopped = None;
     if !is_committed(cluster, request, status) {
         let wanted = request.group(cluster, status)?;
-        let _turn = if request.is_promotion() {
-            status.turn(cluster, uids(&wanted.claims), "the last step of another job").await
+        let _guard = if request.is_promotion() {
+            status.acquire_lock(cluster, uids(&wanted.claims), "the last step of another job").await
         } else {
-            status.turn(cluster, changing_turns(&wanted.claims), "another move or restore").await
+            status.acquire_lock(cluster, change_lock_names(&wanted.claims), "another move or restore").await
         };
 
         let group = request.group(cluster, status)?;
         if uids(&group.claims) != uids(&wanted.claims) {
-            return Err(Setback::Wait("the pods of the claim have changed".to_owned()));
+            return Err(JobError::Wait("the pods of the claim have changed".to_owned()));
         }
 
         switch::release(cluster, &group, request.is_promotion()).await?;
         let mut change = match Box::pin(begin::begin(cluster, request, status, group.clone())).await? {
-            Begun::Change(change) => change,
-            Begun::Done(message) => return Ok(Some(message)),
-            Begun::Needless => return Ok(None),
+            BeginOutcome::Change(change) => change,
+            BeginOutcome::Done(message) => return Ok(Some(message)),
+            BeginOutcome::Unnecessary => return Ok(None),
         };
         let switched = Box::pin(switch::switch(cluster, &mut change, status)).await;
         if let Some(parts) = change.source.suspect_parts() {
@@ -181,7 +181,7 @@ async fn attempt(
 
         stopped = Some(switched?);
         at_step("committed", request.first_claim()).await;
-        upkeep::remove_pushed_out(cluster, &group.claims).await;
+        housekeeping::remove_pushed_out(cluster, &group.claims).await;
     }
 
     *first_in_line = None;
@@ -190,7 +190,12 @@ async fn attempt(
 }
 
 /// Waits until the pods run on the new node. Returns the last message.
-async fn until_started(cluster: &Cluster, first: &Claim, stopped: Option<switch::Stopped>, status: &Status) -> String {
+async fn until_started(
+    cluster: &Cluster,
+    first: &Claim,
+    stopped: Option<switch::SwitchOutcome>,
+    status: &ChangeStatus,
+) -> String {
     let node = first.node().unwrap_or_default();
     let done = stopped.as_ref().map_or_else(|| format!("the data is on node {node}"), |it| it.message.clone());
     status.set(Phase::Starting, done.clone());
@@ -204,7 +209,7 @@ async fn until_started(cluster: &Cluster, first: &Claim, stopped: Option<switch:
 
     let begun = Instant::now();
     while begun.elapsed() < START_TIMEOUT {
-        let pods: Vec<Pod> = Group::around(cluster.cache(), first, |_| true).real_pods().cloned().collect();
+        let pods: Vec<Pod> = ClaimGroup::around(cluster.cache(), first, |_| true).real_pods().cloned().collect();
         if let Some(pod) = pods.iter().find(|pod| lacks_image(pod)) {
             return format!("{done}, but pod {} cannot get an image: ask minictl why", pod.name());
         }

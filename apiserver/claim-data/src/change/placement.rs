@@ -4,12 +4,12 @@ use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{Kind, Resource, data_kinds::PLACEMENT_WARNING, v1::Object};
 
-use super::status::Status;
-use crate::{Cluster, decide::backup_nodes::shared_node_warning, setback::Attempt};
+use super::status::ChangeStatus;
+use crate::{Cluster, decide::backup_nodes::shared_node_warning, error::JobResult};
 
 /// Records an event for each such claim, and annotates the operation so that minictl can print the warning. Teams
 /// cannot read destinations, so their minictl could not find that out by itself.
-pub async fn warn_of_shared_node(cluster: &Cluster, status: &Status) -> Attempt<()> {
+pub async fn warn_of_shared_node(cluster: &Cluster, status: &ChangeStatus) -> JobResult<()> {
     let mut first_warning = None;
     for name in status.get().claims {
         if let Ok(claim) = cluster.claim(&status.meta.namespace, &name)

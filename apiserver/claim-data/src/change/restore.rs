@@ -12,41 +12,41 @@ use minipod_proto::{
 };
 
 use super::{
-    begin::{Beginning, Begun, Change},
-    choice::{ChosenNode, WithoutImage},
+    begin::{BeginOutcome, Change, ChangePlanner},
+    node_selection::{ChosenNode, MissingImagePolicy},
     source::{Source, revive},
 };
 use crate::{
-    cluster::{changing_turns, request_turn},
+    cluster::{change_lock_names, request_lock_name},
     decide::restore::{node_for_undo, saved_copy, source_namespace},
-    destination::Destination,
-    setback::{Attempt, Setback},
-    upkeep,
+    destination::DestinationClient,
+    error::{JobError, JobResult},
+    housekeeping,
 };
 
-impl Beginning<'_> {
-    pub async fn restore(self, spec: &RestoreSpec) -> Attempt<Begun> {
-        let Beginning { cluster, status, .. } = self;
+impl ChangePlanner<'_> {
+    pub async fn restore(self, spec: &RestoreSpec) -> JobResult<BeginOutcome> {
+        let ChangePlanner { cluster, status, .. } = self;
         status.change(|progress| progress.newer_standby = None);
         let has_data = |claim: &&Claim| !claim.data().awaits_restore && !claim.is_lost();
         if let Some(used) = self.group.claims.iter().find(has_data).filter(|_| !spec.overwrite) {
             let advice = "restore into a new claim, or say overwrite to replace its data";
-            return Err(Setback::Fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
+            return Err(JobError::Fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
         }
 
         let namespace = source_namespace(spec, &status.meta.namespace);
         let is_own = namespace == status.meta.namespace;
         if !is_own {
-            self.check_rights(spec).map_err(|setback| setback.about("spec.fromNamespace"))?;
+            self.check_permissions(spec).map_err(|error| error.context("spec.fromNamespace"))?;
         }
 
         let ended = self.fence()?;
-        let place = Some(status.place(cluster).await);
-        let destination = Destination::open(cluster, &spec.destination).await?;
+        let slot = Some(status.acquire_slot(cluster).await);
+        let destination = DestinationClient::open(cluster, &spec.destination).await?;
         let backups = destination.backups(namespace).await?;
         let missing =
             || format!("destination {} has no backup {:?} of namespace {namespace}", spec.destination, spec.backup);
-        let backup = backups.iter().rfind(|it| it.name == spec.backup).ok_or_else(|| Setback::Fail(missing()))?;
+        let backup = backups.iter().rfind(|it| it.name == spec.backup).ok_or_else(|| JobError::Fail(missing()))?;
         let mut saved = Vec::new();
         for (wanted, copy) in spec.claims.iter().zip(self.copies()) {
             saved.push(saved_copy(&backups, backup, wanted.source(), &copy)?);
@@ -57,8 +57,8 @@ impl Beginning<'_> {
 
         // The restores of two claims of one pod must choose the same node.
         let of_pods = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
-        let names = of_pods.map(|claim| request_turn("choice", &status.meta.namespace, claim)).collect();
-        let choosing = cluster.turns.take(names).await;
+        let names = of_pods.map(|claim| request_lock_name("choice", &status.meta.namespace, claim)).collect();
+        let choosing = cluster.locks.take(names).await;
         let ChosenNode { name: target, missing_images } = self.choose_for(spec, &saved).await?;
         self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
         self.announce(&target, saved.iter().map(|copy| copy.bytes).sum()).await?;
@@ -82,13 +82,13 @@ impl Beginning<'_> {
         let former = self.role_after_restore(ended.is_some());
         let source = Source::from_backup(cluster, &self.group, &target, destination, namespace, &saved).await?;
         let change = self.change(target, source, event);
-        Ok(Begun::Change(Box::new(Change { ended, former, place, missing_images, ..change })))
+        Ok(BeginOutcome::Change(Box::new(Change { ended, former, slot, missing_images, ..change })))
     }
 
-    pub async fn undo(self, spec: &RestoreSpec) -> Attempt<Begun> {
+    pub async fn undo(self, spec: &RestoreSpec) -> JobResult<BeginOutcome> {
         let cluster = self.cluster;
         let target = node_for_undo(&self.group.claims)?;
-        let refusal = |why: String| Setback::Fail(format!("the replaced data is on node {target}, but {why}"));
+        let refusal = |why: String| JobError::Fail(format!("the replaced data is on node {target}, but {why}"));
         if !spec.node.is_empty() && spec.node != target {
             return Err(refusal(format!("spec.node is {}", spec.node)));
         }
@@ -101,48 +101,53 @@ impl Beginning<'_> {
 
         let ended = self.fence()?;
         self.rank(&target, "", &[])
-            .map_err(|setback| setback.about(&format!("the replaced data is on node {target}")))?;
-        let _place = self.status.place(cluster).await;
-        cluster.while_heard(&[&target], revive(cluster, &self.group, &target, None)).await?;
+            .map_err(|error| error.context(&format!("the replaced data is on node {target}")))?;
+        let _slot = self.status.acquire_slot(cluster).await;
+        cluster.while_reachable(&[&target], revive(cluster, &self.group, &target, None)).await?;
 
-        let missing_images = self.image_supply(WithoutImage::GoOn).missing_on(&target).await?;
+        let missing_images = self.image_puller(MissingImagePolicy::Continue).missing_on(&target).await?;
         self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
-        upkeep::remove_surplus(cluster, &self.group.claims, None).await?;
+        housekeeping::remove_surplus(cluster, &self.group.claims, None).await?;
         let former = self.role_after_restore(ended.is_some());
         let event = ("RestoreUndone", format!("node {target} has the data from before the last restore again"));
         let change = self.change(target, Source::Replaced, event);
-        Ok(Begun::Change(Box::new(Change { ended, former, missing_images, ..change })))
+        Ok(BeginOutcome::Change(Box::new(Change { ended, former, missing_images, ..change })))
     }
 
     /// Refuses to take a running or stopped app to a node that lacks its image, unless the user has named that node.
-    fn check_no_pod_is_stranded(&self, spec: &RestoreSpec, target: &str, missing_images: &[String]) -> Attempt<()> {
+    fn check_no_pod_is_stranded(&self, spec: &RestoreSpec, target: &str, missing_images: &[String]) -> JobResult<()> {
         let is_stopped = self.group.pods.iter().any(|pod| templates::workload_of(pod).is_some());
         let runs = is_stopped || self.group.bound_pods().any(|pod| pod.phase() == minipod_proto::Phase::Running);
         let leaves =
             runs && target != self.node() && !self.first.is_lost() && self.cluster.check_node(self.node()).is_ok();
         match missing_images.first().filter(|_| leaves && spec.node.is_empty()) {
             Some(why) => {
-                Err(Setback::Fail(format!("the running pods would have to leave node {}, but {why}", self.node())))
+                Err(JobError::Fail(format!("the running pods would have to leave node {}, but {why}", self.node())))
             }
             None => Ok(()),
         }
     }
 
-    fn role_after_restore(&self, is_node_away: bool) -> Role {
-        if is_node_away || self.group.claims.iter().any(Claim::is_lost) { Role::SetAside } else { Role::Replaced }
+    fn role_after_restore(&self, is_node_unreachable: bool) -> Role {
+        if is_node_unreachable || self.group.claims.iter().any(Claim::is_lost) {
+            Role::SetAside
+        } else {
+            Role::Replaced
+        }
     }
 
     /// Only a user who could restore a backup in its own namespace may take its data elsewhere.
-    fn check_rights(&self, spec: &RestoreSpec) -> Attempt<()> {
+    fn check_permissions(&self, spec: &RestoreSpec) -> JobResult<()> {
         let author = self.cluster.author(&self.status.meta)?;
         let group = Kind::VolumeRestore.group();
         let read = Permission { name: spec.backup.clone(), ..Permission::new("get", group, "backups") };
-        let rights = [read, Permission::new("create", group, Kind::VolumeRestore.plural())];
-        let rights = rights.map(|right| Permission { namespace: spec.from_namespace.clone(), ..right });
-        Ok(self.cluster.chain.access.check(&author, &rights)?)
+        let permissions = [read, Permission::new("create", group, Kind::VolumeRestore.plural())];
+        let permissions =
+            permissions.map(|permission| Permission { namespace: spec.from_namespace.clone(), ..permission });
+        Ok(self.cluster.chain.access.check(&author, &permissions)?)
     }
 
-    async fn choose_for(&self, spec: &RestoreSpec, saved: &[ClaimCopy]) -> Attempt<ChosenNode> {
+    async fn choose_for(&self, spec: &RestoreSpec, saved: &[ClaimCopy]) -> JobResult<ChosenNode> {
         let siblings = self.node_of_siblings();
         let wanted = if spec.node.is_empty() { siblings.as_deref().unwrap_or_default() } else { &spec.node };
         let ranking = self.rank(wanted, "", &[self.node(), saved.first().map_or("", |copy| &copy.node)])?;
@@ -150,16 +155,16 @@ impl Beginning<'_> {
         // A backup of an earlier release has only the lengths of the files, and they may need far less room.
         let most_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(copy.bytes)).collect();
         let least_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(0)).collect();
-        match self.choose(ranking.clone(), &most_bytes, WithoutImage::GoOn).await {
-            Err(Setback::Fail(_)) if least_bytes != most_bytes => {
-                self.choose(ranking, &least_bytes, WithoutImage::GoOn).await
+        match self.choose(ranking.clone(), &most_bytes, MissingImagePolicy::Continue).await {
+            Err(JobError::Fail(_)) if least_bytes != most_bytes => {
+                self.choose(ranking, &least_bytes, MissingImagePolicy::Continue).await
             }
             chosen => chosen,
         }
     }
 
     /// Refuses to restore a lost claim whose standby copy has more than the backup.
-    async fn check_standby_is_older(&self, saved: &[ClaimCopy]) -> Attempt<()> {
+    async fn check_standby_is_older(&self, saved: &[ClaimCopy]) -> JobResult<()> {
         for (claim, saved) in self.group.claims.iter().zip(saved) {
             // A backup with a time in the future may be of any age.
             let saved_ms = if saved.time_ms > self.cluster.now_ms() { 0 } else { saved.time_ms };
@@ -178,7 +183,7 @@ impl Beginning<'_> {
 
             let name = claim.name();
             self.status.change(|progress| progress.newer_standby = Some(name.to_owned()));
-            return Err(Setback::Fail(format!(
+            return Err(JobError::Fail(format!(
                 "node {} has a standby copy of claim {name} that is newer than the backup: run minictl volume promote \
                  {name}, or say overwrite",
                 copy.node
@@ -203,7 +208,7 @@ impl Beginning<'_> {
             return Some(node.to_owned());
         }
         let is_changing =
-            changing_turns(std::slice::from_ref(claim)).iter().any(|name| self.cluster.turns.is_taken(name));
+            change_lock_names(std::slice::from_ref(claim)).iter().any(|name| self.cluster.locks.is_taken(name));
         let begun = claim.data().spares.into_iter().rfind(|spare| is_changing && spare.role == Role::Partial)?;
         self.cluster.check_node(&begun.node).is_ok().then_some(begun.node)
     }

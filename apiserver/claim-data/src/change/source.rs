@@ -19,11 +19,11 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
-    agent::{Agent, sealed_path},
     cluster::uids,
-    decide::group::{Group, has_standby},
-    destination::Destination,
-    setback::Attempt,
+    decide::group::{ClaimGroup, has_standby},
+    destination::DestinationClient,
+    error::JobResult,
+    node_task::{NodeTask, sealed_path},
     standby,
 };
 
@@ -46,35 +46,35 @@ pub struct FromNode {
     /// `None` for a claim with a standby copy, which moves as snapshots.
     pipes: Vec<Option<Pipe>>,
     /// The claims with a standby copy.
-    disks: Group,
+    disks: ClaimGroup,
     disk_progress: Arc<AtomicU64>,
 }
 
 pub struct FromBackup {
-    restores: Vec<Agent>,
+    restores: Vec<NodeTask>,
     /// Keeps the way to the repository open; `None` when the data is restored.
-    destination: Option<Box<Destination>>,
+    destination: Option<Box<DestinationClient>>,
 }
 
 /// Both ends of the copy of a plain directory.
 struct Pipe {
-    sender: Agent,
-    receiver: Agent,
+    sender: NodeTask,
+    receiver: NodeTask,
 }
 
 impl Pipe {
     /// Makes a pass while the pods may run.
-    async fn pass(&mut self) -> Attempt<()> {
+    async fn pass(&mut self) -> JobResult<()> {
         self.sender.order(Order::Pass { is_last: false }).await;
         // The receiver's error is the cause of the sender's, and has the better code.
         tokio::select! {
             biased;
-            setback = self.receiver.failure() => Err(setback),
+            error = self.receiver.failure() => Err(error),
             passed = self.sender.passed() => passed.map(drop),
         }
     }
 
-    async fn complete(&mut self, epoch: u64) -> Attempt<String> {
+    async fn complete(&mut self, epoch: u64) -> JobResult<String> {
         self.receiver.order(Order::Seal { epoch }).await;
         self.sender.order(Order::Pass { is_last: true }).await;
         Ok(tokio::try_join!(self.receiver.sealed(), self.sender.passed())?.0)
@@ -82,7 +82,7 @@ impl Pipe {
 }
 
 impl Source {
-    pub async fn from_node(cluster: &Cluster, group: &Group, target: &str) -> Attempt<Source> {
+    pub async fn from_node(cluster: &Cluster, group: &ClaimGroup, target: &str) -> JobResult<Source> {
         let mut pipes = Vec::new();
         for claim in &group.claims {
             if has_standby(claim) {
@@ -92,26 +92,29 @@ impl Source {
 
             let from = claim.node().unwrap_or_default();
             let mut receiver =
-                Agent::start(&cluster.tunnels, target, &Work::Receive { claim: CopyName::of(claim) }).await?;
-            let mut sender = Agent::start(&cluster.tunnels, from, &Work::Send { claim: CopyName::of(claim) }).await?;
+                NodeTask::start(&cluster.tunnels, target, &Work::Receive { claim: CopyName::of(claim) }).await?;
+            let mut sender =
+                NodeTask::start(&cluster.tunnels, from, &Work::Send { claim: CopyName::of(claim) }).await?;
             sender.connect(&mut receiver);
             pipes.push(Some(Pipe { sender, receiver }));
         }
 
-        let disks =
-            Group { claims: group.claims.iter().filter(|it| has_standby(it)).cloned().collect(), pods: Vec::new() };
+        let disks = ClaimGroup {
+            claims: group.claims.iter().filter(|it| has_standby(it)).cloned().collect(),
+            pods: Vec::new(),
+        };
         Ok(Source::Node(Box::new(FromNode { pipes, disks, disk_progress: Arc::default() })))
     }
 
     /// `namespace` is that of the backup.
     pub async fn from_backup(
         cluster: &Cluster,
-        group: &Group,
+        group: &ClaimGroup,
         target: &str,
-        destination: Destination,
+        destination: DestinationClient,
         namespace: &str,
         saved: &[ClaimCopy],
-    ) -> Attempt<Source> {
+    ) -> JobResult<Source> {
         let mut restores = Vec::new();
         for (claim, saved) in group.claims.iter().zip(saved) {
             let work = Work::Restore {
@@ -120,7 +123,7 @@ impl Source {
                 source: saved.name.clone(),
                 password: destination.password(namespace).await?,
             };
-            let mut agent = Agent::start(&cluster.tunnels, target, &work).await?;
+            let mut agent = NodeTask::start(&cluster.tunnels, target, &work).await?;
             agent.serve(minipod_backup::read_only(destination.files(namespace)));
             restores.push(agent);
         }
@@ -130,7 +133,7 @@ impl Source {
 
     /// The counters of the bytes that are done.
     pub fn counters(&self) -> Vec<Arc<AtomicU64>> {
-        let of = |agent: &Agent| Arc::clone(&agent.progress);
+        let of = |agent: &NodeTask| Arc::clone(&agent.progress);
         match self {
             Source::Node(from) => {
                 from.pipes.iter().flatten().map(|it| of(&it.sender)).chain([Arc::clone(&from.disk_progress)]).collect()
@@ -140,7 +143,7 @@ impl Source {
         }
     }
 
-    /// See [`Agent::suspect_parts`].
+    /// See [`NodeTask::suspect_parts`].
     pub fn suspect_parts(&self) -> Option<Vec<u8>> {
         let Source::Backup(from) = self else { return None };
         from.restores.iter().find_map(|agent| agent.suspect_parts.clone())
@@ -157,7 +160,7 @@ impl Source {
     }
 
     /// Copies all that can be copied while the pods run. A further call copies what has changed since.
-    pub async fn catch_up(&mut self, cluster: &Cluster, target: &str) -> Attempt<()> {
+    pub async fn catch_up(&mut self, cluster: &Cluster, target: &str) -> JobResult<()> {
         match self {
             Source::Node(from) => {
                 let mut previous = Duration::MAX;
@@ -172,7 +175,7 @@ impl Source {
                 }
             }
             Source::Backup(from) if from.destination.is_some() => {
-                try_join_all(from.restores.iter_mut().map(Agent::passed)).await?;
+                try_join_all(from.restores.iter_mut().map(NodeTask::passed)).await?;
                 from.destination = None;
             }
             Source::Backup(_) | Source::Standby(_) | Source::Replaced => {}
@@ -185,13 +188,13 @@ impl Source {
     pub async fn complete(
         &mut self,
         cluster: &Cluster,
-        group: &Group,
+        group: &ClaimGroup,
         target: &str,
         epoch: u64,
-    ) -> Attempt<Vec<String>> {
+    ) -> JobResult<Vec<String>> {
         let promote = async |claim: &Claim, snapshot: u64| {
             let work = Work::Promote { claim: CopyName::of(claim), snapshot, next_epoch: epoch };
-            sealed_path(Agent::ask(&cluster.tunnels, target, &work).await?, target)
+            sealed_path(NodeTask::ask(&cluster.tunnels, target, &work).await?, target)
         };
 
         let mut paths = Vec::new();
@@ -230,20 +233,25 @@ impl Source {
 }
 
 /// See [`Work::Revive`].
-pub async fn revive(cluster: &Cluster, group: &Group, node: &str, next_epoch: Option<u64>) -> Attempt<Vec<String>> {
+pub async fn revive(
+    cluster: &Cluster,
+    group: &ClaimGroup,
+    node: &str,
+    next_epoch: Option<u64>,
+) -> JobResult<Vec<String>> {
     let mut paths = Vec::new();
     for claim in &group.claims {
         let work = Work::Revive { claim: CopyName::of(claim), epochs: claim.data().undo_epochs, next_epoch };
-        paths.push(sealed_path(Agent::ask(&cluster.tunnels, node, &work).await?, node)?);
+        paths.push(sealed_path(NodeTask::ask(&cluster.tunnels, node, &work).await?, node)?);
     }
     Ok(paths)
 }
 
 impl FromNode {
-    async fn pass(&mut self, cluster: &Cluster, target: &str) -> Attempt<()> {
+    async fn pass(&mut self, cluster: &Cluster, target: &str) -> JobResult<()> {
         try_join_all(self.pipes.iter_mut().flatten().map(Pipe::pass)).await?;
         if !self.disks.claims.is_empty() {
-            let _turn = cluster.turns.take(uids(&self.disks.claims)).await;
+            let _guard = cluster.locks.take(uids(&self.disks.claims)).await;
             self.disk_progress.store(0, Ordering::Relaxed);
             standby::round(cluster, &self.disks, target, &self.disk_progress).await?;
         }

@@ -19,15 +19,15 @@ use tokio::sync::Notify;
 use crate::{
     Cluster,
     decide::agenda::Action,
-    places::{Place, WHY_WAITING},
-    setback::Attempt,
-    turns::Turn,
+    error::JobResult,
+    named_locks::NamedLockGuard,
+    slots::{JobSlot, WHY_WAITING},
 };
 
 /// Pause between two writes of a status that changes.
 const WRITE_EVERY: Duration = Duration::from_millis(500);
 
-pub struct Status {
+pub struct ChangeStatus {
     pub kind: Kind,
     pub meta: ObjectMeta,
     /// The parts of the repository in which an attempt has met damage.
@@ -38,10 +38,10 @@ pub struct Status {
     counters: Mutex<Vec<Arc<AtomicU64>>>,
 }
 
-impl Status {
-    pub fn new(kind: Kind, meta: ObjectMeta, stored: Progress) -> Status {
+impl ChangeStatus {
+    pub fn new(kind: Kind, meta: ObjectMeta, stored: Progress) -> ChangeStatus {
         let (suspect_parts, changed, counters) = Default::default();
-        Status { kind, meta, suspect_parts, progress: Mutex::new(stored), changed, counters }
+        ChangeStatus { kind, meta, suspect_parts, progress: Mutex::new(stored), changed, counters }
     }
 
     /// Whether the API server has created the object for this cause.
@@ -70,21 +70,21 @@ impl Status {
     }
 
     /// Takes a turn. If another job has it, the status names that `other` job.
-    pub async fn turn(&self, cluster: &Cluster, names: Vec<String>, other: &str) -> Turn {
-        if let Some(turn) = cluster.turns.try_take(names.clone()) {
-            return turn;
+    pub async fn acquire_lock(&self, cluster: &Cluster, names: Vec<String>, other: &str) -> NamedLockGuard {
+        if let Some(guard) = cluster.locks.try_take(names.clone()) {
+            return guard;
         }
         self.set(Phase::Waiting, format!("it waits for {other} of the claim"));
-        cluster.turns.take(names).await
+        cluster.locks.take(names).await
     }
 
     /// Takes a place. If none is free, the status says so.
-    pub async fn place(&self, cluster: &Cluster) -> Place {
-        if let Some(place) = cluster.places.try_take(Action::Change, &self.meta.namespace) {
-            return place;
+    pub async fn acquire_slot(&self, cluster: &Cluster) -> JobSlot {
+        if let Some(slot) = cluster.slots.try_take(Action::Change, &self.meta.namespace) {
+            return slot;
         }
         self.set(Phase::Waiting, WHY_WAITING.to_owned());
-        cluster.places.take(Action::Change, &self.meta.namespace).await
+        cluster.slots.take(Action::Change, &self.meta.namespace).await
     }
 
     /// Counts the done bytes with these counters, from zero.
@@ -114,7 +114,7 @@ impl Status {
             }
 
             // Thousands of new requests of one team must not fill the store's queue.
-            let _turn = cluster.turns.take(vec![format!("status in {}", self.meta.namespace)]).await;
+            let _guard = cluster.locks.take(vec![format!("status in {}", self.meta.namespace)]).await;
             let present = self.get();
             if cluster.write_status(self.kind, &self.meta, &present).await.is_ok() {
                 written = present;
@@ -122,7 +122,7 @@ impl Status {
         }
     }
 
-    pub async fn finish(&self, cluster: &Cluster, phase: Phase, message: String) -> Attempt<()> {
+    pub async fn finish(&self, cluster: &Cluster, phase: Phase, message: String) -> JobResult<()> {
         let last = Progress { phase, message, finished_at: Some(cluster.registry().now()), ..self.get() };
         cluster.write_status(self.kind, &self.meta, &last).await
     }

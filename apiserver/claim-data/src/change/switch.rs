@@ -15,25 +15,25 @@ use minipod_proto::{
 
 use super::{
     begin::Change,
-    images::{ImageSupply, MOVE_TIMEOUT},
-    pause_after,
+    images::{ImagePuller, MOVE_TIMEOUT},
+    retry_delay,
     source::Source,
-    status::Status,
+    status::ChangeStatus,
     verify::Verification,
 };
 use crate::{
     Cluster,
-    agent::{Agent, wrong_answer},
-    cluster::{POLL, at_step, reading_turns, uids},
+    cluster::{POLL, at_step, backup_lock_names, uids},
     decide::{
         agenda::is_drained,
-        group::{Group, has_standby},
+        group::{ClaimGroup, has_standby},
         images::wanted_by,
         record,
     },
-    setback::{Attempt, Setback},
-    turns::Turn,
-    upkeep,
+    error::{JobError, JobResult},
+    housekeeping,
+    named_locks::NamedLockGuard,
+    node_task::{NodeTask, unexpected_response},
 };
 
 /// Backups wait this long for pods that end. A team can make its pods take days.
@@ -44,7 +44,7 @@ const MAX_POLL: Duration = Duration::from_secs(2);
 const VERIFICATION_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// The result of a switch.
-pub struct Stopped {
+pub struct SwitchOutcome {
     /// The number of pods that had to end.
     pub pods: usize,
     pub since: Instant,
@@ -55,13 +55,13 @@ pub struct Stopped {
 }
 
 /// Ends the hold of the group's claims. A change has their turn during its hold, so this one is of an earlier attempt.
-pub async fn release(cluster: &Cluster, group: &Group, has_turn: bool) -> Attempt<()> {
+pub async fn release(cluster: &Cluster, group: &ClaimGroup, holds_lock: bool) -> JobResult<()> {
     let is_held = |seen: &Claim| cluster.claim(seen.namespace(), seen.name()).is_ok_and(|it| it.data().hold.is_some());
     if !group.claims.iter().any(is_held) {
         return Ok(());
     }
 
-    let _turn = if has_turn { None } else { Some(cluster.turns.take(uids(&group.claims)).await) };
+    let _guard = if holds_lock { None } else { Some(cluster.locks.take(uids(&group.claims)).await) };
     let release = |_, claim: &mut Claim| {
         if claim.data().hold.is_some() {
             claim.change_data(|data| data.hold = None);
@@ -71,24 +71,24 @@ pub async fn release(cluster: &Cluster, group: &Group, has_turn: bool) -> Attemp
     cluster.change_claims(&group.claims, &[], release).await
 }
 
-pub async fn switch(cluster: &Cluster, change: &mut Change, status: &Status) -> Attempt<Stopped> {
+pub async fn switch(cluster: &Cluster, change: &mut Change, status: &ChangeStatus) -> JobResult<SwitchOutcome> {
     let mut nodes = vec![change.target.clone()];
     nodes
         .extend(change.group.claims.iter().find_map(Claim::node).filter(|_| change.ended.is_none()).map(str::to_owned));
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-    cluster.while_heard(&nodes, Switch { cluster, change, status, verified_at: None }.run()).await
+    cluster.while_reachable(&nodes, Switch { cluster, change, status, verified_at: None }.run()).await
 }
 
 struct Switch<'a> {
     cluster: &'a Cluster,
     change: &'a mut Change,
-    status: &'a Status,
+    status: &'a ChangeStatus,
     /// When the standby copies were last verified.
     verified_at: Option<Instant>,
 }
 
 impl Switch<'_> {
-    async fn run(mut self) -> Attempt<Stopped> {
+    async fn run(mut self) -> JobResult<SwitchOutcome> {
         let cluster = self.cluster;
         let subject = self.change.subject.clone();
         self.status.count(self.change.source.counters());
@@ -96,14 +96,14 @@ impl Switch<'_> {
             at_step("copying", &subject).await;
         }
 
-        let (_turn, reading) = self.copy_until_pods_may_end().await?.unzip();
+        let (_guard, reading) = self.copy_until_pods_may_stop().await?.unzip();
         at_step("copied", &subject).await;
         let since = Instant::now();
         let hold = self.hold().await?;
         at_step("held", &subject).await;
 
-        let pods = self.end_pods().await?;
-        let _reading = self.until_pods_have_ended(reading).await?;
+        let pods = self.stop_pods().await?;
+        let _reading = self.wait_for_stopped_pods(reading).await?;
         if Bug::OldCopyDeletedEarly.is_injected() {
             self.delete_old_copies().await?;
         }
@@ -116,12 +116,12 @@ impl Switch<'_> {
 
         let Change { event: (_, done), missing_images, .. } = &*self.change;
         let message = [std::slice::from_ref(done), missing_images].concat().join("; ");
-        Ok(Stopped { pods, since, message, lacks_images: !missing_images.is_empty() })
+        Ok(SwitchOutcome { pods, since, message, lacks_images: !missing_images.is_empty() })
     }
 
     /// The group's claims with the pods that they have now.
-    fn present(&self) -> Group {
-        Group::of(self.cluster.cache(), self.change.group.claims.clone())
+    fn present(&self) -> ClaimGroup {
+        ClaimGroup::of(self.cluster.cache(), self.change.group.claims.clone())
     }
 
     fn guards(&self) -> &[Guard] {
@@ -130,31 +130,31 @@ impl Switch<'_> {
 
     /// Returns the turn of the claims, and the one that keeps backups from them: a running backup would have to begin
     /// again after a change. A promotion has the first one already, and no backup can read a lost claim.
-    async fn copy_until_pods_may_end(&mut self) -> Attempt<Option<(Turn, Turn)>> {
+    async fn copy_until_pods_may_stop(&mut self) -> JobResult<Option<(NamedLockGuard, NamedLockGuard)>> {
         if matches!(self.change.source, Source::Standby(_)) {
-            return self.refusal_of_budgets().await?.map_or(Ok(None), |refusal| Err(Setback::Wait(refusal)));
+            return self.disruption_budget_violation().await?.map_or(Ok(None), |refusal| Err(JobError::Wait(refusal)));
         }
 
         let begun = Instant::now();
         loop {
             self.copy().await?;
-            if let Some(turns) = self.turns_if_pods_may_end().await? {
-                return Ok(Some(turns));
+            if let Some(locks) = self.lock_if_pods_may_stop().await? {
+                return Ok(Some(locks));
             }
-            while self.turns_if_pods_may_end().await?.is_none() {
-                tokio::time::sleep(pause_after(begun)).await;
+            while self.lock_if_pods_may_stop().await?.is_none() {
+                tokio::time::sleep(retry_delay(begun)).await;
             }
         }
     }
 
     /// Copies all that can be copied while the pods run, and frees the place.
-    async fn copy(&mut self) -> Attempt<()> {
+    async fn copy(&mut self) -> JobResult<()> {
         let cluster = self.cluster;
         let status = self.status;
-        let mut place = self.change.place.take();
+        let mut slot = self.change.slot.take();
         let is_move = !self.change.source.is_restore();
-        if is_move && place.is_none() {
-            place = Some(status.place(cluster).await);
+        if is_move && slot.is_none() {
+            slot = Some(status.acquire_slot(cluster).await);
             status.set(Phase::Copying, format!("node {} is getting the latest changes", self.change.target));
         }
         if is_move {
@@ -166,18 +166,18 @@ impl Switch<'_> {
             // During a long copy the node may have collected an image, or the pods may have got another one.
             let wanted = &wanted_by(cluster.cache(), &self.present().pods);
             let deadline = tokio::time::Instant::now() + MOVE_TIMEOUT;
-            let supply = ImageSupply { cluster, namespace: &status.meta.namespace, wanted, deadline };
+            let supply = ImagePuller { cluster, namespace: &status.meta.namespace, wanted, deadline };
             if let Some(why) = supply.missing_on(&self.change.target).await?.pop() {
-                return Err(Setback::Retry(why));
+                return Err(JobError::Retry(why));
             }
         }
 
-        drop(place);
+        drop(slot);
         Ok(())
     }
 
     /// Brings the standby copies on the target up to date, and verifies them.
-    async fn verify_standby_copies(&mut self) -> Attempt<()> {
+    async fn verify_standby_copies(&mut self) -> JobResult<()> {
         let Change { group, target, source, .. } = &mut *self.change;
         let claims: Vec<Claim> = group.claims.iter().filter(|claim| has_standby(claim)).cloned().collect();
         if claims.is_empty() || self.verified_at.is_some_and(|time| time.elapsed() < VERIFICATION_LIFETIME) {
@@ -187,27 +187,27 @@ impl Switch<'_> {
         let copied = source.catch_up(self.cluster, target).await;
 
         self.status.set(Phase::Copying, format!("node {target} is verifying its copy"));
-        let group = &Group { claims, pods: Vec::new() };
-        Verification { cluster: self.cluster, group, target, has_turn: false }.run_after(copied).await?;
+        let group = &ClaimGroup { claims, pods: Vec::new() };
+        Verification { cluster: self.cluster, group, target, holds_lock: false }.run_after(copied).await?;
         self.verified_at = Some(Instant::now());
 
         Ok(())
     }
 
     /// If the pods may not end now, the status gets the reason.
-    async fn turns_if_pods_may_end(&self) -> Attempt<Option<(Turn, Turn)>> {
+    async fn lock_if_pods_may_stop(&self) -> JobResult<Option<(NamedLockGuard, NamedLockGuard)>> {
         let cluster = self.cluster;
         let claims = &self.change.group.claims;
 
         // A promotion may have come first.
         cluster.check_same_copies(claims).await?;
-        let mut refusal = self.refusal_of_budgets().await?;
+        let mut refusal = self.disruption_budget_violation().await?;
         if refusal.is_none() {
-            let turn = self.status.turn(cluster, uids(claims), "a standby round").await;
+            let guard = self.status.acquire_lock(cluster, uids(claims), "a standby round").await;
             // A budget that refuses after the hold fails the change, so the answer must be a new one.
-            refusal = self.refusal_of_budgets().await?;
-            if let Some(reading) = cluster.turns.try_take(reading_turns(claims)).filter(|_| refusal.is_none()) {
-                return Ok(Some((turn, reading)));
+            refusal = self.disruption_budget_violation().await?;
+            if let Some(reading) = cluster.locks.try_take(backup_lock_names(claims)).filter(|_| refusal.is_none()) {
+                return Ok(Some((guard, reading)));
             }
         }
 
@@ -215,7 +215,7 @@ impl Switch<'_> {
         Ok(None)
     }
 
-    async fn refusal_of_budgets(&self) -> Attempt<Option<String>> {
+    async fn disruption_budget_violation(&self) -> JobResult<Option<String>> {
         if self.change.ended.is_some() {
             return Ok(None);
         }
@@ -240,16 +240,16 @@ impl Switch<'_> {
         }
     }
 
-    async fn hold(&self) -> Attempt<Hold> {
+    async fn hold(&self) -> JobResult<Hold> {
         let Switch { cluster, change, status, .. } = self;
         let group = &change.group;
         let from = group.claims.iter().find_map(Claim::node).unwrap_or_default();
         if status.has_cause(data_kinds::DRAIN) && !is_drained(cluster.cache(), from) {
-            return Err(Setback::Wait(format!("node {from} is no longer cordoned")));
+            return Err(JobError::Wait(format!("node {from} is no longer cordoned")));
         }
 
         let present = group.claims.iter().map(|claim| cluster.claim(claim.namespace(), claim.name()));
-        let used = present.map(|claim| Ok(claim?.data().last_epoch)).collect::<Attempt<Vec<u64>>>()?;
+        let used = present.map(|claim| Ok(claim?.data().last_epoch)).collect::<JobResult<Vec<u64>>>()?;
         let hold = Hold {
             by: status.meta.uid.clone(),
             object: format!("{}/{}", status.kind.name().to_lowercase(), status.meta.name),
@@ -259,16 +259,16 @@ impl Switch<'_> {
 
         // After a restore of the store, the node may have this epoch already. A failed attempt would delete that copy.
         let next: Vec<CopyName> = group.claims.iter().map(|claim| CopyName::of(claim).at(hold.epoch)).collect();
-        let inspection = Agent::inspect(&cluster.tunnels, &hold.node, &next, 0).await?;
+        let inspection = NodeTask::inspect(&cluster.tunnels, &hold.node, &next, 0).await?;
         if inspection.claims.iter().any(|found| found.exists) {
-            return Err(Setback::Wait(format!("node {} has a newer copy that is not recorded yet", hold.node)));
+            return Err(JobError::Wait(format!("node {} has a newer copy that is not recorded yet", hold.node)));
         }
 
         let now = cluster.registry().now();
         let set = |_, claim: &mut Claim| {
             let data = claim.data();
             if data.hold.is_some() || data.last_epoch >= hold.epoch || claim.meta().deletion_timestamp.is_some() {
-                return Err(Setback::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
+                return Err(JobError::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
             }
             claim.change_data(|data| match change.source {
                 Source::Replaced => record::hold_for_undo(data, &hold),
@@ -280,10 +280,10 @@ impl Switch<'_> {
 
         // The cache has the hold now, and so every pod that was bound before it.
         let moving = uids(&group.claims);
-        let around = |claim: &Claim| uids(&Group::around(cluster.cache(), claim, Claim::is_directory).claims);
+        let around = |claim: &Claim| uids(&ClaimGroup::around(cluster.cache(), claim, Claim::is_directory).claims);
         let is_move = matches!(change.source, Source::Node(_));
         if is_move && group.claims.iter().flat_map(around).any(|uid| !moving.contains(&uid)) {
-            return Err(Setback::Wait("the pods of the claim have changed".to_owned()));
+            return Err(JobError::Wait("the pods of the claim have changed".to_owned()));
         }
 
         status.set(Phase::Switching, format!("the pods end, and node {} gets the rest of the data", change.target));
@@ -291,7 +291,7 @@ impl Switch<'_> {
     }
 
     /// Returns the number of pods that had to end.
-    async fn end_pods(&self) -> Attempt<usize> {
+    async fn stop_pods(&self) -> JobResult<usize> {
         let cluster = self.cluster;
         let present = self.present();
         let count = present.bound_pods().filter(|pod| !pod.is_terminating()).count();
@@ -299,7 +299,7 @@ impl Switch<'_> {
             for pod in present.bound_pods() {
                 let Some(entry) = cluster.cache().get(Kind::Pod, &pod.key()) else { continue };
                 if matches!(cluster.registry().move_pod(&entry, self.guards()).await?, UpdateDecision::Keep) {
-                    return Err(Setback::Wait(format!("pod {} or its node has changed", pod.name())));
+                    return Err(JobError::Wait(format!("pod {} or its node has changed", pod.name())));
                 }
             }
             return Ok(count);
@@ -308,7 +308,7 @@ impl Switch<'_> {
         for pod in present.bound_pods() {
             // A budget that allows each pod alone, but not all of them, would stop every attempt here.
             self.evict(pod, false).await.map_err(|error| match error {
-                ApiError::Budget { .. } => Setback::Fail(format!("all pods of the claims must end at once: {error}")),
+                ApiError::Budget { .. } => JobError::Fail(format!("all pods of the claims must end at once: {error}")),
                 other => other.into(),
             })?;
         }
@@ -317,7 +317,7 @@ impl Switch<'_> {
     }
 
     /// `reading` keeps backups from the claims. A backup that begins without it fails at the commit, and is repeated.
-    async fn until_pods_have_ended(&self, mut reading: Option<Turn>) -> Attempt<Option<Turn>> {
+    async fn wait_for_stopped_pods(&self, mut reading: Option<NamedLockGuard>) -> JobResult<Option<NamedLockGuard>> {
         let begun = Instant::now();
         while self.change.ended.is_none() {
             let pod = self.present().bound_pods().next().map(|pod| format!("pod {}", pod.name()));
@@ -333,41 +333,41 @@ impl Switch<'_> {
             tokio::time::sleep((begun.elapsed() / 20).clamp(POLL, MAX_POLL)).await;
         }
 
-        Ok(reading.or_else(|| self.cluster.turns.try_take(reading_turns(&self.change.group.claims))))
+        Ok(reading.or_else(|| self.cluster.locks.try_take(backup_lock_names(&self.change.group.claims))))
     }
 
     /// Asks the claims' node. A pod that a user has deleted by force runs for a moment without its object.
-    async fn is_used(&self) -> Attempt<bool> {
+    async fn is_used(&self) -> JobResult<bool> {
         let claims = &self.change.group.claims;
         let Some(node) = claims.iter().find_map(Claim::node) else { return Ok(false) };
         let copies: Vec<CopyName> = claims.iter().map(CopyName::of).collect();
-        Ok(Agent::inspect(&self.cluster.tunnels, node, &copies, 0).await?.claims.iter().any(|it| it.is_used))
+        Ok(NodeTask::inspect(&self.cluster.tunnels, node, &copies, 0).await?.claims.iter().any(|it| it.is_used))
     }
 
     /// The deliberate bug [`Bug::OldCopyDeletedEarly`].
-    async fn delete_old_copies(&self) -> Attempt<()> {
+    async fn delete_old_copies(&self) -> JobResult<()> {
         for claim in &self.change.group.claims {
             let work = Work::Remove { claim: CopyName::of(claim), role: Role::Replaced, present_epoch: None };
-            Agent::ask(&self.cluster.tunnels, claim.node().unwrap_or_default(), &work).await?;
+            NodeTask::ask(&self.cluster.tunnels, claim.node().unwrap_or_default(), &work).await?;
         }
         Ok(())
     }
 
-    async fn commit(&self, hold: &Hold, paths: &[String]) -> Attempt<()> {
+    async fn commit(&self, hold: &Hold, paths: &[String]) -> JobResult<()> {
         let Switch { cluster, change, .. } = self;
         let now = cluster.registry().now();
         let (reason, message) = &change.event;
-        let loses_writes = *reason == upkeep::PROMOTED;
+        let loses_writes = *reason == housekeeping::PROMOTED;
         let commit = |position: usize, claim: &mut Claim| {
             if claim.data().hold.as_ref() != Some(hold) {
-                return Err(Setback::Wait("another API server has ended the hold".to_owned()));
+                return Err(JobError::Wait("another API server has ended the hold".to_owned()));
             }
 
             let path = paths.get(position).filter(|path| claims::is_path_for(path, &copy_id(claim.uid(), hold.epoch)));
-            let path = path.ok_or_else(|| wrong_answer(&hold.node))?;
+            let path = path.ok_or_else(|| unexpected_response(&hold.node))?;
             let takes_standby = change.source.takes_standby(claim);
             if change.source.is_restore() {
-                record::note_restore(claim, hold);
+                record::record_restore(claim, hold);
             }
 
             record::commit(claim, &record::Commit { hold, path, former: change.former, takes_standby, now });

@@ -30,8 +30,8 @@ const AUTOMATIC_RETRY_SECONDS: i64 = 60;
 /// A namespace keeps so many finished moves and restores, because no quota counts them.
 const MAX_FINISHED: usize = 500;
 /// The time between two cares of a destination, and that after a failed one.
-const CARE_SECONDS: i64 = 24 * 3_600;
-const CARE_RETRY_SECONDS: i64 = 3 * 3_600;
+const MAINTENANCE_INTERVAL_SECONDS: i64 = 24 * 3_600;
+const MAINTENANCE_RETRY_SECONDS: i64 = 3 * 3_600;
 /// The clocks of two API servers may differ by this much.
 pub(super) const SKEW_MS: i64 = 2_000;
 
@@ -91,15 +91,15 @@ pub enum Action {
 }
 
 /// A job, and the time from which it is due in milliseconds since 1970.
-pub type Due = (Job, i64);
+pub type ScheduledJob = (Job, i64);
 
 /// Whether the job can be given up at any moment without a trace, and so needs no leader until it finds work.
-pub fn only_looks(action: Action) -> bool {
+pub fn is_read_only_check(action: Action) -> bool {
     matches!(action, Action::Drain | Action::FailOver | Action::CheckIdle)
 }
 
 /// All jobs that the objects of the cluster need, now or later.
-pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<Due> {
+pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<ScheduledJob> {
     let now_ms = timers.now_ms;
     let mut all = Vec::new();
     let mut add = |action, kind, key: String, uid: &str, due_ms| {
@@ -148,7 +148,7 @@ pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<Due> {
     }
 
     for object in view.list(Kind::BackupDestination, "") {
-        if let Some(due_ms) = BackupDestination::read(&object).and_then(|read| care_at_ms(&read, now_ms)) {
+        if let Some(due_ms) = BackupDestination::read(&object).and_then(|read| maintenance_at_ms(&read, now_ms)) {
             add(Action::Care, Kind::BackupDestination, object.key(), &object.meta().uid, due_ms);
         }
     }
@@ -177,15 +177,15 @@ pub(super) fn expiry_ms(finished_at: Option<Time>, timers: Timers) -> i64 {
 }
 
 /// A cluster that only restores from a destination leaves its care to the cluster that writes there.
-fn care_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64> {
+fn maintenance_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64> {
     let record = destination.care();
-    let seconds = if record.problem.is_empty() { CARE_SECONDS } else { CARE_RETRY_SECONDS };
+    let seconds = if record.problem.is_empty() { MAINTENANCE_INTERVAL_SECONDS } else { MAINTENANCE_RETRY_SECONDS };
     let last = record.cared_at.or(destination.metadata.creation_timestamp);
     is_used(destination).then(|| after(last, seconds, now_ms))
 }
 
 /// Whether a node exists and is heard.
-pub fn is_heard(view: &dyn ClusterView, node: &str) -> bool {
+pub fn is_reachable(view: &dyn ClusterView, node: &str) -> bool {
     view.get(Kind::Node, node).is_some_and(|it| it.as_node().is_some_and(|node| !is_marked_silent(node)))
 }
 
@@ -206,9 +206,9 @@ fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, t
     }
 
     let has_directory = matches!(claim.directory(), Directory::At(_));
-    let is_whole = has_directory && !claim.is_lost() && claim.node().is_some_and(|node| is_heard(view, node));
-    let tidy_ms = data.spares.iter().filter_map(|spare| tidy_at_ms(view, spare, is_whole, timers)).min();
-    let mut jobs = Vec::from_iter(tidy_ms.map(|due_ms| (Action::Tidy, due_ms)));
+    let is_whole = has_directory && !claim.is_lost() && claim.node().is_some_and(|node| is_reachable(view, node));
+    let cleanup_ms = data.spares.iter().filter_map(|spare| cleanup_at_ms(view, spare, is_whole, timers)).min();
+    let mut jobs = Vec::from_iter(cleanup_ms.map(|due_ms| (Action::Tidy, due_ms)));
     jobs.extend((!data.untold_losses.is_empty()).then_some((Action::TellLosses, 0)));
 
     if is_whole {
@@ -237,11 +237,11 @@ fn renew_at_ms(claim: &Claim, data: &DataRecord, now_ms: i64) -> Option<i64> {
 }
 
 /// When a spare copy needs the next step. `is_whole` says whether the claim's own directory is known to be there.
-pub fn tidy_at_ms(view: &dyn ClusterView, spare: &Spare, is_whole: bool, timers: Timers) -> Option<i64> {
-    let is_node_heard = is_heard(view, &spare.node);
-    if is_node_heard && needs_retiring(spare) {
+pub fn cleanup_at_ms(view: &dyn ClusterView, spare: &Spare, is_whole: bool, timers: Timers) -> Option<i64> {
+    let is_node_reachable = is_reachable(view, &spare.node);
+    if is_node_reachable && needs_retiring(spare) {
         return Some(0);
     }
-    let can_remove = is_node_heard || view.get(Kind::Node, &spare.node).is_none();
+    let can_remove = is_node_reachable || view.get(Kind::Node, &spare.node).is_none();
     next_step_ms(spare, timers).filter(|_| can_remove && (is_whole || !may_be_last(spare)))
 }

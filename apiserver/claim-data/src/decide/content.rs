@@ -9,13 +9,13 @@ use minipod_proto::{
     Kind, Phase, Resource, claims::Directory, data_kinds::PlanSpec, v1::PersistentVolumeClaim as Claim,
 };
 
-use super::group::{Group, is_ephemeral};
+use super::group::{ClaimGroup, is_ephemeral};
 
 /// The claims of one namespace, as a plan sees them.
 #[derive(Default)]
 pub struct BackupContent {
     /// The claims with data, in the groups that are saved as of one instant.
-    pub groups: Vec<Group>,
+    pub groups: Vec<ClaimGroup>,
     /// The claims that belong into the backup but have no data now, each with a sentence.
     pub absent: BTreeMap<String, String>,
     /// A sentence for each other claim that the backup lacks.
@@ -39,9 +39,9 @@ pub fn is_wanted(spec: &PlanSpec, claim: &Claim) -> bool {
 }
 
 /// A deleted claim stays while it has a user. A backup may then be the last way to save its data.
-fn is_going(view: &dyn ClusterView, claim: &Claim) -> bool {
+fn is_being_removed(view: &dyn ClusterView, claim: &Claim) -> bool {
     claim.meta().deletion_timestamp.is_some()
-        && Group::of(view, vec![claim.clone()]).bound_pods().next().is_none()
+        && ClaimGroup::of(view, vec![claim.clone()]).bound_pods().next().is_none()
         && consumers::stopped_holder(view, claim).is_none()
 }
 
@@ -55,7 +55,7 @@ fn why_no_data(view: &dyn ClusterView, claim: &Claim) -> Option<&'static str> {
     } else if claim.data().awaits_restore {
         Some("waits for its restore")
     } else {
-        is_going(view, claim).then_some("is being deleted")
+        is_being_removed(view, claim).then_some("is being deleted")
     }
 }
 
@@ -78,7 +78,7 @@ impl BackupContent {
                     content.notes.push(sentence);
                 }
             } else if claim.node().is_some() && !taken.contains(claim.name()) {
-                let mut group = Group::around(view, claim, |other| {
+                let mut group = ClaimGroup::around(view, claim, |other| {
                     why_no_data(view, other).is_none()
                         && !taken.contains(other.name())
                         && !spec.excludes(namespace, other.name())
@@ -99,10 +99,10 @@ impl BackupContent {
     ///
     /// A retry replaces no copy, because the claim may be a new, empty one by now. It also skips a claim whose pod has
     /// other claims in the backup, because their data would be from two instants.
-    pub fn leave_missing(&mut self, earlier: &Manifest) {
+    pub fn retain_missing(&mut self, earlier: &Manifest) {
         self.groups.retain(|group| group.names().iter().all(|name| earlier.missing.contains(name)));
         self.absent.retain(|name, _| earlier.missing.contains(name));
-        let pending: BTreeSet<String> = self.groups.iter().flat_map(Group::names).collect();
+        let pending: BTreeSet<String> = self.groups.iter().flat_map(ClaimGroup::names).collect();
         let reasons: BTreeSet<&String> = earlier.reasons.values().collect();
         self.notes = earlier.left_out.iter().filter(|sentence| !reasons.contains(sentence)).cloned().collect();
         for name in earlier.missing.iter().filter(|name| !pending.contains(*name)) {

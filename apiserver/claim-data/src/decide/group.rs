@@ -12,16 +12,16 @@ use minipod_volume_binding::anchor::HostPathAnchor;
 
 /// Claims of one node, and the pods that use them.
 #[derive(Debug, Clone, Default)]
-pub struct Group {
+pub struct ClaimGroup {
     /// In the order of their names.
     pub claims: Vec<Claim>,
     /// The pods that have not ended, with or without a node, and the stand-ins of stopped workloads.
     pub pods: Vec<Pod>,
 }
 
-impl Group {
+impl ClaimGroup {
     /// The group of a claim. Leaves out the claims of other nodes, and those for which `counts` does not hold.
-    pub fn around(view: &dyn ClusterView, first: &Claim, counts: impl Fn(&Claim) -> bool) -> Group {
+    pub fn around(view: &dyn ClusterView, first: &Claim, counts: impl Fn(&Claim) -> bool) -> ClaimGroup {
         let namespace = first.namespace();
         let mut rest = ClaimUsers::new(view, namespace);
         let mut members = BTreeMap::from([(first.name().to_owned(), first.clone())]);
@@ -41,18 +41,18 @@ impl Group {
             pods.extend(found);
         }
 
-        Group { claims: members.into_values().collect(), pods }
+        ClaimGroup { claims: members.into_values().collect(), pods }
     }
 
     /// The claims that move with `first`. A workload without pods could never start again with claims on two nodes.
-    pub fn moving(view: &dyn ClusterView, first: &Claim) -> Group {
-        let mut group = Group::around(view, first, Claim::is_directory);
+    pub fn moving(view: &dyn ClusterView, first: &Claim) -> ClaimGroup {
+        let mut group = ClaimGroup::around(view, first, Claim::is_directory);
         let templates = if group.pods.is_empty() { consumers::idle_templates(view, &group.claims) } else { Vec::new() };
         for name in BTreeSet::from_iter(templates.iter().flat_map(claims::of_pod)) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", first.namespace()));
             let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { continue };
             // The move stops no pod of another workload.
-            let is_idle = Group::of(view, vec![claim.clone()]).pods.is_empty();
+            let is_idle = ClaimGroup::of(view, vec![claim.clone()]).pods.is_empty();
             if is_idle && name != first.name() && claim.is_directory() && claim.node() == first.node() {
                 group.claims.push(claim.clone());
             }
@@ -63,10 +63,10 @@ impl Group {
     }
 
     /// Exactly these claims of one namespace, with their pods.
-    pub fn of(view: &dyn ClusterView, members: Vec<Claim>) -> Group {
+    pub fn of(view: &dyn ClusterView, members: Vec<Claim>) -> ClaimGroup {
         let mut rest = ClaimUsers::new(view, members.first().map_or("", Resource::namespace));
         let pods = members.iter().flat_map(|claim| rest.take(claim.name())).collect();
-        Group { claims: members, pods }
+        ClaimGroup { claims: members, pods }
     }
 
     /// The pods that exist.

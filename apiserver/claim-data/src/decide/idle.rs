@@ -9,7 +9,7 @@ use minipod_proto::{
     v1::{MicroTime, PersistentVolumeClaim as Claim},
 };
 
-use super::agenda::{SKEW_MS, is_heard};
+use super::agenda::{SKEW_MS, is_reachable};
 
 /// Whether a node's agent can compare, check and verify copies. Agents before version 0.1.3 cannot.
 pub fn supports_checks(view: &dyn ClusterView, node: &str) -> bool {
@@ -24,7 +24,8 @@ pub fn may_be_idle(view: &dyn ClusterView, claim: &Claim, now_ms: i64) -> bool {
     let data = claim.data();
     let Some((source, copy)) = claim.node().zip(data.standby.as_ref()) else { return false };
 
-    let can_check = [source, &copy.node].into_iter().all(|node| is_heard(view, node) && supports_checks(view, node));
+    let can_check =
+        [source, &copy.node].into_iter().all(|node| is_reachable(view, node) && supports_checks(view, node));
     let has_data = matches!(claim.directory(), Directory::At(_)) && !claim.is_lost();
     let is_leaving = data.hold.is_some() || claim.meta().deletion_timestamp.is_some();
     let is_resizing = claim.size_bytes() > claim.capacity_bytes()

@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 
 /// Only these keys of a Secret go to a node.
-const LOGIN_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
+const DOCKER_CONFIG_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
 
 /// Each image once, with the logins of its pod. A pod starts without a helper that is not required.
 pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
@@ -20,11 +20,11 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
         let mut app = pod.clone();
         minipod_proto::helpers::hide(&mut app);
         let own = images::of_spec(app.spec()).map(|(image, policy)| (image.to_owned(), policy, &[][..]));
-        let helpers = pod.spec().current_helpers().filter(|helper| helper.required).filter_map(of_helper);
+        let helpers = pod.spec().current_helpers().filter(|sidecar| sidecar.required).filter_map(sidecar_image);
         for (reference, policy, more_secrets) in own.chain(helpers) {
             let keys =
                 pod.spec().image_pull_secrets.iter().map(|secret| format!("{}/{}", pod.namespace(), secret.name));
-            let secrets = keys.chain(more_secrets.iter().cloned()).filter_map(|key| login(view, &key)).collect();
+            let secrets = keys.chain(more_secrets.iter().cloned()).filter_map(|key| credentials(view, &key)).collect();
             let wanted = WantedImage { reference, policy: policy.to_owned(), secrets };
             if !all.contains(&wanted) {
                 all.push(wanted);
@@ -36,12 +36,12 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
 }
 
 /// The image, its policy, and the keys of its Secrets. A helper gets the content that its revision has in other pods.
-fn of_helper(helper: &PodHelper) -> Option<(String, &str, &[String])> {
-    let container = helper.container.as_ref()?;
+fn sidecar_image(sidecar: &PodHelper) -> Option<(String, &str, &[String])> {
+    let container = sidecar.container.as_ref()?;
     let tag = &container.image;
     let policy = &*container.image_pull_policy;
-    let secrets = &*helper.image_pull_secrets;
-    Some(match helper.pinned_image.as_ref().filter(|pin| pin.name == *tag && !tag.contains("sha256:")) {
+    let secrets = &*sidecar.image_pull_secrets;
+    Some(match sidecar.pinned_image.as_ref().filter(|pin| pin.name == *tag && !tag.contains("sha256:")) {
         Some(pin) if pin.digest.is_empty() => (pin.id.clone(), "Never", secrets),
         Some(pin) => {
             let repository = tag.rsplit_once(':').filter(|(_, end)| !end.contains('/')).map_or(&**tag, |parts| parts.0);
@@ -51,9 +51,11 @@ fn of_helper(helper: &PodHelper) -> Option<(String, &str, &[String])> {
     })
 }
 
-fn login(view: &dyn ClusterView, key: &str) -> Option<BTreeMap<String, Password>> {
+fn credentials(view: &dyn ClusterView, key: &str) -> Option<BTreeMap<String, Password>> {
     let stored = view.get(Kind::Secret, key)?;
     let Some(object::Kind::Secret(secret)) = &stored.kind else { return None };
-    let logins = secret.data.iter().filter(|(key, _)| LOGIN_KEYS.contains(&key.as_str()));
-    Some(logins.map(|(key, value)| (key.clone(), Password(String::from_utf8_lossy(value).into_owned()))).collect())
+    let pull_secrets = secret.data.iter().filter(|(key, _)| DOCKER_CONFIG_KEYS.contains(&key.as_str()));
+    Some(
+        pull_secrets.map(|(key, value)| (key.clone(), Password(String::from_utf8_lossy(value).into_owned()))).collect(),
+    )
 }

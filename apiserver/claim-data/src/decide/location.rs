@@ -4,17 +4,17 @@ use minipod_proto::data_kinds::{BackupDestination, DestinationSpec};
 
 /// The annotation of a destination with the last spec at which backups were made. An empty directory there is more
 /// likely a disk that is not mounted than a new place.
-pub const USED_PLACE: &str = "minipod.dev/used-place";
+pub const USED_LOCATION: &str = "minipod.dev/used-place";
 
 /// Whether this cluster has made backups at the destination's present place.
 pub fn is_used(destination: &BackupDestination) -> bool {
-    destination.metadata.annotations.get(USED_PLACE) == Some(&place(&destination.spec))
+    destination.metadata.annotations.get(USED_LOCATION) == Some(&to_json(&destination.spec))
 }
 
 /// The directory or the bucket as JSON, without the other settings.
-pub fn place(spec: &DestinationSpec) -> String {
-    let place = DestinationSpec { directory: spec.directory.clone(), s3: spec.s3.clone(), ..Default::default() };
-    serde_json::json!(place).to_string()
+pub fn to_json(spec: &DestinationSpec) -> String {
+    let location = DestinationSpec { directory: spec.directory.clone(), s3: spec.s3.clone(), ..Default::default() };
+    serde_json::json!(location).to_string()
 }
 
 /// The place of a destination in one word. Two destinations with the same address share their locks.

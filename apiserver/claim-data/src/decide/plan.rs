@@ -14,16 +14,16 @@ use super::{
     content::{awaits_data, claims_of, is_wanted},
     retention::{is_complete, is_damaged},
 };
-use crate::setback::{Setback, mebibytes};
+use crate::error::{JobError, mebibytes};
 
 /// The names of the cluster's backups begin so. No plan has a dot in its name, so no team's backup begins so.
 pub const CLUSTER_PREFIX: &str = "cluster.";
 /// The attempts of a plan without a schedule.
-const SINGLE_ATTEMPTS: u32 = 3;
+const ONE_OFF_ATTEMPTS: u32 = 3;
 /// The pause after a failed attempt of a single backup, for which a user waits.
-const SINGLE_PAUSE_SECONDS: i64 = 5;
+const ONE_OFF_RETRY_SECONDS: i64 = 5;
 /// The longest pause after failed backups of a schedule. The first one is a minute.
-const MAX_PAUSE_SECONDS: i64 = 3_600;
+const MAX_BACKOFF_SECONDS: i64 = 3_600;
 /// A claim that has exceeded its pause is left out for this long. A daily schedule tries it each day.
 const TOO_SLOW_SECONDS: i64 = 20 * 3_600;
 /// The status has at most so many warnings. The backup's manifest has all.
@@ -49,7 +49,7 @@ pub(super) fn jobs(view: &dyn ClusterView, plan: &BackupPlan, timers: Timers) ->
         return match status.phase.is_finished() && is_seen {
             true => vec![(Action::Expire, expiry_ms(status.finished_at, timers))],
             false if plan.spec.suspend => Vec::new(),
-            false => vec![(Action::Backup, after(status.finished_at, SINGLE_PAUSE_SECONDS, now_ms))],
+            false => vec![(Action::Backup, after(status.finished_at, ONE_OFF_RETRY_SECONDS, now_ms))],
         };
     }
 
@@ -61,11 +61,11 @@ pub(super) fn jobs(view: &dyn ClusterView, plan: &BackupPlan, timers: Timers) ->
 
     let Some((due, overdue)) = status.due_at.zip(plan.overdue_at()) else { return Vec::new() };
     let failed_at = status.finished_at.filter(|_| status.phase == Phase::Failed);
-    let pause_seconds = (30_i64 << status.failures.min(10)).min(MAX_PAUSE_SECONDS);
+    let backoff_seconds = (30_i64 << status.failures.min(10)).min(MAX_BACKOFF_SECONDS);
 
     // The pause after one claim's failures must not delay the next backup of the others.
     let regular_ms = failed_at.and_then(|time| next_time(plan, time)).map_or(i64::MAX, |time| time.unix_ms());
-    let retry_ms = after(failed_at, pause_seconds, now_ms).min(regular_ms);
+    let retry_ms = after(failed_at, backoff_seconds, now_ms).min(regular_ms);
     vec![(Action::Backup, due.unix_ms().max(retry_ms)), (Action::ReportOverdue, overdue.plus_seconds(1).unix_ms())]
 }
 
@@ -126,7 +126,7 @@ pub fn unfinished(status: &PlanStatus) -> &str {
 /// own repository.
 ///
 /// An attempt adds to an unfinished backup until the schedule's next time, so that it repeats nothing.
-pub fn begun(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanStatus {
+pub fn status_at_start(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanStatus {
     let mut status = PlanStatus { phase: Phase::Copying, ..plan.status.clone() };
     let name = unfinished(&plan.status);
     let stored = all.iter().find(|backup| backup.name == name);
@@ -171,23 +171,23 @@ pub struct AttemptOutcome {
     /// The manifest that the repository has now.
     pub manifest: Option<Manifest>,
     /// The reasons for which the attempt counts as failed.
-    pub failures: Vec<Setback>,
+    pub failures: Vec<JobError>,
     /// The lasting faults of teams in the cluster's schedule. They are counted, but cause no further attempt.
-    pub tolerated: Vec<Setback>,
+    pub tolerated: Vec<JobError>,
     /// The claims that have exceeded their pause in this attempt, as `NAMESPACE/NAME`.
     pub too_slow: Vec<String>,
     /// Failures that do not concern the backup's content, each with the reason of its event.
     pub warnings: Vec<(&'static str, String)>,
 }
 
-impl From<Setback> for AttemptOutcome {
-    fn from(setback: Setback) -> AttemptOutcome {
-        AttemptOutcome { failures: vec![setback], ..AttemptOutcome::default() }
+impl From<JobError> for AttemptOutcome {
+    fn from(error: JobError) -> AttemptOutcome {
+        AttemptOutcome { failures: vec![error], ..AttemptOutcome::default() }
     }
 }
 
 /// The status at the end of an attempt.
-pub fn ended(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStatus {
+pub fn status_at_end(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStatus {
     let mut status = plan.status.clone();
     status.finished_at = Some(now);
     status.observed_generation = plan.metadata.generation;
@@ -199,8 +199,8 @@ pub fn ended(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStat
     status.warnings = warnings.take(MAX_WARNINGS).cloned().collect();
     if let [first, others @ ..] = &outcome.failures[..] {
         status.failures += 1;
-        let is_hopeless = outcome.failures.iter().all(|setback| matches!(setback, Setback::Fail(_)));
-        let is_last = is_hopeless || status.failures >= SINGLE_ATTEMPTS;
+        let is_hopeless = outcome.failures.iter().all(|error| matches!(error, JobError::Fail(_)));
+        let is_last = is_hopeless || status.failures >= ONE_OFF_ATTEMPTS;
         status.phase = if is_last || !plan.spec.schedule.is_empty() { Phase::Failed } else { Phase::Waiting };
         status.message = match others.len() {
             0 => first.message().to_owned(),
@@ -224,7 +224,7 @@ pub fn ended(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStat
         status.due_at = next_time(plan, began.unwrap_or(now));
         (status.done_bytes, status.total_bytes) = (bytes, bytes);
         status.failures = if outcome.tolerated.is_empty() { 0 } else { status.failures + 1 };
-        outcome.tolerated.first().map_or("", Setback::message).clone_into(&mut status.last_failure);
+        outcome.tolerated.first().map_or("", JobError::message).clone_into(&mut status.last_failure);
         status.last_backup.clone_from(&manifest.name);
         status.last_backup_at = Some(Time::from_unix_ms(manifest.time_ms));
         status.unfinished.clear();

@@ -65,7 +65,7 @@ pub fn is_for_undo(undo_epochs: &[u64], spare: &Spare) -> bool {
 }
 
 /// Records that a restore or an undo replaces the claim's data. Call it right before [`commit`].
-pub fn note_restore(claim: &mut Claim, hold: &Hold) {
+pub fn record_restore(claim: &mut Claim, hold: &Hold) {
     let has_data = claim.node().is_some() && !claim.is_lost();
     claim.change_data(|data| {
         if data.undo_epochs.contains(&hold.epoch) {

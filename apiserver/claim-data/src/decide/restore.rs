@@ -8,18 +8,21 @@ use minipod_proto::{
 };
 
 use super::{record, retention::copies_of};
-use crate::setback::{Attempt, Setback, mebibytes};
+use crate::error::{JobError, JobResult, mebibytes};
 
 /// The copy of the claim `source` in a backup, if it is whole and fits `into`. `all` has the order of the repository.
-pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &CopyName) -> Attempt<ClaimCopy> {
+pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &CopyName) -> JobResult<ClaimCopy> {
     let name = &backup.name;
     let Some(found) = backup.claims.iter().find(|copy| copy.name == source) else {
-        return Err(Setback::Fail(format!("backup {name} has no data of a claim {source:?}: {}", advice(all, source))));
+        return Err(JobError::Fail(format!(
+            "backup {name} has no data of a claim {source:?}: {}",
+            advice(all, source)
+        )));
     };
 
     if let Some(damage) = &found.damage {
         let advice = advice(all, source);
-        return Err(Setback::Fail(format!("claim {source} is damaged in backup {name}: {damage}; {advice}")));
+        return Err(JobError::Fail(format!("claim {source} is damaged in backup {name}: {damage}; {advice}")));
     }
 
     // An earlier release has recorded only the lengths of the files, which say nothing about holes and hard links.
@@ -29,7 +32,7 @@ pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &Copy
     let room_bytes = if found.name == into.name { ceiling(size_bytes) } else { size_bytes };
     if found.uid != into.uid && needed_bytes > room_bytes {
         let needed = mebibytes(needed_bytes);
-        return Err(Setback::Fail(format!("claim {} is too small for {needed} of data: raise its size", into.name)));
+        return Err(JobError::Fail(format!("claim {} is too small for {needed} of data: raise its size", into.name)));
     }
 
     Ok(found.clone())
@@ -56,21 +59,21 @@ pub fn replaced_together(view: &dyn ClusterView, mut named: Vec<Claim>) -> Vec<C
 }
 
 /// The node that has the replaced data of all these claims.
-pub fn node_for_undo(claims: &[Claim]) -> Attempt<String> {
-    let mut nodes = claims.iter().map(node_of_replaced).collect::<Attempt<Vec<String>>>()?;
+pub fn node_for_undo(claims: &[Claim]) -> JobResult<String> {
+    let mut nodes = claims.iter().map(node_of_replaced).collect::<JobResult<Vec<String>>>()?;
     nodes.dedup();
-    let apart = || Setback::Fail("the replaced data is on several nodes: undo each restore apart".to_owned());
+    let apart = || JobError::Fail("the replaced data is on several nodes: undo each restore apart".to_owned());
     nodes.pop().filter(|_| nodes.is_empty()).ok_or_else(apart)
 }
 
-fn node_of_replaced(claim: &Claim) -> Attempt<String> {
+fn node_of_replaced(claim: &Claim) -> JobResult<String> {
     let data = claim.data();
     let why = match data.spares.iter().find(|spare| record::is_for_undo(&data.undo_epochs, spare)) {
         Some(spare) => return Ok(spare.node.clone()),
         None if data.restored_by.is_empty() => "has no record of a restore that has replaced its data",
         None => "no longer has the data that its last restore has replaced: a node keeps it for a day",
     };
-    Err(Setback::Fail(format!("there is nothing to undo, because claim {} {why}", claim.name())))
+    Err(JobError::Fail(format!("there is nothing to undo, because claim {} {why}", claim.name())))
 }
 
 /// The namespace that has a restore's backup. `own` is the namespace of the VolumeRestore.

@@ -26,13 +26,13 @@ pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &B
     let own: Vec<&Manifest> = all.iter().rev().filter(|backup| plan_of(backup) == plan_name).collect();
 
     // A part of a cluster's backup stays with that backup, which the caller pins.
-    let wholes = own.iter().copied().filter(|backup| backup.namespace == plan.metadata.namespace);
+    let top_level = own.iter().copied().filter(|backup| backup.namespace == plan.metadata.namespace);
 
     // A damaged backup does not displace a good one.
     // The schedule does not delete it early either, because its files may be away only for a while.
-    let mut kept = choose(&plan.spec, wholes.clone());
-    kept.extend(choose(&plan.spec, wholes.clone().filter(|backup| backup.damage.is_none())));
-    kept.extend(wholes.filter(|backup| is_complete(backup)).take(1).map(name_of));
+    let mut kept = choose(&plan.spec, top_level.clone());
+    kept.extend(choose(&plan.spec, top_level.clone().filter(|backup| backup.damage.is_none())));
+    kept.extend(top_level.filter(|backup| is_complete(backup)).take(1).map(name_of));
 
     for claim in claims {
         let copies = copies_of(all, claim.name());

@@ -19,20 +19,20 @@ use minipod_volume_binding::{Host, Inventory};
 
 use super::{
     backup_nodes::backup_nodes,
-    group::{Group, is_template},
+    group::{ClaimGroup, is_template},
     images::wanted_by,
 };
-use crate::setback::mebibytes;
+use crate::error::mebibytes;
 
 /// A message names at most so many nodes.
 const NAMED_NODES: usize = 5;
 
 /// The question: which nodes can have this group?
-pub struct Search<'a> {
+pub struct NodeSearch<'a> {
     /// The objects of the cluster.
     pub view: &'a dyn ClusterView,
     /// The claims and pods that need a node.
-    pub group: &'a Group,
+    pub group: &'a ClaimGroup,
     /// The record of a node's resources. `None` skips the check of its room, as for a standby copy.
     pub ledger_of: &'a dyn Fn(&str) -> Option<Arc<Ledger>>,
     /// The only node that may be chosen; empty for any.
@@ -45,16 +45,16 @@ pub struct Search<'a> {
 
 /// The nodes that fit, the best first, and the reasons against the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Ranking {
+pub struct NodeRanking {
     /// The names of the nodes that fit.
     pub nodes: Vec<String>,
     /// The reasons against the other nodes, for a message.
     pub refusals: Vec<String>,
 }
 
-impl Ranking {
+impl NodeRanking {
     /// Drops the nodes that lack the host paths of the group's pods.
-    pub fn keep_with_host_paths(&mut self, group: &Group) {
+    pub fn keep_with_host_paths(&mut self, group: &ClaimGroup) {
         let Some(anchor) = group.anchor() else { return };
 
         if self.nodes.iter().any(|node| !anchor.allows(node)) {
@@ -73,19 +73,19 @@ impl Ranking {
     }
 }
 
-impl Search<'_> {
+impl NodeSearch<'_> {
     /// After the preferred nodes come those that lack the fewest images, and among them those with the fewest claims.
     /// A node with the claims' backups comes last, even a preferred one, unless the group is tied to it.
-    pub fn rank(&self) -> Ranking {
+    pub fn rank(&self) -> NodeRanking {
         let mut counts = BTreeMap::<String, usize>::new();
         for claim in self.view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|it| it.as_claim()) {
             *counts.entry(claim.node().unwrap_or_default().to_owned()).or_default() += 1;
         }
 
-        let others = Others::read(self);
+        let others = RestOfCluster::read(self);
         let wanted_images = wanted_by(self.view, &self.group.pods);
         let mut lacking = BTreeMap::new();
-        let mut ranking = Ranking::default();
+        let mut ranking = NodeRanking::default();
         for node in self.view.list(Kind::Node, "").iter().filter_map(|it| it.as_node()) {
             let name = node.name();
             if name == self.except || !(self.wanted.is_empty() || self.wanted == name) {
@@ -122,7 +122,7 @@ impl Search<'_> {
         self.preferred.contains(&node) && (has_data || uses_host_paths)
     }
 
-    fn check(&self, node: &Node, others: &Others) -> Result<(), String> {
+    fn check(&self, node: &Node, others: &RestOfCluster) -> Result<(), String> {
         if !node.is_ready() {
             return Err("it is not ready".to_owned());
         } else if node.spec().unschedulable {
@@ -152,7 +152,13 @@ impl Search<'_> {
         Ok(())
     }
 
-    fn check_pod(&self, pod: &Pod, node: &Node, others: &Others, room: Option<&mut Ledger>) -> Result<(), String> {
+    fn check_pod(
+        &self,
+        pod: &Pod,
+        node: &Node,
+        others: &RestOfCluster,
+        room: Option<&mut Ledger>,
+    ) -> Result<(), String> {
         let spec = pod.spec();
         if !scheduling::node_matches(spec, &node.meta().labels, node.name()) {
             return Err("has a nodeSelector or a node affinity that excludes it".to_owned());
@@ -201,21 +207,21 @@ fn has_data_on(claim: &Claim, node: &str) -> bool {
 }
 
 /// The rest of the cluster.
-struct Others {
+struct RestOfCluster {
     inventory: Inventory,
     /// The pods and stand-ins outside of the group that have a node.
     pods: Vec<SharedObject>,
 }
 
-impl Others {
-    fn read(search: &Search<'_>) -> Others {
+impl RestOfCluster {
+    fn read(search: &NodeSearch<'_>) -> RestOfCluster {
         let is_other = |pod: &Pod| {
             pod.node_name().is_some() && !pod.is_terminal() && search.group.pods.iter().all(|it| it.uid() != pod.uid())
         };
         let mut pods = if search.group.pods.is_empty() { Vec::new() } else { search.view.list(Kind::Pod, "") };
         pods.retain(|object| object.as_pod().is_some_and(is_other));
         pods.extend(stopped_neighbours(search.view, search.group));
-        Others { inventory: volumes::inventory(search.view), pods }
+        RestOfCluster { inventory: volumes::inventory(search.view), pods }
     }
 
     /// Checks required affinity and anti-affinity, the latter in both directions.
@@ -255,7 +261,7 @@ impl Others {
 }
 
 /// The stand-ins of the group's neighbours that can wake on only one node, each with that node.
-fn stopped_neighbours(view: &dyn ClusterView, group: &Group) -> Vec<SharedObject> {
+fn stopped_neighbours(view: &dyn ClusterView, group: &ClaimGroup) -> Vec<SharedObject> {
     let Some(namespace) = group.pods.first().map(Resource::namespace) else { return Vec::new() };
     let is_other = |pod: &Pod| group.claims.iter().all(|claim| !claims::of_pod(pod).contains(claim.name()));
     let placed = |mut pod: Pod| {

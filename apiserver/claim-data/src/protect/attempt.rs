@@ -10,7 +10,7 @@ use minipod_proto::{
     data_kinds::{BackupPlan, Phase, PlanStatus},
 };
 
-use super::{Attempt, Origin, Shelf, UNLIMITED, expiry, part, unknown, whole};
+use super::{BackupEnvironment, Destination, JobResult, UNLIMITED, cluster_backup, expiry, namespace_backup, unknown};
 use crate::decide::{
     content::{awaits_data, claims_of, is_wanted},
     group::is_ephemeral,
@@ -20,19 +20,19 @@ use crate::decide::{
 
 /// The API server probes this many claims at the same time.
 const CONCURRENT_PROBES: usize = 8;
-const RESTING: &str = "the plan rests until its claims have their data again: start their nodes, or restore them";
+const SUSPENDED: &str = "the plan rests until its claims have their data again: start their nodes, or restore them";
 
 /// A backup that has begun.
-pub(super) struct Making {
-    pub shelf: Arc<dyn Shelf>,
-    pub origin: Arc<dyn Origin>,
+pub(super) struct BackupAttempt {
+    pub destination: Arc<dyn Destination>,
+    pub environment: Arc<dyn BackupEnvironment>,
     /// With the status of the attempt's start.
     pub plan: BackupPlan,
     /// Whether the attempt before has ended without a result.
     pub was_interrupted: bool,
 }
 
-impl Making {
+impl BackupAttempt {
     pub fn name(&self) -> &str {
         &self.plan.status.unfinished
     }
@@ -58,52 +58,61 @@ impl Making {
 }
 
 /// Makes one attempt, and deletes old backups. Returns the plan's next status, and no outcome if the plan rests.
-pub fn attempt(
-    shelf: Arc<dyn Shelf>,
-    origin: Arc<dyn Origin>,
+pub fn run_attempt(
+    destination: Arc<dyn Destination>,
+    environment: Arc<dyn BackupEnvironment>,
     mut plan: BackupPlan,
 ) -> BoxFuture<'static, (PlanStatus, Option<AttemptOutcome>)> {
     Box::pin(async move {
         let was_interrupted = plan.status.phase == Phase::Copying;
         plan.status.unfinished = plan::unfinished(&plan.status).to_owned();
-        if must_rest(&*shelf, &*origin, &mut plan).await {
-            return (PlanStatus { phase: Phase::Waiting, message: RESTING.to_owned(), ..plan.status }, None);
+        if must_suspend(&*destination, &*environment, &mut plan).await {
+            return (PlanStatus { phase: Phase::Waiting, message: SUSPENDED.to_owned(), ..plan.status }, None);
         }
 
-        let outcome = match begin(&*shelf, &*origin, &mut plan).await {
+        let outcome = match begin(&*destination, &*environment, &mut plan).await {
             Ok(all) => {
-                let making = Making { shelf: Arc::clone(&shelf), origin, plan: plan.clone(), was_interrupted };
+                let making = BackupAttempt {
+                    destination: Arc::clone(&destination),
+                    environment,
+                    plan: plan.clone(),
+                    was_interrupted,
+                };
                 save(Arc::new(making), &all).await
             }
-            Err(setback) => setback.into(),
+            Err(error) => error.into(),
         };
-        (plan::ended(&plan, &outcome, shelf.now()), Some(outcome))
+        (plan::status_at_end(&plan, &outcome, destination.now()), Some(outcome))
     })
 }
 
 /// Gives the backup its name. Returns the backups in the plan's own repository.
-async fn begin(shelf: &dyn Shelf, origin: &dyn Origin, plan: &mut BackupPlan) -> Attempt<Vec<Manifest>> {
-    origin.permit(&plan.metadata.namespace)?;
-    let all = shelf.lock(&plan.metadata.namespace, UNLIMITED).await?.call(Repository::backups).await?;
-    plan.status.unknown_claims = unknown::claims(shelf, plan, &all).await?;
-    plan.status = plan::begun(plan, &all, shelf.now());
+async fn begin(
+    destination: &dyn Destination,
+    environment: &dyn BackupEnvironment,
+    plan: &mut BackupPlan,
+) -> JobResult<Vec<Manifest>> {
+    environment.permit(&plan.metadata.namespace)?;
+    let all = destination.lock(&plan.metadata.namespace, UNLIMITED).await?.call(Repository::backups).await?;
+    plan.status.unknown_claims = unknown::claims(destination, plan, &all).await?;
+    plan.status = plan::status_at_start(plan, &all, destination.now());
     if !plan.status.awaits_claims {
         plan.status.restored_from.clear();
     }
-    origin.begin(plan.status.clone()).await.map(|()| all)
+    environment.begin(plan.status.clone()).await.map(|()| all)
 }
 
-async fn save(making: Arc<Making>, all: &[Manifest]) -> AttemptOutcome {
+async fn save(making: Arc<BackupAttempt>, all: &[Manifest]) -> AttemptOutcome {
     let earlier = making.earlier(all).cloned();
     let mut outcome = match making.plan.metadata.namespace.as_str() {
         "" if earlier.as_ref().is_some_and(is_complete) => {
             AttemptOutcome { manifest: earlier, ..AttemptOutcome::default() }
         }
-        "" => whole::save(&making, earlier).await,
-        namespace => part::save(&making, namespace, UNLIMITED).await,
+        "" => cluster_backup::save(&making, earlier).await,
+        namespace => namespace_backup::save(&making, namespace, UNLIMITED).await,
     };
-    if let Err(setback) = expiry::apply(&making).await {
-        outcome.warnings.push(("BackupCleanupFailed", format!("old backups are not deleted: {}", setback.message())));
+    if let Err(error) = expiry::apply(&making).await {
+        outcome.warnings.push(("BackupCleanupFailed", format!("old backups are not deleted: {}", error.message())));
     }
 
     outcome
@@ -115,9 +124,13 @@ fn suggests_restore(plan: &BackupPlan) -> bool {
 }
 
 /// Whether the cluster seems to be restored, and the backup would have no data. Notes that in the plan's status.
-async fn must_rest(shelf: &dyn Shelf, origin: &dyn Origin, plan: &mut BackupPlan) -> bool {
+async fn must_suspend(
+    destination: &dyn Destination,
+    environment: &dyn BackupEnvironment,
+    plan: &mut BackupPlan,
+) -> bool {
     let is_single = plan.spec.schedule.is_empty();
-    let of_cluster = shelf.view().list(Kind::ClusterBackupPlan, "");
+    let of_cluster = destination.view().list(Kind::ClusterBackupPlan, "");
     let is_restored = of_cluster.iter().filter_map(|object| BackupPlan::read(object)).any(|any| suggests_restore(&any));
 
     // A user who asks for a backup now gets one.
@@ -126,10 +139,10 @@ async fn must_rest(shelf: &dyn Shelf, origin: &dyn Origin, plan: &mut BackupPlan
     }
 
     let mut probes = Vec::new();
-    for claim in claims_of(shelf.view(), &plan.metadata.namespace) {
+    for claim in claims_of(destination.view(), &plan.metadata.namespace) {
         let had_data = awaits_data(&claim) || matches!(claim.directory(), Directory::At(_) | Directory::Made);
         if had_data && !is_ephemeral(&claim) && is_wanted(&plan.spec, &claim) {
-            probes.push(async move { !awaits_data(&claim) && origin.has_data(&claim).await });
+            probes.push(async move { !awaits_data(&claim) && environment.has_data(&claim).await });
         }
     }
 

@@ -8,14 +8,14 @@ use std::{
 use minipod_backup::{Manifest, Repository};
 use minipod_proto::{Kind, data_kinds::VolumeRestore};
 
-use super::{Attempt, LockedRepository, Shelf, UNLIMITED, attempt::Making, report};
+use super::{Destination, JobResult, LockedRepository, UNLIMITED, attempt::BackupAttempt, report};
 use crate::decide::{content::claims_of, restore::source_namespace, retention::expired};
 
 /// A repository that is busy for longer keeps its old backups until the plan's next attempt.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Deletes the backups that a schedule no longer keeps. It runs after each attempt, also after a failed one.
-pub(super) async fn apply(making: &Making) -> Attempt<()> {
+pub(super) async fn apply(making: &BackupAttempt) -> JobResult<()> {
     let plan = &making.plan;
     if plan.spec.schedule.is_empty() {
         return Ok(());
@@ -27,53 +27,65 @@ pub(super) async fn apply(making: &Making) -> Attempt<()> {
     }
 
     // The whole goes before its parts, so that no listed backup lacks a part.
-    let namespaces = making.shelf.namespaces().await?;
+    let namespaces = making.destination.namespaces().await?;
     let mut outcome = expire(making, "", pinned.clone(), UNLIMITED).await;
-    pinned.extend(making.shelf.backups("").await?.into_iter().map(|whole| whole.name));
+    pinned.extend(making.destination.backups("").await?.into_iter().map(|cluster_backup| cluster_backup.name));
     for namespace in namespaces {
-        let expired = expire(making, &namespace, pinned.clone(), PATIENCE).await;
-        outcome = outcome.and(expired.map_err(|setback| setback.about(&format!("namespace {namespace}"))));
+        let expired = expire(making, &namespace, pinned.clone(), LOCK_TIMEOUT).await;
+        outcome = outcome.and(expired.map_err(|error| error.context(&format!("namespace {namespace}"))));
     }
 
     outcome
 }
 
-async fn expire(making: &Making, namespace: &str, mut pinned: BTreeSet<String>, patience: Duration) -> Attempt<()> {
-    let shelf = &*making.shelf;
-    let locked = shelf.lock(namespace, patience).await?;
+async fn expire(
+    making: &BackupAttempt,
+    namespace: &str,
+    mut pinned: BTreeSet<String>,
+    timeout: Duration,
+) -> JobResult<()> {
+    let destination = &*making.destination;
+    let locked = destination.lock(namespace, timeout).await?;
     let all = locked.call(Repository::backups).await?;
-    for restore in shelf.view().list(Kind::VolumeRestore, "").iter().filter_map(|object| VolumeRestore::read(object)) {
+    for restore in
+        destination.view().list(Kind::VolumeRestore, "").iter().filter_map(|object| VolumeRestore::read(object))
+    {
         let VolumeRestore { metadata, spec, status } = restore;
         let source = source_namespace(&spec, &metadata.namespace);
         pinned.extend((source == namespace && !status.phase.is_finished()).then_some(spec.backup));
     }
 
-    let claims = if namespace.is_empty() { Vec::new() } else { claims_of(shelf.view(), namespace) };
+    let claims = if namespace.is_empty() { Vec::new() } else { claims_of(destination.view(), namespace) };
     let names = expired(&making.plan, &all, &claims, &pinned);
     if names.is_empty() {
         return Ok(());
     }
 
-    forget(shelf, &locked, namespace, names).await?;
+    forget(destination, &locked, namespace, names).await?;
     locked.call(Repository::prune).await.map(drop)
 }
 
-async fn forget(shelf: &dyn Shelf, locked: &LockedRepository, namespace: &str, names: Vec<String>) -> Attempt<()> {
+async fn forget(
+    destination: &dyn Destination,
+    locked: &LockedRepository,
+    namespace: &str,
+    names: Vec<String>,
+) -> JobResult<()> {
     locked.call(move |repository| repository.forget(&names)).await?;
-    report::refresh(shelf, locked, namespace, &BTreeMap::new()).await
+    report::refresh(destination, locked, namespace, &BTreeMap::new()).await
 }
 
 /// Deletes a backup of a repository. A backup of the cluster goes in all namespaces too.
 ///
 /// # Errors
 /// When a repository cannot be changed. The parts go first, so that a second call still finds them.
-pub async fn delete(shelf: &dyn Shelf, namespace: &str, backup: &Manifest) -> Attempt<()> {
-    let mut namespaces = if namespace.is_empty() { shelf.namespaces().await? } else { Vec::new() };
+pub async fn delete(destination: &dyn Destination, namespace: &str, backup: &Manifest) -> JobResult<()> {
+    let mut namespaces = if namespace.is_empty() { destination.namespaces().await? } else { Vec::new() };
     namespaces.retain(|name| backup.namespaces.contains(name) || backup.missing.contains(&format!("{name}/")));
     namespaces.push(namespace.to_owned());
     for namespace in namespaces {
-        let locked = shelf.lock(&namespace, UNLIMITED).await?;
-        forget(shelf, &locked, &namespace, vec![backup.name.clone()]).await?;
+        let locked = destination.lock(&namespace, UNLIMITED).await?;
+        forget(destination, &locked, &namespace, vec![backup.name.clone()]).await?;
         // The backup is deleted all the same. The daily care prunes again, and reports a failure.
         let _ = locked.call(Repository::prune).await;
     }

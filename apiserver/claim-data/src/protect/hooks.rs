@@ -8,14 +8,14 @@ use std::{
 use minipod_proto::{Kind, Resource, claims, data_kinds::Hook, selector::LabelSelector, v1::Pod};
 
 use super::{
-    Attempt, Setback,
-    attempt::Making,
-    sleepers::{Sleepers, SleepingPods, is_running},
+    JobError, JobResult,
+    attempt::BackupAttempt,
+    wake::{SleepingPods, WokenWorkloads, is_running},
 };
 
 #[derive(Clone)]
 pub(super) struct Hooks {
-    making: Arc<Making>,
+    making: Arc<BackupAttempt>,
     namespace: String,
     /// The claims that the attempt saves.
     pending: BTreeSet<String>,
@@ -25,7 +25,7 @@ pub(super) struct Hooks {
     is_armed: bool,
     /// A sentence for each failure that has cost no claim.
     warnings: Vec<String>,
-    sleepers: Sleepers,
+    woken: WokenWorkloads,
 }
 
 /// The pods that a hook selects.
@@ -33,12 +33,12 @@ pub(super) struct Hooks {
 struct HookPods {
     /// The running pods. If there is none, the other pods, in which the hook then fails.
     pods: Vec<Pod>,
-    /// See [`SleepingPods::unwoken`].
-    unwoken: Vec<(Pod, Setback)>,
+    /// See [`SleepingPods::failed_wakes`].
+    failed_wakes: Vec<(Pod, JobError)>,
 }
 
 impl Hooks {
-    pub fn new(making: &Arc<Making>, namespace: &str) -> Hooks {
+    pub fn new(making: &Arc<BackupAttempt>, namespace: &str) -> Hooks {
         Hooks {
             making: Arc::clone(making),
             namespace: namespace.to_owned(),
@@ -47,7 +47,7 @@ impl Hooks {
             // The interrupted attempt may have left an application in its mode for backups.
             is_armed: making.was_interrupted,
             warnings: Vec::new(),
-            sleepers: Sleepers::default(),
+            woken: WokenWorkloads::default(),
         }
     }
 
@@ -60,26 +60,26 @@ impl Hooks {
     }
 
     /// Returns the claims whose hook has failed. Fails if it is not known which claims a failure concerns.
-    pub async fn before(&mut self) -> Attempt<BTreeMap<String, Setback>> {
+    pub async fn before(&mut self) -> JobResult<BTreeMap<String, JobError>> {
         let mut failed = BTreeMap::new();
         let making = Arc::clone(&self.making);
         for (index, hook) in making.plan.spec.hooks.iter().enumerate() {
             let path = format!("spec.hooks[{index}]");
-            let HookPods { pods, unwoken } = match self.pods(hook).await {
+            let HookPods { pods, failed_wakes } = match self.pods(hook).await {
                 Ok(found) => found,
-                Err(setback) => {
-                    self.go_on_without_pod(setback.about(&path))?;
+                Err(error) => {
+                    self.continue_without_pod(error.context(&path))?;
                     continue;
                 }
             };
 
-            for (stand_in, setback) in unwoken {
-                let concerned = self.pending_of(&stand_in);
-                let setback = setback.about(&path);
+            for (placeholder, error) in failed_wakes {
+                let concerned = self.pending_of(&placeholder);
+                let error = error.context(&path);
                 if concerned.is_empty() {
-                    self.go_on_without_pod(setback.clone())?;
+                    self.continue_without_pod(error.clone())?;
                 }
-                failed.extend(concerned.into_iter().map(|name| (name.to_owned(), setback.clone())));
+                failed.extend(concerned.into_iter().map(|name| (name.to_owned(), error.clone())));
             }
 
             for pod in pods {
@@ -87,11 +87,11 @@ impl Hooks {
                 if concerned.iter().any(|name| failed.contains_key(*name)) {
                     continue;
                 }
-                let Err(setback) = self.run(hook, &path, &pod).await else { continue };
+                let Err(error) = self.run(hook, &path, &pod).await else { continue };
                 if concerned.is_empty() {
-                    return Err(setback);
+                    return Err(error);
                 }
-                failed.extend(concerned.into_iter().map(|name| (name.to_owned(), setback.clone())));
+                failed.extend(concerned.into_iter().map(|name| (name.to_owned(), error.clone())));
             }
         }
 
@@ -99,11 +99,11 @@ impl Hooks {
     }
 
     /// An application that is scaled down, or that cannot wake, must not end the scheduled backups of its namespace.
-    fn go_on_without_pod(&mut self, setback: Setback) -> Attempt<()> {
+    fn continue_without_pod(&mut self, error: JobError) -> JobResult<()> {
         if self.making.plan.spec.schedule.is_empty() {
-            return Err(setback);
+            return Err(error);
         }
-        self.warnings.push(setback.message().to_owned());
+        self.warnings.push(error.message().to_owned());
         Ok(())
     }
 
@@ -127,17 +127,17 @@ impl Hooks {
         for (index, hook) in making.plan.spec.after_hooks.iter().enumerate() {
             let path = format!("spec.afterHooks[{index}]");
             match self.pods(hook).await {
-                Ok(HookPods { pods, unwoken }) => {
-                    failures.extend(unwoken.into_iter().map(|(_, setback)| setback.about(&path)));
+                Ok(HookPods { pods, failed_wakes }) => {
+                    failures.extend(failed_wakes.into_iter().map(|(_, error)| error.context(&path)));
                     for pod in pods {
                         failures.extend(self.run(hook, &path, &pod).await.err());
                     }
                 }
-                Err(setback) => failures.push(setback.about(&path)),
+                Err(error) => failures.push(error.context(&path)),
             }
         }
 
-        failures.iter().map(|setback| setback.message().to_owned()).collect()
+        failures.iter().map(|error| error.message().to_owned()).collect()
     }
 
     fn is_here(&self, hook: &Hook) -> bool {
@@ -145,43 +145,44 @@ impl Hooks {
     }
 
     /// Wakes the pods that sleep.
-    async fn pods(&mut self, hook: &Hook) -> Attempt<HookPods> {
+    async fn pods(&mut self, hook: &Hook) -> JobResult<HookPods> {
         if !self.is_here(hook) {
             return Ok(HookPods::default());
         }
 
-        let selector = LabelSelector::from_message(&hook.selector).map_err(|error| Setback::Fail(error.to_string()))?;
+        let selector =
+            LabelSelector::from_message(&hook.selector).map_err(|error| JobError::Fail(error.to_string()))?;
         let needs_hook = |pod: &Pod| uses_any(pod, &self.pending) || !uses_any(pod, &self.settled);
-        let SleepingPods { has_stopped, unwoken } =
-            self.sleepers.wake(&self.making, &self.namespace, &selector, &needs_hook).await;
-        let selected = self.making.shelf.view().select(Kind::Pod, &self.namespace, &selector);
+        let SleepingPods { has_stopped, failed_wakes } =
+            self.woken.wake(&self.making, &self.namespace, &selector, &needs_hook).await;
+        let selected = self.making.destination.view().select(Kind::Pod, &self.namespace, &selector);
         let mut pods: Vec<Pod> = selected.iter().filter_map(|object| object.as_pod().cloned()).collect();
         if pods.is_empty() && !has_stopped {
-            return Err(Setback::Retry(format!("no running pod has the labels {selector}")));
+            return Err(JobError::Retry(format!("no running pod has the labels {selector}")));
         }
         if has_stopped || pods.iter().any(is_running) {
             pods.retain(is_running);
         }
 
         pods.retain(needs_hook);
-        Ok(HookPods { pods, unwoken })
+        Ok(HookPods { pods, failed_wakes })
     }
 
-    async fn run(&self, hook: &Hook, path: &str, pod: &Pod) -> Attempt<()> {
+    async fn run(&self, hook: &Hook, path: &str, pod: &Pod) -> JobResult<()> {
         let ran = match is_running(pod) {
-            true => self.making.origin.run_hook(hook, pod).await,
-            false => Err(Setback::Retry("the pod does not run".to_owned())),
+            true => self.making.environment.run_hook(hook, pod).await,
+            false => Err(JobError::Retry("the pod does not run".to_owned())),
         };
-        ran.map_err(|setback| setback.about(&format!("{path} in pod {}", pod.name())))
+        ran.map_err(|error| error.context(&format!("{path} in pod {}", pod.name())))
     }
 }
 
 impl Drop for Hooks {
     /// A plan that is deleted during its backup has no next attempt that would run the hooks after the backup.
     fn drop(&mut self) {
-        let Making { shelf, plan, .. } = &*self.making;
+        let BackupAttempt { destination, plan, .. } = &*self.making;
         if std::mem::take(&mut self.is_armed)
-            && !crate::decide::plan::exists(shelf.view(), plan)
+            && !crate::decide::plan::exists(destination.view(), plan)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let mut hooks = self.clone();

@@ -21,31 +21,34 @@ use tokio::{runtime::Handle, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{Attempt, LockedRepository, Origin, Setback};
+use super::{BackupEnvironment, JobError, JobResult, LockedRepository};
 
 /// The pieces of a blob that wait for a node: 1 MiB.
-const QUEUED_PIECES: usize = 4;
+const QUEUED_CHUNKS: usize = 4;
 
 /// The images that a backup lacks: the sentence for each key of [`Manifest::missing`].
-pub(super) type LackingImages = BTreeMap<String, String>;
+pub(super) type MissingImages = BTreeMap<String, String>;
 
 /// The result of [`save`].
 pub(super) struct SavedImages {
     pub blobs: SavedBlobs,
-    pub lacking: LackingImages,
+    pub lacking: MissingImages,
     /// The reasons that may pass. An image without a keeper is none of them, like a claim that is Lost.
-    pub failures: Vec<Setback>,
+    pub failures: Vec<JobError>,
 }
 
 /// The images that a backup still needs: all before its first manifest.
-pub(super) fn unsaved(view: &dyn ClusterView, stored: Option<&Manifest>) -> LackingImages {
+pub(super) fn unsaved(view: &dyn ClusterView, stored: Option<&Manifest>) -> MissingImages {
     match stored {
         Some(stored) => stored.reasons.clone().into_iter().filter(|(key, _)| key.starts_with(MISSING_IMAGE)).collect(),
-        None => images_in(view).iter().map(|image| lack(&image.spec.image, "its backup has not ended yet")).collect(),
+        None => images_in(view)
+            .iter()
+            .map(|image| missing_entry(&image.spec.image, "its backup has not ended yet"))
+            .collect(),
     }
 }
 
-fn lack(name: &str, reason: &str) -> (String, String) {
+fn missing_entry(name: &str, reason: &str) -> (String, String) {
     (format!("{MISSING_IMAGE}{name}"), format!("image {name} is not saved: {reason}"))
 }
 
@@ -60,19 +63,19 @@ fn images_in(view: &dyn ClusterView) -> Vec<ClusterImage> {
 /// Stores the blobs of all images. The caller names them in a manifest before it drops `locked`.
 pub(super) async fn save(
     view: &(dyn ClusterView + Sync),
-    origin: &Arc<dyn Origin>,
+    environment: &Arc<dyn BackupEnvironment>,
     locked: &LockedRepository,
-) -> Attempt<SavedImages> {
+) -> JobResult<SavedImages> {
     let images = images_in(view);
     let blobs = images.iter().flat_map(|image| &image.status.versions).flat_map(ImageVersion::blobs);
     let blobs = BTreeMap::from_iter(blobs.map(|blob| (blob.digest.clone(), blob)));
     let digests = BTreeSet::from_iter(blobs.keys().cloned());
-    let origin = Arc::clone(origin);
+    let environment = Arc::clone(environment);
     let runtime = Handle::current();
     let wanted = digests.clone();
     let open = move |digest: &str| -> io::Result<Box<dyn Read>> {
         Ok(Box::new(BlobReader {
-            pieces: origin.read_blob(&blobs[digest]),
+            chunks: environment.read_blob(&blobs[digest]),
             rest: Bytes::new(),
             runtime: runtime.clone(),
         }))
@@ -80,14 +83,14 @@ pub(super) async fn save(
     let blobs = match locked.call(move |repository| repository.save_blobs(&wanted, &open)).await {
         Ok(blobs) => blobs,
         // The images that earlier backups have still fit into a full destination.
-        Err(setback) => {
-            locked.make_room().await;
-            let refuse = move |_: &str| -> io::Result<Box<dyn Read>> { Err(io::Error::other(setback.message())) };
+        Err(error) => {
+            locked.free_space().await;
+            let refuse = move |_: &str| -> io::Result<Box<dyn Read>> { Err(io::Error::other(error.message())) };
             locked.call(move |repository| repository.save_blobs(&digests, &refuse)).await?
         }
     };
 
-    let mut lacking = LackingImages::new();
+    let mut lacking = MissingImages::new();
     let mut failures = Vec::new();
     for image in &images {
         // The newest version decides the sentence. Nobody can bring back an older version that has no keeper.
@@ -96,9 +99,10 @@ pub(super) async fn save(
             let Some(reason) = version.blobs().iter().find_map(|blob| blobs.failures.get(&blob.digest)) else {
                 continue;
             };
-            let has_keeper = !version.nodes.is_empty();
-            let (key, sentence) = lack(&image.spec.image, if has_keeper { reason } else { "no node has a copy" });
-            failures.extend(has_keeper.then(|| Setback::Wait(sentence.clone())));
+            let has_replica = !version.nodes.is_empty();
+            let (key, sentence) =
+                missing_entry(&image.spec.image, if has_replica { reason } else { "no node has a copy" });
+            failures.extend(has_replica.then(|| JobError::Wait(sentence.clone())));
             lacking.insert(key, sentence);
         }
     }
@@ -108,7 +112,7 @@ pub(super) async fn save(
 
 /// Lets the blocking code of a repository read a blob from a keeper.
 struct BlobReader {
-    pieces: BlobStream,
+    chunks: BlobStream,
     rest: Bytes,
     runtime: Handle,
 }
@@ -116,20 +120,20 @@ struct BlobReader {
 impl Read for BlobReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() {
-            match self.runtime.block_on(self.pieces.next()) {
-                Some(piece) => self.rest = piece.map_err(|status| io::Error::other(status.message()))?,
+            match self.runtime.block_on(self.chunks.next()) {
+                Some(chunk) => self.rest = chunk.map_err(|status| io::Error::other(status.message()))?,
                 None => return Ok(0),
             }
         }
-        let piece = self.rest.split_to(self.rest.len().min(buffer.len()));
-        buffer[..piece.len()].copy_from_slice(&piece);
-        Ok(piece.len())
+        let chunk = self.rest.split_to(self.rest.len().min(buffer.len()));
+        buffer[..chunk.len()].copy_from_slice(&chunk);
+        Ok(chunk.len())
     }
 }
 
 /// A blob from the backups, for a keeper. The stream ends with an error if the backups lack a part of it.
 pub fn read_saved_blob(found: &Arc<FoundBlobs>, blob: &ImageBlob) -> BlobStream {
-    let (messages, pieces) = mpsc::channel(QUEUED_PIECES);
+    let (messages, chunks) = mpsc::channel(QUEUED_CHUNKS);
     let found = Arc::clone(found);
     let digest = blob.digest.clone();
     let mut writer = Writer { messages, wrap: Ok, chunk_bytes: BLOB_FRAME_BYTES };
@@ -139,5 +143,5 @@ pub fn read_saved_blob(found: &Arc<FoundBlobs>, blob: &ImageBlob) -> BlobStream 
             let _ = writer.messages.blocking_send(Err(Status::failed_precondition(error.to_string())));
         }
     });
-    ReceiverStream::new(pieces).boxed()
+    ReceiverStream::new(chunks).boxed()
 }

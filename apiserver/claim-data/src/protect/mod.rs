@@ -1,4 +1,4 @@
-//! The procedures that make, check and delete backups. They reach the world only through [`Shelf`] and [`Origin`], so
+//! The procedures that make, check and delete backups. They reach the world only through [`Destination`] and [`BackupEnvironment`], so
 //! a test plays months with them in seconds.
 //!
 //! | file | what it does |
@@ -17,15 +17,15 @@
 //! In all functions the empty namespace stands for the cluster's repository.
 
 mod attempt;
-mod care;
+mod cluster_backup;
 mod expiry;
 mod hooks;
 mod images;
-mod part;
+mod maintenance;
+mod namespace_backup;
 mod report;
-mod sleepers;
 mod unknown;
-mod whole;
+mod wake;
 
 use std::{
     sync::{
@@ -48,17 +48,17 @@ use minipod_proto::{
 };
 
 pub use self::{
-    attempt::attempt,
-    care::{care, prune, verify, verify_parts},
+    attempt::run_attempt,
     expiry::delete,
     images::read_saved_blob,
+    maintenance::{maintain, prune, verify, verify_parts},
     report::{summaries, summary},
 };
-pub use crate::setback::{Attempt, Setback};
+pub use crate::error::{JobError, JobResult};
 use crate::{cluster::blocking, destination::used_bytes};
 
 /// A destination, and the objects that say what it has.
-pub trait Shelf: Send + Sync {
+pub trait Destination: Send + Sync {
     /// The name of the BackupDestination.
     fn name(&self) -> &str;
     /// The cluster's objects.
@@ -68,50 +68,50 @@ pub trait Shelf: Send + Sync {
     /// Ends when this time has passed since the call.
     fn timer(&self, time: Duration) -> BoxFuture<'_, ()>;
     /// The namespaces that have a repository, in order.
-    fn namespaces(&self) -> BoxFuture<'_, Attempt<Vec<String>>>;
+    fn namespaces(&self) -> BoxFuture<'_, JobResult<Vec<String>>>;
     /// The backups in a repository, the oldest first. It needs no lock.
-    fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Attempt<Vec<Manifest>>>;
+    fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, JobResult<Vec<Manifest>>>;
     /// Opens or creates a repository as its only writer. Waits at most `patience` for another writer.
-    fn lock<'a>(&'a self, namespace: &'a str, patience: Duration) -> BoxFuture<'a, Attempt<LockedRepository>>;
+    fn lock<'a>(&'a self, namespace: &'a str, timeout: Duration) -> BoxFuture<'a, JobResult<LockedRepository>>;
     /// Writes a claim's newest good backup and its problem into the claim's record.
-    fn note_claim<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()>;
+    fn record_backup<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()>;
     /// Writes the damage of a repository into the destination's record.
-    fn note_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()>;
+    fn record_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()>;
 }
 
 /// The nodes, the pods and the store, as the author of one plan may use them.
-pub trait Origin: Send + Sync {
+pub trait BackupEnvironment: Send + Sync {
     /// Whether the claim's node answers, and has the claim's directory.
     fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool>;
     /// Checks that the plan may save a namespace.
     ///
     /// # Errors
     /// When the author lacks a right, or the destination is not for this plan.
-    fn permit(&self, namespace: &str) -> Attempt<()>;
+    fn permit(&self, namespace: &str) -> JobResult<()>;
     /// Stores the plan's status before the first byte is saved.
-    fn begin(&self, status: PlanStatus) -> BoxFuture<'_, Attempt<()>>;
+    fn begin(&self, status: PlanStatus) -> BoxFuture<'_, JobResult<()>>;
     /// Wakes the workload of a stand-in, and waits until its pods are ready.
-    fn wake<'a>(&'a self, stand_in: &'a Pod) -> BoxFuture<'a, WakeOutcome>;
+    fn wake<'a>(&'a self, placeholder: &'a Pod) -> BoxFuture<'a, WakeOutcome>;
     /// Runs a hook in a pod.
-    fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, Attempt<()>>;
+    fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, JobResult<()>>;
     /// Saves claims of one node as of one instant.
-    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>>;
+    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, JobResult<Vec<ClaimCopy>>>;
     /// Reads a blob of a loaded image from a node that keeps it.
     fn read_blob(&self, blob: &ImageBlob) -> BlobStream;
     /// Saves the namespace's objects or the cluster's store, and the manifest. Returns the manifest as it is written.
-    fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>>;
+    fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, JobResult<Manifest>>;
 }
 
-/// The result of [`Origin::wake`].
+/// The result of [`BackupEnvironment::wake`].
 #[derive(Clone)]
 pub struct WakeOutcome {
     /// The workload stays awake until this is dropped.
     pub guard: Arc<dyn Send + Sync>,
     /// The reason, if some pods are not ready.
-    pub failure: Option<Setback>,
+    pub failure: Option<JobError>,
 }
 
-/// The arguments of [`Origin::save_claims`].
+/// The arguments of [`BackupEnvironment::save_claims`].
 pub struct ClaimsJob<'a> {
     /// The repository.
     pub into: &'a LockedRepository,
@@ -147,17 +147,17 @@ impl LockedRepository {
     pub async fn call<T: Send + 'static>(
         &self,
         calls: impl FnOnce(&Repository) -> Result<T, minipod_backup::Error> + Send + 'static,
-    ) -> Attempt<T> {
+    ) -> JobResult<T> {
         let repository = Arc::clone(&self.repository);
         blocking(move || calls(&repository)).await
     }
 
-    async fn used_bytes(&self) -> Attempt<u64> {
+    async fn used_bytes(&self) -> JobResult<u64> {
         used_bytes(Arc::clone(&self.files)).await
     }
 
     /// Frees the uploads of a save that has found no room, so that smaller claims still fit.
-    async fn make_room(&self) {
+    async fn free_space(&self) {
         if self.is_full.swap(false, Ordering::Relaxed) {
             // The failed save is reported, and the daily care reports a prune that keeps failing.
             let _ = self.call(Repository::prune).await;

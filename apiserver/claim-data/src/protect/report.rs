@@ -10,7 +10,7 @@ use minipod_proto::{
     v1::{BackupSummary, PersistentVolumeClaim as Claim, Time, backup_summary},
 };
 
-use super::{Attempt, LockedRepository, Setback, Shelf};
+use super::{Destination, JobError, JobResult, LockedRepository};
 use crate::decide::{
     content::claims_of,
     retention::{copies_of, is_damaged, plan_of},
@@ -30,19 +30,19 @@ pub(super) fn owner(namespace: &str) -> String {
 /// Brings the records of a destination and of a namespace's claims up to date. `results` has the claims that an attempt
 /// has just tried, each with its problem or with the empty text.
 pub(super) async fn refresh(
-    shelf: &dyn Shelf,
+    destination: &dyn Destination,
     locked: &LockedRepository,
     namespace: &str,
     results: &BTreeMap<String, String>,
-) -> Attempt<()> {
+) -> JobResult<()> {
     let all = locked.call(Repository::backups).await?;
-    shelf.note_damage(namespace, damage(namespace, &all)).await;
-    let claims = if namespace.is_empty() { Vec::new() } else { claims_of(shelf.view(), namespace) };
+    destination.record_damage(namespace, damage(namespace, &all)).await;
+    let claims = if namespace.is_empty() { Vec::new() } else { claims_of(destination.view(), namespace) };
     for claim in claims {
-        let (backup, problem) = protection(&claim, shelf.name(), &all, results.get(claim.name()));
+        let (backup, problem) = protection(&claim, destination.name(), &all, results.get(claim.name()));
         let record = claim.data();
         if (&backup, &problem) != (&record.backup, &record.backup_problem) {
-            shelf.note_claim(&claim, backup, problem).await;
+            destination.record_backup(&claim, backup, problem).await;
         }
     }
 
@@ -50,15 +50,17 @@ pub(super) async fn refresh(
 }
 
 /// Tells the claims whose last backup was in a repository that is not among these any more.
-pub(super) async fn note_vanished(shelf: &dyn Shelf, namespaces: &[String]) {
-    for claim in claims_of(shelf.view(), "") {
-        let was_here = claim.data().backup.is_some_and(|last| last.destination == shelf.name());
+pub(super) async fn record_missing_repositories(destination: &dyn Destination, namespaces: &[String]) {
+    for claim in claims_of(destination.view(), "") {
+        let was_here = claim.data().backup.is_some_and(|last| last.destination == destination.name());
         // The namespace's first backup may have ended since the list was made.
         if was_here
             && namespaces.iter().all(|name| name != claim.namespace())
-            && shelf.backups(claim.namespace()).await.is_ok_and(|all| all.is_empty())
+            && destination.backups(claim.namespace()).await.is_ok_and(|all| all.is_empty())
         {
-            shelf.note_claim(&claim, None, format!("its repository in destination {} is gone", shelf.name())).await;
+            destination
+                .record_backup(&claim, None, format!("its repository in destination {} is gone", destination.name()))
+                .await;
         }
     }
 }
@@ -104,40 +106,41 @@ fn protection(
 ///
 /// # Errors
 /// When the repository cannot be read.
-pub async fn summaries(shelf: &dyn Shelf, namespace: &str) -> Attempt<Vec<BackupSummary>> {
-    let mut all: Vec<BackupSummary> = shelf.backups(namespace).await?.into_iter().map(summary).collect();
+pub async fn summaries(destination: &dyn Destination, namespace: &str) -> JobResult<Vec<BackupSummary>> {
+    let mut all: Vec<BackupSummary> = destination.backups(namespace).await?.into_iter().map(summary).collect();
     if !namespace.is_empty() {
         return Ok(all);
     }
 
-    let namespaces: BTreeSet<String> = all.iter().flat_map(|whole| whole.namespaces.clone()).collect();
+    let namespaces: BTreeSet<String> =
+        all.iter().flat_map(|cluster_backup| cluster_backup.namespaces.clone()).collect();
     let mut lists = Vec::new();
     for namespace in &namespaces {
-        lists.push(async move { (namespace, shelf.backups(namespace).await) });
+        lists.push(async move { (namespace, destination.backups(namespace).await) });
     }
 
     let mut lists = stream::iter(lists).buffered(CONCURRENT_LISTS);
     while let Some((namespace, parts)) = lists.next().await {
         let parts = match parts {
-            Err(setback @ Setback::Wait(_)) => return Err(setback),
+            Err(error @ JobError::Wait(_)) => return Err(error),
             // One repository that cannot be read must not hide the backups of all others.
             parts => parts.unwrap_or_default(),
         };
-        for whole in all.iter_mut().filter(|whole| whole.namespaces.contains(namespace)) {
-            add_part(whole, namespace, parts.iter().find(|part| part.name == whole.name));
+        for cluster_backup in all.iter_mut().filter(|cluster_backup| cluster_backup.namespaces.contains(namespace)) {
+            add_part(cluster_backup, namespace, parts.iter().find(|part| part.name == cluster_backup.name));
         }
     }
 
     Ok(all)
 }
 
-fn add_part(whole: &mut BackupSummary, namespace: &str, part: Option<&Manifest>) {
+fn add_part(cluster_backup: &mut BackupSummary, namespace: &str, part: Option<&Manifest>) {
     if part.is_none_or(is_damaged) {
-        whole.damaged_namespaces.push(namespace.to_owned());
+        cluster_backup.damaged_namespaces.push(namespace.to_owned());
     }
     for copy in part.iter().flat_map(|part| &part.claims) {
-        whole.total_claims += 1;
-        whole.total_bytes = whole.total_bytes.saturating_add(copy.bytes);
+        cluster_backup.total_claims += 1;
+        cluster_backup.total_bytes = cluster_backup.total_bytes.saturating_add(copy.bytes);
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minipod_backup::Manifest;
 use minipod_proto::{Kind, data_kinds::BackupPlan};
 
-use super::{Attempt, Setback, Shelf};
+use super::{Destination, JobError, JobResult};
 use crate::decide::retention::plan_id;
 
 /// The plan's backups that are newer than its status. `all` are those of its own repository.
@@ -25,7 +25,11 @@ fn unknown_backups<'a>(plan: &BackupPlan, all: &'a [Manifest]) -> Vec<&'a Manife
 }
 
 /// The next value of `status.unknownClaims`. A claim leaves it when it exists, or when no backup has it.
-pub(super) async fn claims(shelf: &dyn Shelf, plan: &BackupPlan, all: &[Manifest]) -> Attempt<Vec<String>> {
+pub(super) async fn claims(
+    destination: &dyn Destination,
+    plan: &BackupPlan,
+    all: &[Manifest],
+) -> JobResult<Vec<String>> {
     let newer = unknown_backups(plan, all);
     let noted = &plan.status.unknown_claims;
     let mut namespaces: BTreeSet<&str> = noted.iter().filter_map(|key| key.split('/').next()).collect();
@@ -37,9 +41,9 @@ pub(super) async fn claims(shelf: &dyn Shelf, plan: &BackupPlan, all: &[Manifest
     let mut found = BTreeSet::new();
     for namespace in namespaces {
         let prefix = format!("{namespace}/");
-        let parts = match shelf.backups(namespace).await {
+        let parts = match destination.backups(namespace).await {
             Ok(parts) => parts,
-            Err(setback @ Setback::Wait(_)) => return Err(setback),
+            Err(error @ JobError::Wait(_)) => return Err(error),
             // One repository that cannot be read must not stop the backups of all others.
             Err(_) => {
                 found.extend(noted.iter().filter(|key| key.starts_with(&prefix)).cloned());
@@ -53,5 +57,5 @@ pub(super) async fn claims(shelf: &dyn Shelf, plan: &BackupPlan, all: &[Manifest
         }
     }
 
-    Ok(found.into_iter().filter(|key| shelf.view().get(Kind::PersistentVolumeClaim, key).is_none()).collect())
+    Ok(found.into_iter().filter(|key| destination.view().get(Kind::PersistentVolumeClaim, key).is_none()).collect())
 }

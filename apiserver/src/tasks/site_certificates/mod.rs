@@ -23,7 +23,7 @@ use std::{
 use futures_util::future::join_all;
 use minipod_apiserver_cache::{ChangeListener, States};
 use minipod_apiserver_certificates::{CertificateStep, retire};
-use minipod_apiserver_claim_data::runner::Lead;
+use minipod_apiserver_claim_data::runner::LeaderElection;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::error::ApiError;
@@ -52,7 +52,7 @@ const LONG_PAUSE: Duration = Duration::from_secs(30);
 const WRITES_AT_ONCE: usize = 32;
 
 /// Keeps the certificates. It follows nothing and writes nothing in a cluster that has never had a route.
-pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables, lead: Arc<impl Lead>) {
+pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables, lead: Arc<impl LeaderElection>) {
     let cluster_key = pki.wait().await.authority.key();
     let cache = Arc::clone(&chain.registry.cache);
     let mut wishes = Wishes::next(&mut tables, None).await;
@@ -132,7 +132,7 @@ impl Keeper {
     }
 
     /// Does the work that is due. Returns the time until the next call.
-    async fn work(&mut self, wishes: &Wishes, lead: &impl Lead) -> Duration {
+    async fn work(&mut self, wishes: &Wishes, lead: &impl LeaderElection) -> Duration {
         let chain = Arc::clone(&self.chain);
         let now = chain.registry.now().seconds;
         let inputs = match Inputs::read(&chain.registry.cache, &self.cluster_key, wishes, now) {

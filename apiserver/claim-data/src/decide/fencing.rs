@@ -12,18 +12,18 @@ use minipod_proto::{
     v1::{Node, Pod, Time},
 };
 
-use super::group::Group;
+use super::group::ClaimGroup;
 
 /// The clocks of two API servers may differ by this much.
 const MAX_SKEW_MS: i64 = 10_000;
 
 /// How the API server can know that the pods have ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Proof {
+pub enum FencingProof {
     /// The node is heard. Its agent can end the pods, and say so.
     FromAgent,
     /// The lease of the pods has ended, or an administrator has said that the machine is off.
-    Ended,
+    Fenced,
     /// The pods have a lease, which ends soon.
     AfterLease,
     /// The pods may run for any time.
@@ -31,11 +31,11 @@ pub enum Proof {
 }
 
 /// `node` is `None` if the Node is deleted.
-pub fn proof(node: Option<&Node>, has_lease_ended: bool, group: &Group) -> Proof {
-    let by_lease = if has_lease_ended { Proof::Ended } else { Proof::AfterLease };
+pub fn fencing_proof(node: Option<&Node>, has_lease_ended: bool, group: &ClaimGroup) -> FencingProof {
+    let by_lease = if has_lease_ended { FencingProof::Fenced } else { FencingProof::AfterLease };
     let Some(node) = node else { return by_lease };
     if !node_loss::is_marked_silent(node) {
-        return Proof::FromAgent;
+        return FencingProof::FromAgent;
     }
 
     // The record also knows of a pod without a lease that a user has deleted by force since.
@@ -44,12 +44,12 @@ pub fn proof(node: Option<&Node>, has_lease_ended: bool, group: &Group) -> Proof
     if is_out_of_service(node) || (is_leased && pod_without_lease(node, group).is_none()) {
         by_lease
     } else {
-        Proof::Missing
+        FencingProof::Missing
     }
 }
 
 /// The reason why the claims of a group on `node` must not fail over.
-pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &Group) -> Option<String> {
+pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &ClaimGroup) -> Option<String> {
     if let Some(pod) = pod_without_lease(node, group).map(Resource::name) {
         return Some(format!(
             "pod {pod} runs without a lease, because it has a claim that does not fail over, or is older"
@@ -68,7 +68,7 @@ pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &Group) -> Op
 }
 
 /// A pod of the group that would go on running if its node were cut off.
-fn pod_without_lease<'a>(node: &Node, group: &'a Group) -> Option<&'a Pod> {
+fn pod_without_lease<'a>(node: &Node, group: &'a ClaimGroup) -> Option<&'a Pod> {
     group.bound_pods().find(|pod| {
         !node_loss::is_movable(pod)
             || !node.declares(DEADLINES)
@@ -76,7 +76,7 @@ fn pod_without_lease<'a>(node: &Node, group: &'a Group) -> Option<&'a Pod> {
     })
 }
 
-/// The message for [`Proof::Missing`].
+/// The message for [`FencingProof::Missing`].
 pub fn why_missing(node: &str) -> String {
     format!(
         "node {node} is silent, but its pods may still write to the data: turn the machine off, then delete the node \

@@ -4,17 +4,17 @@ use minipod_proto::{Resource, claim_data::Role, data_kinds::Phase};
 use tokio::time::Instant;
 
 use super::{
-    begin::Beginning,
-    images::{ImageSupply, MOVE_TIMEOUT, RESTORE_TIMEOUT},
+    begin::ChangePlanner,
+    images::{ImagePuller, MOVE_TIMEOUT, RESTORE_TIMEOUT},
 };
 use crate::{
     decide::{
         record,
-        target::{Ranking, Search},
+        target::{NodeRanking, NodeSearch},
     },
-    setback::{Attempt, Setback},
-    standby::first_with_room,
-    upkeep,
+    error::{JobError, JobResult},
+    housekeeping,
+    standby::first_with_space,
 };
 
 /// The node that gets the data.
@@ -26,17 +26,17 @@ pub struct ChosenNode {
 
 /// The effect of an image that no node can get.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum WithoutImage {
+pub enum MissingImagePolicy {
     /// A move would only stop a pod that works.
     Refuse,
     /// A restore still brings the data back.
-    GoOn,
+    Continue,
 }
 
-impl Beginning<'_> {
-    /// See [`Search`] for the arguments.
-    pub fn rank(&self, wanted: &str, except: &str, preferred: &[&str]) -> Attempt<Ranking> {
-        let Beginning { cluster, status, group, .. } = self;
+impl ChangePlanner<'_> {
+    /// See [`NodeSearch`] for the arguments.
+    pub fn rank(&self, wanted: &str, except: &str, preferred: &[&str]) -> JobResult<NodeRanking> {
+        let ChangePlanner { cluster, status, group, .. } = self;
         // An earlier try or the standby copy has a part of the data already.
         let data = self.first.data();
         let partial = data.spares.iter().filter(|spare| spare.role == Role::Partial).map(|spare| spare.node.as_str());
@@ -44,7 +44,7 @@ impl Beginning<'_> {
         let preferred: Vec<&str> = preferred.iter().copied().chain(partial).chain(standby).collect();
         let ledger_of = |node: &str| Some(cluster.cache().ledgers(std::iter::once(node)).pop()??.0);
         let mut ranking =
-            Search { view: cluster.cache(), group, ledger_of: &ledger_of, wanted, except, preferred: &preferred }
+            NodeSearch { view: cluster.cache(), group, ledger_of: &ledger_of, wanted, except, preferred: &preferred }
                 .rank();
 
         // A restore must remain possible after the loss of the node that had the host paths.
@@ -55,28 +55,34 @@ impl Beginning<'_> {
         }
 
         // The node of an earlier attempt may only be rebooting.
-        let is_away = cluster.node_state(&status.get().to_node).node.is_some_and(|node| !node.is_ready());
+        let is_unreachable = cluster.node_state(&status.get().to_node).node.is_some_and(|node| !node.is_ready());
         match ranking.nodes.is_empty() {
-            true if is_away => Err(Setback::Wait(ranking.why_none())),
-            true => Err(Setback::Fail(ranking.why_none())),
+            true if is_unreachable => Err(JobError::Wait(ranking.why_none())),
+            true => Err(JobError::Fail(ranking.why_none())),
             false => Ok(ranking),
         }
     }
 
-    pub fn image_supply(&self, without: WithoutImage) -> ImageSupply<'_> {
-        let deadline = Instant::now() + if without == WithoutImage::Refuse { MOVE_TIMEOUT } else { RESTORE_TIMEOUT };
-        ImageSupply { cluster: self.cluster, namespace: self.first.namespace(), wanted: &self.images, deadline }
+    pub fn image_puller(&self, without: MissingImagePolicy) -> ImagePuller<'_> {
+        let deadline =
+            Instant::now() + if without == MissingImagePolicy::Refuse { MOVE_TIMEOUT } else { RESTORE_TIMEOUT };
+        ImagePuller { cluster: self.cluster, namespace: self.first.namespace(), wanted: &self.images, deadline }
     }
 
     /// The first node that has the room and gets the images. `data_bytes` has the amount of each claim.
-    pub async fn choose(&self, mut ranking: Ranking, data_bytes: &[u64], without: WithoutImage) -> Attempt<ChosenNode> {
-        let supply = self.image_supply(without);
+    pub async fn choose(
+        &self,
+        mut ranking: NodeRanking,
+        data_bytes: &[u64],
+        without: MissingImagePolicy,
+    ) -> JobResult<ChosenNode> {
+        let supply = self.image_puller(without);
         let mut tried: Vec<ChosenNode> = Vec::new();
         loop {
-            let name = match first_with_room(self.cluster, ranking.clone(), &self.group, data_bytes).await {
+            let name = match first_with_space(self.cluster, ranking.clone(), &self.group, data_bytes).await {
                 Ok(name) => name,
-                Err(setback) if without == WithoutImage::Refuse => return Err(setback),
-                Err(setback) => return tried.into_iter().min_by_key(|node| node.missing_images.len()).ok_or(setback),
+                Err(error) if without == MissingImagePolicy::Refuse => return Err(error),
+                Err(error) => return tried.into_iter().min_by_key(|node| node.missing_images.len()).ok_or(error),
             };
             self.status.set(Phase::Waiting, format!("node {name} is getting the images of the pods"));
 
@@ -89,9 +95,9 @@ impl Beginning<'_> {
     }
 
     /// Deletes the copies that a new one would bring above the limit, and records that `target` gets that one.
-    pub async fn announce(&self, target: &str, total_bytes: u64) -> Attempt<()> {
-        let Beginning { cluster, status, group, .. } = self;
-        upkeep::remove_surplus(cluster, &group.claims, Some(target)).await?;
+    pub async fn announce(&self, target: &str, total_bytes: u64) -> JobResult<()> {
+        let ChangePlanner { cluster, status, group, .. } = self;
+        housekeeping::remove_surplus(cluster, &group.claims, Some(target)).await?;
         let now = cluster.registry().now();
         cluster.change_records(&group.claims, |data| record::announce_copy(data, target, Role::Partial, now)).await?;
         status.set(Phase::Copying, format!("node {target} is getting the data"));

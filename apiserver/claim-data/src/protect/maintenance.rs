@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, time::Duration};
 use minipod_backup::{PruneReport, Repository, VerifyReport};
 use minipod_proto::data_kinds::{BackupDestination, CareRecord};
 
-use super::{Attempt, LockedRepository, Shelf, UNLIMITED, report};
+use super::{Destination, JobResult, LockedRepository, UNLIMITED, report};
 
 /// The stored files are in so many parts, by the first byte of their hash.
 const PARTS: u16 = 256;
 /// One part is due after this time. That is ten parts a day, and all in 26 days.
 const PART_SECONDS: i64 = 8_640;
 /// A repository that is busy for longer gets its care the next time.
-const PATIENCE: Duration = Duration::from_secs(600);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The `count` parts that come before the part `end`.
 fn parts_before(end: u8, count: u16) -> Vec<u8> {
@@ -23,49 +23,49 @@ fn parts_before(end: u8, count: u16) -> Vec<u8> {
 ///
 /// # Errors
 /// When the repository cannot be read. Damage is no error.
-pub async fn verify(shelf: &dyn Shelf, namespace: &str, percent: u8) -> Attempt<VerifyReport> {
-    let first = shelf.now().unix_ms() as u8;
-    let locked = shelf.lock(namespace, UNLIMITED).await?;
+pub async fn verify(destination: &dyn Destination, namespace: &str, percent: u8) -> JobResult<VerifyReport> {
+    let first = destination.now().unix_ms() as u8;
+    let locked = destination.lock(namespace, UNLIMITED).await?;
     let verified = locked.call(move |repository| repository.verify_percent(first, percent)).await?;
-    report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
+    report::refresh(destination, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
 }
 
 /// The same for chosen parts of the stored files.
 ///
 /// # Errors
 /// As [`verify`].
-pub async fn verify_parts(shelf: &dyn Shelf, namespace: &str, parts: Vec<u8>) -> Attempt<VerifyReport> {
-    let locked = shelf.lock(namespace, UNLIMITED).await?;
+pub async fn verify_parts(destination: &dyn Destination, namespace: &str, parts: Vec<u8>) -> JobResult<VerifyReport> {
+    let locked = destination.lock(namespace, UNLIMITED).await?;
     let verified = locked.call(move |repository| repository.verify(&parts)).await?;
-    report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
+    report::refresh(destination, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
 }
 
 /// Frees the space in a repository that no backup needs.
 ///
 /// # Errors
 /// When the repository cannot be read or changed.
-pub async fn prune(shelf: &dyn Shelf, namespace: &str) -> Attempt<PruneReport> {
-    let locked = shelf.lock(namespace, UNLIMITED).await?;
+pub async fn prune(destination: &dyn Destination, namespace: &str) -> JobResult<PruneReport> {
+    let locked = destination.lock(namespace, UNLIMITED).await?;
     let pruned = sweep(&locked).await;
-    report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.and(pruned)
+    report::refresh(destination, &locked, namespace, &BTreeMap::new()).await.and(pruned)
 }
 
-async fn sweep(locked: &LockedRepository) -> Attempt<PruneReport> {
+async fn sweep(locked: &LockedRepository) -> JobResult<PruneReport> {
     locked.call(|repository| repository.forget(&[]).and_then(|_| repository.prune())).await
 }
 
 /// Cares for all repositories, also for those of deleted namespaces. Returns the next record. Its `damage` is the old
-/// one, because [`Shelf::note_damage`] keeps that field.
-pub async fn care(shelf: &dyn Shelf, destination: &BackupDestination) -> CareRecord {
-    let mut record = destination.care();
-    let began = shelf.now();
-    let namespaces = match shelf.namespaces().await {
+/// one, because [`Destination::record_damage`] keeps that field.
+pub async fn maintain(destination: &dyn Destination, object: &BackupDestination) -> CareRecord {
+    let mut record = object.care();
+    let began = destination.now();
+    let namespaces = match destination.namespaces().await {
         Ok(namespaces) => namespaces,
-        Err(setback) => return CareRecord { cared_at: Some(began), problem: setback.message().to_owned(), ..record },
+        Err(error) => return CareRecord { cared_at: Some(began), problem: error.message().to_owned(), ..record },
     };
 
     let mut due = None;
-    if destination.spec.verify == Some(true) {
+    if object.spec.verify == Some(true) {
         // The care makes up for days on which it did not run.
         let passed = record.verified_at.map(|last| began.seconds - last.seconds).filter(|seconds| *seconds > 0);
         let count = (passed.unwrap_or(86_400) / PART_SECONDS + 1).min(PARTS.into()) as u16;
@@ -76,29 +76,34 @@ pub async fn care(shelf: &dyn Shelf, destination: &BackupDestination) -> CareRec
 
     for gone in record.damage.keys() {
         if !gone.is_empty() && !namespaces.contains(gone) {
-            shelf.note_damage(gone, None).await;
+            destination.record_damage(gone, None).await;
         }
     }
 
-    report::note_vanished(shelf, &namespaces).await;
+    report::record_missing_repositories(destination, &namespaces).await;
     let unread = std::mem::take(&mut record.unread_parts);
     record.used_bytes = 0;
     record.problem.clear();
     for namespace in namespaces.into_iter().chain([String::new()]) {
         let mut owed = due.map(|count| unread.get(&namespace).unwrap_or(&0).saturating_add(count).min(PARTS));
-        match care_for(shelf, &namespace, record.next_part, &mut owed).await {
+        match maintain_repository(destination, &namespace, record.next_part, &mut owed).await {
             Ok(used_bytes) => record.used_bytes += used_bytes,
-            Err(setback) => record.problem = format!("{}: {}", report::owner(&namespace), setback.message()),
+            Err(error) => record.problem = format!("{}: {}", report::owner(&namespace), error.message()),
         }
         record.unread_parts.extend(owed.map(|count| (namespace, count)));
     }
 
-    CareRecord { cared_at: Some(shelf.now()), ..record }
+    CareRecord { cared_at: Some(destination.now()), ..record }
 }
 
 /// Reads the `owed` parts before `end`, and then clears that number. Returns the repository's size.
-async fn care_for(shelf: &dyn Shelf, namespace: &str, end: u8, owed: &mut Option<u16>) -> Attempt<u64> {
-    let locked = shelf.lock(namespace, PATIENCE).await?;
+async fn maintain_repository(
+    destination: &dyn Destination,
+    namespace: &str,
+    end: u8,
+    owed: &mut Option<u16>,
+) -> JobResult<u64> {
+    let locked = destination.lock(namespace, LOCK_TIMEOUT).await?;
     // The prune comes first, because a check needs room for its findings. A repository without any backup is spared:
     // its first one may be half uploaded, or its directory of snapshots may be away.
     let pruned = match locked.call(Repository::backups).await?.is_empty() {
@@ -112,5 +117,5 @@ async fn care_for(shelf: &dyn Shelf, namespace: &str, end: u8, owed: &mut Option
     }
 
     *owed = None;
-    report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.and(pruned)
+    report::refresh(destination, &locked, namespace, &BTreeMap::new()).await.and(pruned)
 }

@@ -10,17 +10,17 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
+    cluster_destination::{ClusterDestination, change_record},
     decide::{location, restore::source_namespace},
-    destination::Destination,
+    destination::DestinationClient,
+    error::JobResult,
     protect,
-    setback::Attempt,
-    shelf::{ClusterShelf, change_record},
 };
 
-pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
+pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {
     let destination = BackupDestination::read(object).unwrap_or_default();
     let meta = &destination.metadata;
-    let next = protect::care(&ClusterShelf::new(cluster, &meta.name), &destination).await;
+    let next = protect::maintain(&ClusterDestination::new(cluster, &meta.name), &destination).await;
     if !next.problem.is_empty() {
         cluster.warn(Kind::BackupDestination, meta, "BackupCareFailed", next.problem.clone());
     }
@@ -29,10 +29,10 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
 
 /// Checks the damage that a restore in `namespace` has met. Otherwise the next backup would rely on the same blocks.
 pub fn after_damage(cluster: &Arc<Cluster>, spec: &RestoreSpec, namespace: &str, parts: Vec<u8>) {
-    if Destination::find(cluster, &spec.destination).is_ok_and(|found| location::is_used(&found)) {
-        let shelf = ClusterShelf::new(cluster, &spec.destination);
+    if DestinationClient::find(cluster, &spec.destination).is_ok_and(|found| location::is_used(&found)) {
+        let destination = ClusterDestination::new(cluster, &spec.destination);
         let namespace = source_namespace(spec, namespace).to_owned();
         // The restore's message advises a full check, which reports its own failure.
-        tokio::spawn(async move { drop(protect::verify_parts(&shelf, &namespace, parts).await) });
+        tokio::spawn(async move { drop(protect::verify_parts(&destination, &namespace, parts).await) });
     }
 }

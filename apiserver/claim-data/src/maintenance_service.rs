@@ -8,7 +8,7 @@ use minipod_proto::v1::{
 use tonic::{Request, Response, Status};
 
 use crate::{
-    destination::{Destination, used_bytes},
+    destination::{DestinationClient, used_bytes},
     protect,
     service::ClaimDataApi,
 };
@@ -29,7 +29,9 @@ impl ClaimDataApi {
 
     async fn destinations(&self, request: Request<BackupName>) -> Result<Response<DestinationNames>, Status> {
         self.0.registry().catch_up().await?;
-        Ok(Response::new(DestinationNames { names: Destination::names_for(&self.0, &request.get_ref().namespace) }))
+        Ok(Response::new(DestinationNames {
+            names: DestinationClient::names_for(&self.0, &request.get_ref().namespace),
+        }))
     }
 
     async fn usage(&self, request: Request<BackupName>) -> Result<Response<DestinationUsage>, Status> {
@@ -65,13 +67,13 @@ impl ClaimDataApi {
             return Ok(Response::new(VerifiedBackups::default()));
         }
 
-        let shelf = self.shelf_to_change(&repository).await?;
-        let found = protect::verify(&shelf, &repository.namespace, percent).await?;
+        let destination = self.writable_destination(&repository).await?;
+        let found = protect::verify(&destination, &repository.namespace, percent).await?;
         Ok(Response::new(VerifiedBackups {
             read_bytes: found.read_bytes,
             stored_bytes: found.stored_bytes,
             damaged_files: found.damaged_files,
-            backups: protect::summaries(&shelf, &repository.namespace).await?,
+            backups: protect::summaries(&destination, &repository.namespace).await?,
         }))
     }
 
@@ -80,7 +82,7 @@ impl ClaimDataApi {
         if !self.has_repository(&request).await? {
             return Ok(Response::new(PrunedRepository::default()));
         }
-        let pruned = protect::prune(&self.shelf_to_change(&request).await?, &request.namespace).await?;
+        let pruned = protect::prune(&self.writable_destination(&request).await?, &request.namespace).await?;
         let minipod_backup::PruneReport { freed_bytes, used_bytes, held_bytes } = pruned;
         Ok(Response::new(PrunedRepository { freed_bytes, used_bytes, held_bytes }))
     }

@@ -1,4 +1,4 @@
-//! A real destination as a [`Shelf`]. It has no connection and no place while a job waits.
+//! A real destination as a [`Destination`]. It has no connection and no place while a job waits.
 
 use std::{
     collections::BTreeMap,
@@ -22,30 +22,30 @@ use minipod_proto::{
 use crate::{
     Cluster,
     decide::{agenda::Action, location},
-    destination::Destination,
+    destination::DestinationClient,
+    error::{JobError, JobResult},
     lock::RepositoryLock,
-    places::WHY_WAITING,
-    protect::{LockedRepository, Shelf},
-    setback::{Attempt, Setback},
+    protect::{Destination, LockedRepository},
+    slots::WHY_WAITING,
 };
 
 const BUSY: &str = "another backup, check or prune uses the repository";
 
-pub struct ClusterShelf {
+pub struct ClusterDestination {
     cluster: Arc<Cluster>,
     name: String,
     /// The job's step in each repository. An entry ends with its step.
     steps: Mutex<BTreeMap<String, Weak<str>>>,
 }
 
-impl ClusterShelf {
+impl ClusterDestination {
     /// If the destination does not exist, each call says so.
-    pub fn new(cluster: &Arc<Cluster>, name: &str) -> ClusterShelf {
-        let name = Destination::find(cluster, name).map_or_else(|_| name.to_owned(), |found| found.metadata.name);
-        ClusterShelf { cluster: Arc::clone(cluster), name, steps: Mutex::default() }
+    pub fn new(cluster: &Arc<Cluster>, name: &str) -> ClusterDestination {
+        let name = DestinationClient::find(cluster, name).map_or_else(|_| name.to_owned(), |found| found.metadata.name);
+        ClusterDestination { cluster: Arc::clone(cluster), name, steps: Mutex::default() }
     }
 
-    /// Shows a step in [`ClusterShelf::steps`] until the result is dropped.
+    /// Shows a step in [`ClusterDestination::steps`] until the result is dropped.
     pub fn step(&self, namespace: &str, text: &str) -> Arc<str> {
         let step = Arc::from(text);
         lock(&self.steps).insert(namespace.to_owned(), Arc::downgrade(&step));
@@ -58,21 +58,21 @@ impl ClusterShelf {
         steps.iter().filter_map(|(namespace, step)| Some((namespace.clone(), step.upgrade()?))).collect()
     }
 
-    async fn open_locked(&self, namespace: &str, patience: Duration) -> Attempt<LockedRepository> {
+    async fn open_locked(&self, namespace: &str, timeout: Duration) -> JobResult<LockedRepository> {
         let cluster = &self.cluster;
-        let address = location::address(&Destination::find(cluster, &self.name)?.spec);
+        let address = location::address(&DestinationClient::find(cluster, &self.name)?.spec);
         let wait = async {
             let _step = self.step(namespace, BUSY);
-            let turn = cluster.turns.take(vec![format!("repository {namespace}/{address}")]).await;
+            let guard = cluster.locks.take(vec![format!("repository {namespace}/{address}")]).await;
             let _step = self.step(namespace, WHY_WAITING);
-            let place = cluster.places.take(Action::Backup, namespace).await;
+            let slot = cluster.slots.take(Action::Backup, namespace).await;
             let _step = self.step(namespace, BUSY);
-            (RepositoryLock::take(cluster, keys::repository_lock(&address, namespace), turn).await, place)
+            (RepositoryLock::take(cluster, keys::repository_lock(&address, namespace), guard).await, slot)
         };
-        let (lock, place) = tokio::time::timeout(patience, wait).await.map_err(|_| Setback::Wait(BUSY.to_owned()))?;
-        let destination = Destination::open(cluster, &self.name).await?;
+        let (lock, slot) = tokio::time::timeout(timeout, wait).await.map_err(|_| JobError::Wait(BUSY.to_owned()))?;
+        let destination = DestinationClient::open(cluster, &self.name).await?;
         if location::address(&destination.spec) != address {
-            return Err(Setback::Wait(format!("backupdestination {} has got another place", self.name)));
+            return Err(JobError::Wait(format!("backupdestination {} has got another place", self.name)));
         }
 
         let is_full = Arc::default();
@@ -87,12 +87,12 @@ impl ClusterShelf {
         };
 
         let password = destination.password(namespace).await?;
-        let guards = Box::new((lock, place, destination));
+        let guards = Box::new((lock, slot, destination));
         Ok(LockedRepository { repository, files, password, limit_bytes, is_full, guards })
     }
 }
 
-impl Shelf for ClusterShelf {
+impl Destination for ClusterDestination {
     fn name(&self) -> &str {
         &self.name
     }
@@ -109,19 +109,19 @@ impl Shelf for ClusterShelf {
         Box::pin(tokio::time::sleep(time))
     }
 
-    fn namespaces(&self) -> BoxFuture<'_, Attempt<Vec<String>>> {
-        Box::pin(async { Destination::open(&self.cluster, &self.name).await?.namespaces(&self.cluster).await })
+    fn namespaces(&self) -> BoxFuture<'_, JobResult<Vec<String>>> {
+        Box::pin(async { DestinationClient::open(&self.cluster, &self.name).await?.namespaces(&self.cluster).await })
     }
 
-    fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Attempt<Vec<Manifest>>> {
-        Box::pin(async move { Destination::open(&self.cluster, &self.name).await?.backups(namespace).await })
+    fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, JobResult<Vec<Manifest>>> {
+        Box::pin(async move { DestinationClient::open(&self.cluster, &self.name).await?.backups(namespace).await })
     }
 
-    fn lock<'a>(&'a self, namespace: &'a str, patience: Duration) -> BoxFuture<'a, Attempt<LockedRepository>> {
-        Box::pin(self.open_locked(namespace, patience))
+    fn lock<'a>(&'a self, namespace: &'a str, timeout: Duration) -> BoxFuture<'a, JobResult<LockedRepository>> {
+        Box::pin(self.open_locked(namespace, timeout))
     }
 
-    fn note_claim<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()> {
+    fn record_backup<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if !problem.is_empty() {
                 self.cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "BackupMissing", problem.clone());
@@ -132,9 +132,9 @@ impl Shelf for ClusterShelf {
         })
     }
 
-    fn note_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()> {
+    fn record_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let Ok(destination) = Destination::find(&self.cluster, &self.name) else { return };
+            let Ok(destination) = DestinationClient::find(&self.cluster, &self.name) else { return };
             if destination.care().damage.get(namespace) == damage.as_ref() {
                 return;
             }
@@ -159,7 +159,7 @@ pub async fn change_record(
     cluster: &Cluster,
     destination: &str,
     change: impl Fn(CareRecord) -> CareRecord + Sync,
-) -> Attempt<()> {
+) -> JobResult<()> {
     let write = |stored: &Object| {
         let record = change(BackupDestination::read(stored).unwrap_or_default().care());
         let record = CareRecord { uid: stored.meta().uid.clone(), ..record };

@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 
 /// The names that jobs have or wait for.
 #[derive(Clone, Default)]
-pub struct Turns(Arc<Mutex<TurnTable>>);
+pub struct NamedLocks(Arc<Mutex<LockTable>>);
 
 #[derive(Default)]
-struct TurnTable {
+struct LockTable {
     taken: HashSet<String>,
     /// By ticket. A waiting job has none of its names.
     waiting: BTreeMap<u64, (Vec<String>, oneshot::Sender<()>)>,
@@ -21,27 +21,27 @@ struct TurnTable {
 }
 
 /// The right to change some things. Correctness does not rest on it, because it binds only this server.
-pub struct Turn {
-    turns: Turns,
+pub struct NamedLockGuard {
+    locks: NamedLocks,
     names: Vec<String>,
     ticket: u64,
 }
 
-impl Turns {
+impl NamedLocks {
     /// Takes all these names, if no job has one of them.
-    pub fn try_take(&self, names: Vec<String>) -> Option<Turn> {
-        let (turn, granted) = self.enqueue(names);
-        granted.is_none().then_some(turn)
+    pub fn try_take(&self, names: Vec<String>) -> Option<NamedLockGuard> {
+        let (guard, granted) = self.enqueue(names);
+        granted.is_none().then_some(guard)
     }
 
     /// Waits for all these names. Jobs that want the same names get them in the order of their calls. Cancel safe.
-    pub async fn take(&self, names: Vec<String>) -> Turn {
-        let (turn, granted) = self.enqueue(names);
+    pub async fn take(&self, names: Vec<String>) -> NamedLockGuard {
+        let (guard, granted) = self.enqueue(names);
         if let Some(granted) = granted {
             // The sender stays in the queue until it has sent.
             let _ = granted.await;
         }
-        turn
+        guard
     }
 
     /// Whether a job has this name.
@@ -50,16 +50,16 @@ impl Turns {
     }
 
     /// Returns a receiver if the job has to wait.
-    fn enqueue(&self, names: Vec<String>) -> (Turn, Option<oneshot::Receiver<()>>) {
+    fn enqueue(&self, names: Vec<String>) -> (NamedLockGuard, Option<oneshot::Receiver<()>>) {
         let mut table = lock(&self.0);
         table.last_ticket += 1;
-        let turn = Turn { turns: self.clone(), names, ticket: table.last_ticket };
-        if take_if_free(&mut table.taken, &turn.names) {
-            return (turn, None);
+        let guard = NamedLockGuard { locks: self.clone(), names, ticket: table.last_ticket };
+        if take_if_free(&mut table.taken, &guard.names) {
+            return (guard, None);
         }
         let (sender, granted) = oneshot::channel();
-        table.waiting.insert(turn.ticket, (turn.names.clone(), sender));
-        (turn, Some(granted))
+        table.waiting.insert(guard.ticket, (guard.names.clone(), sender));
+        (guard, Some(granted))
     }
 }
 
@@ -71,10 +71,10 @@ fn take_if_free(taken: &mut HashSet<String>, names: &[String]) -> bool {
     is_free
 }
 
-impl Drop for Turn {
+impl Drop for NamedLockGuard {
     fn drop(&mut self) {
-        let mut table = lock(&self.turns.0);
-        let TurnTable { taken, waiting, .. } = &mut *table;
+        let mut table = lock(&self.locks.0);
+        let LockTable { taken, waiting, .. } = &mut *table;
         if waiting.remove(&self.ticket).is_some() {
             return;
         }

@@ -18,7 +18,7 @@ use minipod_proto::{
 use tokio::{sync::mpsc, task::JoinSet};
 use tonic::{Code, Status};
 
-use crate::setback::{Attempt, Setback};
+use crate::error::{JobError, JobResult};
 
 /// The frames of data that wait to be passed on: 1 MiB, beside the window of the connection.
 const QUEUED_FRAMES: usize = 4;
@@ -30,11 +30,11 @@ const SHORT_WORK_TIMEOUT: Duration = Duration::from_secs(120);
 type Outbound = mpsc::Sender<Result<TunnelFrame, Status>>;
 
 /// A running work. Dropping it ends the work.
-pub struct Agent {
+pub struct NodeTask {
     node: String,
     outbound: Outbound,
     /// `None` stands for the end of the work.
-    reports: mpsc::Receiver<Attempt<Option<Report>>>,
+    reports: mpsc::Receiver<JobResult<Option<Report>>>,
     /// The bytes from the node, until somebody takes the stream.
     data: Option<mpsc::Receiver<Bytes>>,
     /// The bytes that the node has reported as done.
@@ -44,8 +44,8 @@ pub struct Agent {
     tasks: JoinSet<()>,
 }
 
-impl Agent {
-    pub async fn start(tunnels: &Tunnels, node: &str, work: &Work) -> Attempt<Agent> {
+impl NodeTask {
+    pub async fn start(tunnels: &Tunnels, node: &str, work: &Work) -> JobResult<NodeTask> {
         let tunnel = tunnels.open_for(tenant_of(work), node, Request::ClaimWork(claim_work::encode(work)), "").await?;
         let (data_sender, data) = mpsc::channel(QUEUED_FRAMES);
         let (report_sender, reports) = mpsc::channel(QUEUED_REPORTS);
@@ -53,50 +53,58 @@ impl Agent {
         let outbound = tunnel.outbound.clone();
         let mut tasks = JoinSet::new();
         let has_one_pass = matches!(work, Work::Restore { .. });
-        tasks.spawn(sort_frames(tunnel, data_sender, report_sender, Arc::clone(&progress), has_one_pass));
-        Ok(Agent { node: node.to_owned(), outbound, reports, data: Some(data), progress, suspect_parts: None, tasks })
+        tasks.spawn(dispatch_frames(tunnel, data_sender, report_sender, Arc::clone(&progress), has_one_pass));
+        Ok(NodeTask {
+            node: node.to_owned(),
+            outbound,
+            reports,
+            data: Some(data),
+            progress,
+            suspect_parts: None,
+            tasks,
+        })
     }
 
     /// Does a work that needs no orders. Returns its report, if it has one.
-    pub async fn ask(tunnels: &Tunnels, node: &str, work: &Work) -> Attempt<Option<Report>> {
-        let answer = async { Agent::start(tunnels, node, work).await?.next().await };
-        let late = |_| Setback::Wait(format!("node {node} has not answered in {} s", SHORT_WORK_TIMEOUT.as_secs()));
+    pub async fn ask(tunnels: &Tunnels, node: &str, work: &Work) -> JobResult<Option<Report>> {
+        let answer = async { NodeTask::start(tunnels, node, work).await?.next().await };
+        let late = |_| JobError::Wait(format!("node {node} has not answered in {} s", SHORT_WORK_TIMEOUT.as_secs()));
         tokio::time::timeout(SHORT_WORK_TIMEOUT, answer).await.map_err(late)?
     }
 
     /// See [`Work::Inspect`].
-    pub async fn inspect(tunnels: &Tunnels, node: &str, claims: &[CopyName], measure_ms: u64) -> Attempt<Inspection> {
-        match Agent::ask(tunnels, node, &Work::Inspect { claims: claims.to_vec(), measure_ms }).await? {
+    pub async fn inspect(tunnels: &Tunnels, node: &str, claims: &[CopyName], measure_ms: u64) -> JobResult<Inspection> {
+        match NodeTask::ask(tunnels, node, &Work::Inspect { claims: claims.to_vec(), measure_ms }).await? {
             Some(Report::Inspected(inspection)) if inspection.claims.len() == claims.len() => Ok(inspection),
-            _ => Err(wrong_answer(node)),
+            _ => Err(unexpected_response(node)),
         }
     }
 
     /// The next report; `None` when the work has ended without an error. Cancel safe.
-    pub async fn next(&mut self) -> Attempt<Option<Report>> {
+    pub async fn next(&mut self) -> JobResult<Option<Report>> {
         self.reports.recv().await.unwrap_or(Ok(None))
     }
 
     /// Waits for [`Report::Passed`], and returns the bytes that were sent.
-    pub async fn passed(&mut self) -> Attempt<u64> {
+    pub async fn passed(&mut self) -> JobResult<u64> {
         match self.next().await? {
             Some(Report::Passed { sent_bytes }) => Ok(sent_bytes),
             Some(Report::Damaged { part }) => {
                 self.suspect_parts = Some(Vec::from_iter(part));
                 Err(self.failure().await)
             }
-            _ => Err(wrong_answer(&self.node)),
+            _ => Err(unexpected_response(&self.node)),
         }
     }
 
     /// Waits for [`Report::Sealed`], and returns its path.
-    pub async fn sealed(&mut self) -> Attempt<String> {
+    pub async fn sealed(&mut self) -> JobResult<String> {
         sealed_path(self.next().await?, &self.node)
     }
 
     /// Ends only if the work ends, which it should not do now. Cancel safe.
-    pub async fn failure(&mut self) -> Setback {
-        self.next().await.err().unwrap_or_else(|| wrong_answer(&self.node))
+    pub async fn failure(&mut self) -> JobError {
+        self.next().await.err().unwrap_or_else(|| unexpected_response(&self.node))
     }
 
     /// An order to a work that has ended is dropped. The work's last report has the reason.
@@ -105,13 +113,13 @@ impl Agent {
     }
 
     /// Passes the bytes of this work on to `other`. The future ends with this work's last bytes.
-    pub fn bytes_to(&mut self, other: &Agent) -> impl Future<Output = ()> + Send + use<> {
+    pub fn bytes_to(&mut self, other: &NodeTask) -> impl Future<Output = ()> + Send + use<> {
         let data = self.data.take();
         let outbound = other.outbound.clone();
         async move {
             let Some(mut data) = data else { return };
-            while let Some(piece) = data.recv().await {
-                let _ = outbound.send(frame(Frame::Data(piece))).await;
+            while let Some(chunk) = data.recv().await {
+                let _ = outbound.send(frame(Frame::Data(chunk))).await;
             }
         }
     }
@@ -122,7 +130,7 @@ impl Agent {
     }
 
     /// Passes the bytes of two works on to each other, as long as both run.
-    pub fn connect(&mut self, other: &mut Agent) {
+    pub fn connect(&mut self, other: &mut NodeTask) {
         let there = self.bytes_to(other);
         let back = other.bytes_to(self);
         self.tasks.spawn(there);
@@ -132,7 +140,7 @@ impl Agent {
     /// The work's bytes in both directions, for a blocking thread.
     pub fn blocking_ends(&mut self) -> (Reader, Writer<Result<TunnelFrame, Status>>) {
         let reader = Reader::new(self.data.take().unwrap_or_else(|| mpsc::channel(1).1));
-        let wrap = |piece| frame(Frame::Data(piece));
+        let wrap = |chunk| frame(Frame::Data(chunk));
         (reader, Writer { messages: self.outbound.clone(), wrap, chunk_bytes: FRAME_BYTES })
     }
 
@@ -178,31 +186,31 @@ fn is_busy(status: &Status) -> bool {
     status.code() == Code::ResourceExhausted && status.message().starts_with("the node serves ")
 }
 
-pub fn wrong_answer(node: &str) -> Setback {
-    Setback::Retry(format!("node {node} has given an unexpected answer"))
+pub fn unexpected_response(node: &str) -> JobError {
+    JobError::Retry(format!("node {node} has given an unexpected answer"))
 }
 
-pub fn sealed_path(report: Option<Report>, node: &str) -> Attempt<String> {
+pub fn sealed_path(report: Option<Report>, node: &str) -> JobResult<String> {
     match report {
         Some(Report::Sealed { path }) => Ok(path),
-        _ => Err(wrong_answer(node)),
+        _ => Err(unexpected_response(node)),
     }
 }
 
 /// Reads a tunnel until its end. A receiver that is gone is no error: nobody needs those frames any more.
-async fn sort_frames(
+async fn dispatch_frames(
     mut tunnel: Tunnel,
     data: mpsc::Sender<Bytes>,
-    reports: mpsc::Sender<Attempt<Option<Report>>>,
+    reports: mpsc::Sender<JobResult<Option<Report>>>,
     progress: Arc<AtomicU64>,
     has_one_pass: bool,
 ) {
     let mut data = Some(data);
     let end = loop {
         match tunnel.next().await {
-            Ok(Some(Frame::Data(piece))) if !piece.is_empty() => {
+            Ok(Some(Frame::Data(chunk))) if !chunk.is_empty() => {
                 if let Some(data) = &data {
-                    let _ = data.send(piece).await;
+                    let _ = data.send(chunk).await;
                 }
             }
             Ok(Some(Frame::ClaimWork(bytes))) => match claim_work::decode(&bytes) {
@@ -220,5 +228,5 @@ async fn sort_frames(
             Err(status) => break Err(status),
         }
     };
-    let _ = reports.send(end.map_err(|status| Setback::from(status).about(&format!("node {}", tunnel.node)))).await;
+    let _ = reports.send(end.map_err(|status| JobError::from(status).context(&format!("node {}", tunnel.node)))).await;
 }

@@ -9,17 +9,17 @@ use std::{
 use minipod_backup::{ClaimCopy, Manifest, Repository};
 use minipod_proto::{Kind, Resource, claim_work::PAUSE_EXCEEDED, v1::PersistentVolumeClaim as Claim};
 
-use super::{Attempt, ClaimsJob, LockedRepository, Setback, attempt::Making, hooks::Hooks, report};
+use super::{ClaimsJob, JobError, JobResult, LockedRepository, attempt::BackupAttempt, hooks::Hooks, report};
 use crate::{
-    decide::{content::BackupContent, group::Group, plan::AttemptOutcome, retention::is_damaged},
-    setback::mebibytes,
+    decide::{content::BackupContent, group::ClaimGroup, plan::AttemptOutcome, retention::is_damaged},
+    error::mebibytes,
 };
 
 const STILL_TOO_SLOW: &str = "its pods were frozen for longer than spec.maxPauseSeconds, so the backups of the next \
                               20 hours leave it out. Raise that limit to try again sooner";
 
-struct Part<'a> {
-    making: &'a Making,
+struct NamespaceBackup<'a> {
+    making: &'a BackupAttempt,
     namespace: &'a str,
     /// The copies of this attempt, and those that an earlier one has made.
     copies: Vec<ClaimCopy>,
@@ -30,24 +30,24 @@ struct Part<'a> {
 }
 
 /// Waits at most `patience` for another job in the namespace's repository.
-pub(super) async fn save(making: &Arc<Making>, namespace: &str, patience: Duration) -> AttemptOutcome {
+pub(super) async fn save(making: &Arc<BackupAttempt>, namespace: &str, timeout: Duration) -> AttemptOutcome {
     let (copies, results, outcome) = Default::default();
-    let mut part = Part { making, namespace, copies, results, is_over_limit: false, outcome };
+    let mut part = NamespaceBackup { making, namespace, copies, results, is_over_limit: false, outcome };
     let mut hooks = Hooks::new(making, namespace);
-    if let Err(setback) = part.save(&mut hooks, patience).await {
-        part.fail_wholly(setback).await;
+    if let Err(error) = part.save(&mut hooks, timeout).await {
+        part.fail_all_claims(error).await;
     }
     part.outcome.warnings.extend(hooks.after().await.into_iter().map(|sentence| ("BackupHookFailed", sentence)));
     part.outcome
 }
 
-impl Part<'_> {
-    async fn save(&mut self, hooks: &mut Hooks, patience: Duration) -> Attempt<()> {
-        let Making { shelf, origin, plan, .. } = self.making;
-        origin.permit(self.namespace)?;
-        let mut locked = shelf.lock(self.namespace, patience).await?;
+impl NamespaceBackup<'_> {
+    async fn save(&mut self, hooks: &mut Hooks, timeout: Duration) -> JobResult<()> {
+        let BackupAttempt { destination, environment, plan, .. } = self.making;
+        environment.permit(self.namespace)?;
+        let mut locked = destination.lock(self.namespace, timeout).await?;
         let all = locked.call(|repository| repository.repair_index().and_then(|()| repository.backups())).await?;
-        let mut content = BackupContent::of(shelf.view(), &plan.spec, self.namespace);
+        let mut content = BackupContent::of(destination.view(), &plan.spec, self.namespace);
         let earlier = self.making.earlier(&all);
 
         if let Some(earlier) = earlier {
@@ -56,27 +56,25 @@ impl Part<'_> {
             self.outcome.manifest = Some(earlier.clone());
             // A second manifest would drop the damaged copies, whose files may be away only for a while.
             if is_damaged(earlier) {
-                return Err(Setback::Retry("this backup is damaged, and the next one begins anew".to_owned()));
+                return Err(JobError::Retry("this backup is damaged, and the next one begins anew".to_owned()));
             }
             self.copies.clone_from(&earlier.claims);
-            content.leave_missing(earlier);
+            content.retain_missing(earlier);
         }
 
-        let settled = self.leave_pending(&mut content);
+        let settled = self.retain_pending(&mut content);
         if earlier.is_none() || !content.groups.is_empty() {
-            check_limit(&locked)
-                .await
-                .inspect_err(|setback| self.is_over_limit = matches!(setback, Setback::Fail(_)))?;
-            hooks.arm(content.groups.iter().flat_map(Group::names).collect(), settled);
+            check_limit(&locked).await.inspect_err(|error| self.is_over_limit = matches!(error, JobError::Fail(_)))?;
+            hooks.arm(content.groups.iter().flat_map(ClaimGroup::names).collect(), settled);
             if hooks.has_before() {
                 // A hook may take long, and must keep no other plan waiting.
                 drop(locked);
                 let failed = hooks.before().await?;
                 content.groups.retain(|group| {
-                    let setback = group.claims.iter().find_map(|claim| failed.get(claim.name()));
-                    setback.map(|setback| self.fail(group, setback.clone(), false)).is_none()
+                    let error = group.claims.iter().find_map(|claim| failed.get(claim.name()));
+                    error.map(|error| self.fail(group, error.clone(), false)).is_none()
                 });
-                locked = shelf.lock(self.namespace, patience).await?;
+                locked = destination.lock(self.namespace, timeout).await?;
             }
 
             for group in &content.groups {
@@ -87,83 +85,83 @@ impl Part<'_> {
         let finished = self.finish(&locked, content).await;
         // This removes the snapshots that no manifest names. The daily care does that too, and reports a failure.
         let _ = locked.call(|repository| repository.forget(&[])).await;
-        locked.make_room().await;
+        locked.free_space().await;
         finished?;
-        report::refresh(&**shelf, &locked, self.namespace, &self.results).await
+        report::refresh(&**destination, &locked, self.namespace, &self.results).await
     }
 
     /// Leaves only the groups that this attempt has to save. Returns the names of the other claims.
-    fn leave_pending(&mut self, content: &mut BackupContent) -> BTreeSet<String> {
+    fn retain_pending(&mut self, content: &mut BackupContent) -> BTreeSet<String> {
         let plan = &self.making.plan;
         if !plan.spec.claims.is_empty() {
-            self.outcome.failures.extend(content.absent.values().cloned().map(Setback::Fail));
+            self.outcome.failures.extend(content.absent.values().cloned().map(JobError::Fail));
         }
         let is_too_slow = |claim: &Claim| plan.status.too_slow.contains(&claim.key());
         for group in content.groups.extract_if(.., |group| group.claims.iter().any(is_too_slow)) {
-            self.fail(&group, Setback::Fail(STILL_TOO_SLOW.to_owned()), true);
+            self.fail(&group, JobError::Fail(STILL_TOO_SLOW.to_owned()), true);
         }
         content.absent.keys().chain(self.results.keys()).cloned().collect()
     }
 
-    async fn save_group(&mut self, into: &LockedRepository, group: &Group, earlier: &[Manifest]) {
+    async fn save_group(&mut self, into: &LockedRepository, group: &ClaimGroup, earlier: &[Manifest]) {
         let making = self.making;
         let job = ClaimsJob { into, backup: making.name(), claims: &group.claims, earlier };
-        match making.origin.save_claims(job).await {
+        match making.environment.save_claims(job).await {
             Ok(saved) => {
                 let number = self.copies.iter().map(|copy| copy.group + 1).max().unwrap_or(0);
                 self.copies.extend(saved.into_iter().map(|copy| ClaimCopy { group: number, ..copy }));
                 self.results.extend(group.names().into_iter().map(|name| (name, String::new())));
             }
-            Err(setback) => {
-                if setback.message().contains(PAUSE_EXCEEDED) {
+            Err(error) => {
+                if error.message().contains(PAUSE_EXCEEDED) {
                     self.outcome.too_slow.extend(group.claims.iter().map(Resource::key));
                 }
-                let lies_in_claim = matches!(setback, Setback::Fail(_));
-                self.fail(group, setback, lies_in_claim);
-                into.make_room().await;
+                let is_caused_by_claim = matches!(error, JobError::Fail(_));
+                self.fail(group, error, is_caused_by_claim);
+                into.free_space().await;
             }
         }
     }
 
     /// A lasting fault that a team has caused is only a warning for the cluster's schedule. The claims report it.
-    fn count(&mut self, setback: Setback, lies_with_team: bool) {
+    fn count(&mut self, error: JobError, is_caused_by_tenant: bool) {
         let plan = &self.making.plan;
-        match lies_with_team && plan.metadata.namespace.is_empty() && !plan.spec.schedule.is_empty() {
-            true => self.outcome.tolerated.push(setback),
-            false => self.outcome.failures.push(setback),
+        match is_caused_by_tenant && plan.metadata.namespace.is_empty() && !plan.spec.schedule.is_empty() {
+            true => self.outcome.tolerated.push(error),
+            false => self.outcome.failures.push(error),
         }
     }
 
-    fn fail(&mut self, group: &Group, setback: Setback, lies_in_claim: bool) {
+    fn fail(&mut self, group: &ClaimGroup, error: JobError, is_caused_by_claim: bool) {
         let names = group.names();
-        self.results.extend(names.iter().map(|name| (name.clone(), setback.message().to_owned())));
-        self.count(setback.about(&format!("claim {}", names.join(", "))), lies_in_claim);
+        self.results.extend(names.iter().map(|name| (name.clone(), error.message().to_owned())));
+        self.count(error.context(&format!("claim {}", names.join(", "))), is_caused_by_claim);
     }
 
     /// Tells each claim that is not saved, because its team may not see the plan.
-    async fn fail_wholly(&mut self, setback: Setback) {
-        let Making { shelf, plan, .. } = self.making;
-        let mut content = BackupContent::of(shelf.view(), &plan.spec, self.namespace);
+    async fn fail_all_claims(&mut self, error: JobError) {
+        let BackupAttempt { destination, plan, .. } = self.making;
+        let mut content = BackupContent::of(destination.view(), &plan.spec, self.namespace);
         if let Some(stored) = &self.outcome.manifest {
-            content.leave_missing(stored);
+            content.retain_missing(stored);
         }
 
         let claims: Vec<Claim> = content.groups.into_iter().flat_map(|group| group.claims).collect();
         for claim in claims {
-            shelf.note_claim(&claim, claim.data().backup, setback.message().to_owned()).await;
+            destination.record_backup(&claim, claim.data().backup, error.message().to_owned()).await;
         }
-        self.count(setback, self.is_over_limit);
+        self.count(error, self.is_over_limit);
     }
 
     /// Writes the manifest, unless it would say nothing new.
-    async fn finish(&mut self, locked: &LockedRepository, content: BackupContent) -> Attempt<()> {
+    async fn finish(&mut self, locked: &LockedRepository, content: BackupContent) -> JobResult<()> {
         let mut lacks = content.absent;
         for (name, problem) in self.results.iter().filter(|(_, problem)| !problem.is_empty()) {
             lacks.insert(name.clone(), format!("claim {}/{name} is not saved: {problem}", self.namespace));
         }
 
         // The remains of a namespace that is being deleted must not pass for its newest whole backup.
-        let namespace = self.making.shelf.view().get(Kind::Namespace, self.namespace);
+        let namespace = self.making.destination.view().get(Kind::Namespace, self.namespace);
         let is_going = namespace.is_none_or(|object| object.meta().deletion_timestamp.is_some());
         let is_chosen = !self.making.plan.spec.claims.is_empty();
         let manifest = Manifest {
@@ -187,12 +185,12 @@ impl Part<'_> {
                 let manifest = Manifest { objects: old.objects, lacks_kinds: old.lacks_kinds, ..manifest };
                 locked.call(move |repository| repository.amend(&manifest)).await?
             }
-            None => self.making.origin.finish(locked, manifest).await?,
+            None => self.making.environment.finish(locked, manifest).await?,
         };
         for name in written.missing.iter().filter(|name| !expected.contains(name)) {
             let problem = "its snapshot names blocks that the repository lacks: run minictl backup verify";
             self.results.insert(name.clone(), problem.to_owned());
-            self.outcome.failures.push(Setback::Retry(format!("claim {name}: {problem}")));
+            self.outcome.failures.push(JobError::Retry(format!("claim {name}: {problem}")));
         }
 
         self.outcome.manifest = Some(written);
@@ -201,12 +199,12 @@ impl Part<'_> {
 }
 
 /// The limit stops a node's writes by itself. This check also stops backups that have only objects.
-async fn check_limit(locked: &LockedRepository) -> Attempt<()> {
+async fn check_limit(locked: &LockedRepository) -> JobResult<()> {
     let Some(limit_bytes) = locked.limit_bytes else { return Ok(()) };
     if locked.used_bytes().await? < limit_bytes || locked.call(Repository::prune).await?.used_bytes < limit_bytes {
         return Ok(());
     }
-    Err(Setback::Fail(format!(
+    Err(JobError::Fail(format!(
         "the namespace's backups have reached their limit of {}: delete some, or ask an administrator to raise the \
          destination's namespaceLimit",
         mebibytes(limit_bytes)

@@ -22,17 +22,17 @@ fn share_of(action: Action) -> usize {
 
 /// The places of this API server. The empty namespace stands for the cluster.
 #[derive(Clone, Default)]
-pub struct Places(Arc<Mutex<HashMap<Action, PlacesOfAction>>>);
+pub struct JobSlots(Arc<Mutex<HashMap<Action, SlotPool>>>);
 
 #[derive(Default)]
-struct PlacesOfAction {
-    namespaces: HashMap<String, JobsOfNamespace>,
+struct SlotPool {
+    namespaces: HashMap<String, NamespaceJobs>,
     taken: usize,
     last_ticket: u64,
 }
 
 #[derive(Default)]
-struct JobsOfNamespace {
+struct NamespaceJobs {
     taken: usize,
     /// The value of `last_ticket` when the namespace last got a place.
     served: u64,
@@ -41,41 +41,41 @@ struct JobsOfNamespace {
 }
 
 /// The place of one job. Dropping it frees the place.
-pub struct Place {
-    places: Places,
+pub struct JobSlot {
+    slots: JobSlots,
     action: Action,
     namespace: String,
     ticket: u64,
 }
 
-impl Places {
+impl JobSlots {
     /// Waits for a place. Cancel safe.
-    pub async fn take(&self, action: Action, namespace: &str) -> Place {
-        let (place, granted) = self.enqueue(action, namespace);
+    pub async fn take(&self, action: Action, namespace: &str) -> JobSlot {
+        let (slot, granted) = self.enqueue(action, namespace);
         // The sender stays in the queue until it has sent.
         let _ = granted.await;
-        place
+        slot
     }
 
     /// Takes a place if one is free.
-    pub fn try_take(&self, action: Action, namespace: &str) -> Option<Place> {
-        let (place, mut granted) = self.enqueue(action, namespace);
-        granted.try_recv().is_ok().then_some(place)
+    pub fn try_take(&self, action: Action, namespace: &str) -> Option<JobSlot> {
+        let (slot, mut granted) = self.enqueue(action, namespace);
+        granted.try_recv().is_ok().then_some(slot)
     }
 
-    fn enqueue(&self, action: Action, namespace: &str) -> (Place, oneshot::Receiver<()>) {
+    fn enqueue(&self, action: Action, namespace: &str) -> (JobSlot, oneshot::Receiver<()>) {
         let (sender, granted) = oneshot::channel();
         let mut all = lock(&self.0);
-        let places = all.entry(action).or_default();
-        places.last_ticket += 1;
-        let ticket = places.last_ticket;
-        places.namespaces.entry(namespace.to_owned()).or_default().waiting.insert(ticket, sender);
-        places.grant(share_of(action));
-        (Place { places: self.clone(), action, namespace: namespace.to_owned(), ticket }, granted)
+        let slots = all.entry(action).or_default();
+        slots.last_ticket += 1;
+        let ticket = slots.last_ticket;
+        slots.namespaces.entry(namespace.to_owned()).or_default().waiting.insert(ticket, sender);
+        slots.grant(share_of(action));
+        (JobSlot { slots: self.clone(), action, namespace: namespace.to_owned(), ticket }, granted)
     }
 }
 
-impl PlacesOfAction {
+impl SlotPool {
     /// Gives each free place to the namespace that has the fewest, and among those has waited longest.
     fn grant(&mut self, share: usize) {
         loop {
@@ -97,19 +97,19 @@ impl PlacesOfAction {
     }
 }
 
-impl Drop for Place {
+impl Drop for JobSlot {
     fn drop(&mut self) {
-        let mut all = lock(&self.places.0);
-        let places = all.entry(self.action).or_default();
-        let Some(jobs) = places.namespaces.get_mut(&self.namespace) else { return };
+        let mut all = lock(&self.slots.0);
+        let slots = all.entry(self.action).or_default();
+        let Some(jobs) = slots.namespaces.get_mut(&self.namespace) else { return };
         if jobs.waiting.remove(&self.ticket).is_none() {
             jobs.taken -= 1;
-            places.taken -= 1;
+            slots.taken -= 1;
         }
         if jobs.taken == 0 && jobs.waiting.is_empty() {
-            places.namespaces.remove(&self.namespace);
+            slots.namespaces.remove(&self.namespace);
         }
 
-        places.grant(share_of(self.action));
+        slots.grant(share_of(self.action));
     }
 }

@@ -24,31 +24,31 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
-    agent::{Agent, sealed_path},
-    cluster::{MOVE, PROMOTION, changing_turns, request_turn, uids},
+    cluster::{MOVE, PROMOTION, change_lock_names, request_lock_name, uids},
     decide::{
-        agenda::{is_heard, tidy_at_ms},
-        group::{Group, has_standby},
-        proof::{Proof, check_loss, proof},
+        agenda::{cleanup_at_ms, is_reachable},
+        fencing::{FencingProof, check_loss, fencing_proof},
+        group::{ClaimGroup, has_standby},
         record::{count_down, is_expired, may_be_last, needs_retiring, surplus, surplus_of_replaced},
-        target::Search,
+        target::NodeSearch,
     },
+    error::{JobError, JobResult},
     idle,
-    setback::{Attempt, Setback},
+    node_task::{NodeTask, sealed_path},
 };
 
 /// Pause between two looks at a claim that waits for a pod, a lease or another job.
-const LOOK_PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Pause between two looks at a claim on a cordoned node, or at one that cannot fail over.
-const SLOW_PAUSE: Duration = Duration::from_secs(1);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause between two looks at a claim whose move or restore may wait for long.
-const CHANGE_PAUSE: Duration = Duration::from_secs(5);
+const CHANGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reason of the event about a promotion.
 pub(crate) const PROMOTED: &str = "Promoted";
 
 /// Writes the event about each loss, and only then removes the loss from the claim's record.
-pub(crate) async fn tell_losses(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
+pub(crate) async fn report_lost_writes(cluster: &Cluster, claim: &Claim) -> JobResult<()> {
     let losses = claim.data().untold_losses;
     for message in &losses {
         let what = ("Warning", PROMOTED, message.clone());
@@ -62,7 +62,7 @@ pub(crate) async fn tell_losses(cluster: &Cluster, claim: &Claim) -> Attempt<()>
     cluster.change_records(std::slice::from_ref(claim), forget).await
 }
 
-pub(crate) async fn delete(cluster: &Cluster, kind: Kind, meta: &ObjectMeta) -> Attempt<()> {
+pub(crate) async fn delete(cluster: &Cluster, kind: Kind, meta: &ObjectMeta) -> JobResult<()> {
     let entry = cluster.cache().get(kind, &keys::object_key(kind, &meta.namespace, &meta.name)?);
     if let Some(entry) = entry.filter(|entry| *entry.summary.uid == *meta.uid) {
         cluster.chain.delete_entry(WriteRequest::by_server(Operation::Delete, kind), entry).await?;
@@ -71,8 +71,8 @@ pub(crate) async fn delete(cluster: &Cluster, kind: Kind, meta: &ObjectMeta) -> 
 }
 
 /// Returns the pause until the next try.
-pub(crate) async fn tidy(cluster: &Cluster, seen: &Claim) -> Attempt<Duration> {
-    let Some(_turn) = cluster.turns.try_take(vec![seen.uid().to_owned()]) else { return Ok(LOOK_PAUSE) };
+pub(crate) async fn clean_up(cluster: &Cluster, seen: &Claim) -> JobResult<Duration> {
+    let Some(_guard) = cluster.locks.try_take(vec![seen.uid().to_owned()]) else { return Ok(POLL_INTERVAL) };
     cluster.registry().catch_up().await?;
     let claim = cluster.claim(seen.namespace(), seen.name())?;
     let data = claim.data();
@@ -85,10 +85,10 @@ pub(crate) async fn tidy(cluster: &Cluster, seen: &Claim) -> Attempt<Duration> {
 
     let timers = Timers::now();
     cluster.change_records(own, |data| count_down(data, timers)).await?;
-    let changing_turn = cluster.turns.try_take(changing_turns(own));
+    let change_guard = cluster.locks.try_take(change_lock_names(own));
     let mut outcome = Ok(Duration::ZERO);
     for spare in &data.spares {
-        if tidy_at_ms(cluster.cache(), spare, true, timers).is_none() {
+        if cleanup_at_ms(cluster.cache(), spare, true, timers).is_none() {
             continue;
         }
 
@@ -96,27 +96,27 @@ pub(crate) async fn tidy(cluster: &Cluster, seen: &Claim) -> Attempt<Duration> {
             outcome = retire(cluster, &claim, spare).await.and(outcome);
         } else if !is_expired(spare) {
             continue;
-        } else if changing_turn.is_some() {
+        } else if change_guard.is_some() {
             outcome = remove(cluster, &claim, spare).await.and(outcome);
         } else {
-            outcome = outcome.and(Ok(CHANGE_PAUSE));
+            outcome = outcome.and(Ok(CHANGE_POLL_INTERVAL));
         }
     }
 
     outcome
 }
 
-/// Deletes the [`surplus`] of some claims. The caller has their [`changing_turns`]. A silent node keeps its copies
+/// Deletes the [`surplus`] of some claims. The caller has their [`change_lock_names`]. A silent node keeps its copies
 /// until their time, and gets no new ones.
-pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: Option<&str>) -> Attempt<()> {
-    let _turn = cluster.turns.take(uids(claims)).await;
+pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: Option<&str>) -> JobResult<()> {
+    let _guard = cluster.locks.take(uids(claims)).await;
     for seen in claims {
         let claim = cluster.claim(seen.namespace(), seen.name())?;
         let has_directory = matches!(claim.directory(), Directory::At(_)) && !claim.is_lost();
-        let is_whole = has_directory && claim.node().is_some_and(|node| is_heard(cluster.cache(), node));
+        let is_whole = has_directory && claim.node().is_some_and(|node| is_reachable(cluster.cache(), node));
         for spare in surplus(&claim.data(), target, is_whole) {
-            if is_heard(cluster.cache(), &spare.node) {
-                remove(cluster, &claim, &spare).await.map_err(|setback| setback.about("delete an older copy"))?;
+            if is_reachable(cluster.cache(), &spare.node) {
+                remove(cluster, &claim, &spare).await.map_err(|error| error.context("delete an older copy"))?;
             }
         }
     }
@@ -124,7 +124,7 @@ pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: 
     Ok(())
 }
 
-/// Deletes the replaced copies that a commit has pushed beyond the limit. After a failure, [`tidy`] does that.
+/// Deletes the replaced copies that a commit has pushed beyond the limit. After a failure, [`clean_up`] does that.
 pub(crate) async fn remove_pushed_out(cluster: &Cluster, claims: &[Claim]) {
     for seen in claims {
         let Ok(claim) = cluster.claim(seen.namespace(), seen.name()) else { continue };
@@ -138,38 +138,39 @@ pub(crate) async fn remove_pushed_out(cluster: &Cluster, claims: &[Claim]) {
     }
 }
 
-async fn retire(cluster: &Cluster, claim: &Claim, spare: &Spare) -> Attempt<()> {
+async fn retire(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()> {
     let work = Work::Retire { claim: CopyName::of(claim).at(spare.epoch) };
-    let path = match cluster.while_heard(&[&spare.node], Agent::ask(&cluster.tunnels, &spare.node, &work)).await {
+    let path = match cluster.while_reachable(&[&spare.node], NodeTask::ask(&cluster.tunnels, &spare.node, &work)).await
+    {
         Ok(report) => Some(sealed_path(report, &spare.node)?),
         // The node does not have the copy.
-        Err(Setback::Fail(_)) => None,
-        Err(setback) => return Err(setback),
+        Err(JobError::Fail(_)) => None,
+        Err(error) => return Err(error),
     };
     record_path(cluster, claim, spare, path).await
 }
 
-async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> Attempt<()> {
+async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> JobResult<()> {
     if cluster.cache().has(Kind::Node, &spare.node) {
         let present = CopyName::of(claim);
         if may_be_last(spare) {
             let node = claim.node().unwrap_or_default();
             let inspection = cluster.inspect(node, std::slice::from_ref(&present), 0).await?;
             if inspection.claims.iter().any(|found| !found.exists) {
-                return Err(Setback::Wait("the claim's own directory is gone".to_owned()));
+                return Err(JobError::Wait("the claim's own directory is gone".to_owned()));
             }
         }
 
         let work =
             Work::Remove { claim: present.at(spare.epoch), role: spare.role, present_epoch: Some(present.epoch) };
-        cluster.while_heard(&[&spare.node], Agent::ask(&cluster.tunnels, &spare.node, &work)).await?;
+        cluster.while_reachable(&[&spare.node], NodeTask::ask(&cluster.tunnels, &spare.node, &work)).await?;
     }
 
     record_path(cluster, claim, spare, None).await
 }
 
 /// Without a path, the copy is gone.
-async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Option<String>) -> Attempt<()> {
+async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Option<String>) -> JobResult<()> {
     let record = |data: &mut DataRecord| {
         let Some(at) = data.spares.iter().position(|other| other.is_same_copy(spare)) else { return };
         match &path {
@@ -195,41 +196,44 @@ pub async fn remove_spares_of_deleted(
     let standby =
         data.standby.map(|it| Spare { node: it.node, epoch: data.epoch, role: Role::Standby, ..Spare::default() });
     let stays = |spare: &Spare| is_retained && (spare.role == Role::SetAside || claim.is_lost());
-    for spare in data.spares.into_iter().chain(standby).filter(|it| !stays(it) && is_heard(&*registry.cache, &it.node))
+    for spare in
+        data.spares.into_iter().chain(standby).filter(|it| !stays(it) && is_reachable(&*registry.cache, &it.node))
     {
         let work = Work::Remove { claim: CopyName::of(claim).at(spare.epoch), role: spare.role, present_epoch: None };
-        Agent::ask(tunnels, &spare.node, &work).await.map_err(|it| ApiError::Unavailable(it.message().to_owned()))?;
+        NodeTask::ask(tunnels, &spare.node, &work)
+            .await
+            .map_err(|it| ApiError::Unavailable(it.message().to_owned()))?;
     }
 
     Ok(())
 }
 
 /// Creates the promotion of a claim whose node or directory is lost. Returns the pause until the next look.
-pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
-    let group = Group::around(cluster.cache(), claim, has_standby);
+pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
+    let group = ClaimGroup::around(cluster.cache(), claim, has_standby);
     let state = cluster.node_state(claim.node().unwrap_or_default());
     let data = claim.data();
-    let Some((policy, copy)) = data.standby_policy().zip(data.standby) else { return Ok(SLOW_PAUSE) };
+    let Some((policy, copy)) = data.standby_policy().zip(data.standby) else { return Ok(SLOW_POLL_INTERVAL) };
     let is_first = group.claims.first().is_some_and(|first| first.uid() == claim.uid());
     if !is_first || !group.claims.iter().all(|it| it.data().fails_over()) || is_requested(cluster, &group, PROMOTION) {
-        return Ok(SLOW_PAUSE);
+        return Ok(SLOW_POLL_INTERVAL);
     }
 
-    match proof(state.node.as_ref(), state.has_lease_ended, &group) {
-        Proof::Ended => {}
-        Proof::FromAgent if claim.is_lost() => {}
-        Proof::AfterLease => return Ok(LOOK_PAUSE),
-        Proof::FromAgent | Proof::Missing => return Ok(SLOW_PAUSE),
+    match fencing_proof(state.node.as_ref(), state.has_lease_ended, &group) {
+        FencingProof::Fenced => {}
+        FencingProof::FromAgent if claim.is_lost() => {}
+        FencingProof::AfterLease => return Ok(POLL_INTERVAL),
+        FencingProof::FromAgent | FencingProof::Missing => return Ok(SLOW_POLL_INTERVAL),
     }
 
     let nodes = cluster.cache().all(Kind::Node);
-    let heard = nodes.iter().filter(|node| is_heard(cluster.cache(), &node.key)).count();
+    let heard = nodes.iter().filter(|node| is_reachable(cluster.cache(), &node.key)).count();
     let now = cluster.registry().now();
     let refusal = if !node_loss::are_enough_heard(heard, nodes.len()) {
         Some(format!("no automatic failover: only {heard} of {} nodes are heard", nodes.len()))
-    } else if !is_heard(cluster.cache(), &copy.node) {
+    } else if !is_reachable(cluster.cache(), &copy.node) {
         Some(format!("no automatic failover: node {}, which has the copy, is not heard", copy.node))
-    } else if let Some(why) = Group::moving(cluster.cache(), claim).host_path_obstacle(&copy.node) {
+    } else if let Some(why) = ClaimGroup::moving(cluster.cache(), claim).host_path_obstacle(&copy.node) {
         Some(format!("no automatic failover: {why}"))
     } else {
         let oldest = idle::oldest_copy(cluster, &group.claims, &copy.node).await?;
@@ -240,7 +244,7 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
         if !has_running_move(cluster, &group, true) {
             create_move(cluster, claim, name, data_kinds::FAILOVER).await?;
         }
-        return Ok(SLOW_PAUSE);
+        return Ok(SLOW_POLL_INTERVAL);
     };
 
     // The age in the text grows, so only the first refusal is recorded.
@@ -254,13 +258,13 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
         cluster.registry().modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), note).await?;
     }
 
-    Ok(SLOW_PAUSE)
+    Ok(SLOW_POLL_INTERVAL)
 }
 
 /// Creates the move of a claim on a cordoned node, if all its pods have left and one waits for it. A stand-in
 /// waits too: its workload could not wake there.
-pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
-    let group = Group::around(cluster.cache(), claim, |_| true);
+pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> JobResult<Duration> {
+    let group = ClaimGroup::around(cluster.cache(), claim, |_| true);
     let waits = group.pods.iter().any(|pod| !scheduling::tolerates_unschedulable(&pod.spec().tolerations));
     let all_may_move = group.claims.iter().all(|it| it.data().policy.is_some_and(|policy| policy.move_on_drain));
     let is_first = group.claims.first().is_some_and(|first| first.uid() == claim.uid());
@@ -270,27 +274,30 @@ pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> Attempt<Du
         || group.bound_pods().next().is_some()
         || is_requested(cluster, &group, MOVE)
     {
-        return Ok(SLOW_PAUSE);
+        return Ok(SLOW_POLL_INTERVAL);
     }
 
     let except = claim.node().unwrap_or_default();
     let mut ranking =
-        Search { view: cluster.cache(), group: &group, ledger_of: &|_| None, wanted: "", except, preferred: &[] }
+        NodeSearch { view: cluster.cache(), group: &group, ledger_of: &|_| None, wanted: "", except, preferred: &[] }
             .rank();
     ranking.keep_with_host_paths(&group);
     if !ranking.nodes.is_empty() && !has_running_move(cluster, &group, false) {
         create_move(cluster, claim, format!("drain-{}", claim.copy_id()), data_kinds::DRAIN).await?;
     }
 
-    Ok(SLOW_PAUSE)
+    Ok(SLOW_POLL_INTERVAL)
 }
 
 /// Whether this server works on such a request. Unlike [`has_running_move`], this decodes no object.
-fn is_requested(cluster: &Cluster, group: &Group, sort: &str) -> bool {
-    group.claims.iter().any(|claim| cluster.turns.is_taken(&request_turn(sort, claim.namespace(), claim.name())))
+fn is_requested(cluster: &Cluster, group: &ClaimGroup, category: &str) -> bool {
+    group
+        .claims
+        .iter()
+        .any(|claim| cluster.locks.is_taken(&request_lock_name(category, claim.namespace(), claim.name())))
 }
 
-fn has_running_move(cluster: &Cluster, group: &Group, is_promotion: bool) -> bool {
+fn has_running_move(cluster: &Cluster, group: &ClaimGroup, is_promotion: bool) -> bool {
     let names = group.names();
     let moves =
         ClusterView::list(cluster.cache(), Kind::VolumeMove, group.claims.first().map_or("", Resource::namespace));
@@ -298,7 +305,7 @@ fn has_running_move(cluster: &Cluster, group: &Group, is_promotion: bool) -> boo
     moves.any(|it| !it.status.phase.is_finished() && it.spec.promote == is_promotion && names.contains(&it.spec.claim))
 }
 
-async fn create_move(cluster: &Cluster, claim: &Claim, name: String, cause: &str) -> Attempt<()> {
+async fn create_move(cluster: &Cluster, claim: &Claim, name: String, cause: &str) -> JobResult<()> {
     let labels = [(data_kinds::CAUSE.to_owned(), cause.to_owned())].into();
     let meta = ObjectMeta { namespace: claim.namespace().to_owned(), name, labels, ..ObjectMeta::default() };
     let spec = MoveSpec { claim: claim.name().to_owned(), node: String::new(), promote: cause == data_kinds::FAILOVER };

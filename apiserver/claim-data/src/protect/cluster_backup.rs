@@ -8,7 +8,7 @@ use minipod_backup::{Manifest, Repository};
 use minipod_proto::Kind;
 use tokio::task::JoinSet;
 
-use super::{Attempt, Setback, UNLIMITED, attempt::Making, images, part};
+use super::{JobError, JobResult, UNLIMITED, attempt::BackupAttempt, images, namespace_backup};
 use crate::decide::plan::{AttemptOutcome, next_time};
 
 /// The next namespace begins when one ends, or after this time. So small namespaces do not load the nodes all at once.
@@ -18,10 +18,10 @@ const STORE_AFTER: Duration = Duration::from_secs(60);
 /// While a slow namespace goes on, the failed ones are tried again after this time.
 const RETRY_EVERY: Duration = Duration::from_secs(900);
 
-struct Whole<'a> {
-    making: &'a Arc<Making>,
+struct ClusterBackup<'a> {
+    making: &'a Arc<BackupAttempt>,
     /// How long the attempt waits for a namespace.
-    patience: Duration,
+    timeout: Duration,
     running: JoinSet<(String, AttemptOutcome)>,
     parts: BTreeMap<String, AttemptOutcome>,
     /// The namespaces that have failed for a reason that may pass.
@@ -31,40 +31,43 @@ struct Whole<'a> {
 }
 
 /// `earlier` is the manifest of an earlier attempt.
-pub(super) async fn save(making: &Arc<Making>, earlier: Option<Manifest>) -> AttemptOutcome {
+pub(super) async fn save(making: &Arc<BackupAttempt>, earlier: Option<Manifest>) -> AttemptOutcome {
     let (running, parts, to_retry) = Default::default();
-    let mut whole = Whole { making, patience: patience(making), running, parts, to_retry, stored: earlier };
-    for namespace in whole.namespaces() {
-        whole.parts.insert(namespace.clone(), Setback::Wait("its backup has not ended yet".to_owned()).into());
-        whole.start(namespace);
-        whole.next_part(&mut making.shelf.timer(HEAD_START)).await;
+    let mut cluster_backup =
+        ClusterBackup { making, timeout: namespace_timeout(making), running, parts, to_retry, stored: earlier };
+    for namespace in cluster_backup.namespaces() {
+        cluster_backup
+            .parts
+            .insert(namespace.clone(), JobError::Wait("its backup has not ended yet".to_owned()).into());
+        cluster_backup.start(namespace);
+        cluster_backup.next_part(&mut making.destination.timer(HEAD_START)).await;
     }
 
-    whole.wait(STORE_AFTER).await;
-    let mut rest = whole.patience.saturating_sub(STORE_AFTER);
-    while !whole.running.is_empty() && !rest.is_zero() {
+    cluster_backup.wait(STORE_AFTER).await;
+    let mut remaining = cluster_backup.timeout.saturating_sub(STORE_AFTER);
+    while !cluster_backup.running.is_empty() && !remaining.is_zero() {
         // The last call reports a failure.
-        let _ = whole.save_store().await;
-        let _ = whole.save_images().await;
-        for namespace in std::mem::take(&mut whole.to_retry) {
-            whole.start(namespace);
+        let _ = cluster_backup.save_store().await;
+        let _ = cluster_backup.save_images().await;
+        for namespace in std::mem::take(&mut cluster_backup.to_retry) {
+            cluster_backup.start(namespace);
         }
-        whole.wait(rest.min(RETRY_EVERY)).await;
-        rest = rest.saturating_sub(RETRY_EVERY);
+        cluster_backup.wait(remaining.min(RETRY_EVERY)).await;
+        remaining = remaining.saturating_sub(RETRY_EVERY);
     }
 
     // A namespace that is still being saved goes on, so that a large claim gets its backup in the end.
-    whole.running.detach_all();
-    let failures = match whole.save_store().await {
-        Ok(()) => whole.save_images().await.unwrap_or_else(|setback| vec![setback.about("the loaded images")]),
-        Err(setback) => vec![setback.about("the cluster's store")],
+    cluster_backup.running.detach_all();
+    let failures = match cluster_backup.save_store().await {
+        Ok(()) => cluster_backup.save_images().await.unwrap_or_else(|error| vec![error.context("the loaded images")]),
+        Err(error) => vec![error.context("the cluster's store")],
     };
-    let mut outcome = AttemptOutcome { manifest: whole.stored, failures, ..AttemptOutcome::default() };
+    let mut outcome = AttemptOutcome { manifest: cluster_backup.stored, failures, ..AttemptOutcome::default() };
 
-    for (namespace, part) in whole.parts {
+    for (namespace, part) in cluster_backup.parts {
         let subject = format!("namespace {namespace}");
-        outcome.failures.extend(part.failures.into_iter().map(|setback| setback.about(&subject)));
-        outcome.tolerated.extend(part.tolerated.into_iter().map(|setback| setback.about(&subject)));
+        outcome.failures.extend(part.failures.into_iter().map(|error| error.context(&subject)));
+        outcome.tolerated.extend(part.tolerated.into_iter().map(|error| error.context(&subject)));
         outcome.too_slow.extend(part.too_slow);
         outcome.warnings.extend(part.warnings);
     }
@@ -73,38 +76,39 @@ pub(super) async fn save(making: &Arc<Making>, earlier: Option<Manifest>) -> Att
 }
 
 /// A schedule waits for its namespaces until its next time, and at least as long as a backup may take.
-fn patience(making: &Making) -> Duration {
-    let now = making.shelf.now();
+fn namespace_timeout(making: &BackupAttempt) -> Duration {
+    let now = making.destination.now();
     let Some(next) = next_time(&making.plan, now) else { return UNLIMITED };
     let overdue = making.plan.overdue_at().zip(making.plan.status.due_at);
     let allowed_seconds = overdue.map_or(0, |(overdue, due)| overdue.seconds - due.seconds);
     Duration::from_secs((next.seconds - now.seconds).max(allowed_seconds).unsigned_abs()).min(UNLIMITED)
 }
 
-impl Whole<'_> {
+impl ClusterBackup<'_> {
     /// A further attempt has the namespaces of the first one, whose store it keeps.
     fn namespaces(&self) -> Vec<String> {
         if let Some(stored) = &self.stored {
             let lacking = stored.missing.iter().filter_map(|key| key.strip_suffix('/'));
             return lacking.map(str::to_owned).chain(stored.namespaces.iter().cloned()).collect();
         }
-        let all = self.making.shelf.view().list(Kind::Namespace, "");
+        let all = self.making.destination.view().list(Kind::Namespace, "");
         all.iter().map(|object| object.key()).filter(|name| !self.making.plan.spec.excludes(name, "")).collect()
     }
 
     fn start(&mut self, namespace: String) {
         let making = Arc::clone(self.making);
-        let patience = self.patience;
+        let timeout = self.timeout;
         self.running.spawn(async move {
-            let exists = making.shelf.view().get(Kind::Namespace, &namespace).is_some();
-            let outcome = if exists { part::save(&making, &namespace, patience).await } else { Default::default() };
+            let exists = making.destination.view().get(Kind::Namespace, &namespace).is_some();
+            let outcome =
+                if exists { namespace_backup::save(&making, &namespace, timeout).await } else { Default::default() };
             (namespace, outcome)
         });
     }
 
     /// Waits until all namespaces have ended, but not for longer than this.
     async fn wait(&mut self, time: Duration) {
-        let mut deadline = self.making.shelf.timer(time);
+        let mut deadline = self.making.destination.timer(time);
         while self.next_part(&mut deadline).await {}
     }
 
@@ -116,7 +120,7 @@ impl Whole<'_> {
             () = deadline => None,
         };
         let Some(Ok((namespace, outcome))) = joined else { return false };
-        if outcome.too_slow.is_empty() && outcome.failures.iter().any(|setback| matches!(setback, Setback::Wait(_))) {
+        if outcome.too_slow.is_empty() && outcome.failures.iter().any(|error| matches!(error, JobError::Wait(_))) {
             self.to_retry.push(namespace.clone());
         }
 
@@ -124,82 +128,84 @@ impl Whole<'_> {
         true
     }
 
-    fn manifest(&self, lacking_images: images::LackingImages) -> Manifest {
-        let mut whole = self.making.manifest("");
+    fn manifest(&self, lacking_images: images::MissingImages) -> Manifest {
+        let mut cluster_backup = self.making.manifest("");
         for (namespace, outcome) in &self.parts {
             let Some(part) = &outcome.manifest else {
                 let prefix = format!("{namespace}/");
                 // A manifest never says less than the one before it.
                 if let Some(stored) = self.stored.as_ref().filter(|stored| stored.namespaces.contains(namespace)) {
-                    whole.namespaces.push(namespace.clone());
-                    whole.missing.extend(stored.missing.iter().filter(|key| key.starts_with(&prefix)).cloned());
+                    cluster_backup.namespaces.push(namespace.clone());
+                    cluster_backup
+                        .missing
+                        .extend(stored.missing.iter().filter(|key| key.starts_with(&prefix)).cloned());
                     continue;
                 }
 
                 // A namespace that is gone before the store is saved does not belong into the backup.
-                if self.stored.is_none() && self.making.shelf.view().get(Kind::Namespace, namespace).is_none() {
+                if self.stored.is_none() && self.making.destination.view().get(Kind::Namespace, namespace).is_none() {
                     continue;
                 }
 
-                whole.is_partial = true;
-                whole.missing.push(prefix);
+                cluster_backup.is_partial = true;
+                cluster_backup.missing.push(prefix);
                 let reason =
-                    outcome.failures.first().or(outcome.tolerated.first()).map_or("it is deleted", Setback::message);
-                whole.left_out.push(format!("namespace {namespace}: {reason}"));
+                    outcome.failures.first().or(outcome.tolerated.first()).map_or("it is deleted", JobError::message);
+                cluster_backup.left_out.push(format!("namespace {namespace}: {reason}"));
                 continue;
             };
 
-            whole.is_partial |= !outcome.failures.is_empty() && !part.missing.is_empty();
-            whole.namespaces.push(namespace.clone());
-            whole.missing.extend(part.missing.iter().map(|claim| format!("{namespace}/{claim}")));
-            whole.left_out.extend(part.left_out.iter().cloned());
-            whole.total_claims += part.claims.len() as u64;
-            whole.total_bytes += part.claims.iter().map(|copy| copy.bytes).sum::<u64>();
+            cluster_backup.is_partial |= !outcome.failures.is_empty() && !part.missing.is_empty();
+            cluster_backup.namespaces.push(namespace.clone());
+            cluster_backup.missing.extend(part.missing.iter().map(|claim| format!("{namespace}/{claim}")));
+            cluster_backup.left_out.extend(part.left_out.iter().cloned());
+            cluster_backup.total_claims += part.claims.len() as u64;
+            cluster_backup.total_bytes += part.claims.iter().map(|copy| copy.bytes).sum::<u64>();
         }
 
-        whole.missing.extend(lacking_images.keys().cloned());
-        whole.left_out.extend(lacking_images.values().cloned());
-        whole.reasons = lacking_images;
-        whole
+        cluster_backup.missing.extend(lacking_images.keys().cloned());
+        cluster_backup.left_out.extend(lacking_images.values().cloned());
+        cluster_backup.reasons = lacking_images;
+        cluster_backup
     }
 
     /// Writes a manifest of the namespaces that have ended, unless it would say nothing new. The first has the store.
-    async fn save_store(&mut self) -> Attempt<()> {
-        let new = self.manifest(images::unsaved(self.making.shelf.view(), self.stored.as_ref()));
+    async fn save_store(&mut self) -> JobResult<()> {
+        let new = self.manifest(images::unsaved(self.making.destination.view(), self.stored.as_ref()));
         if let Some(old) = &self.stored
             && (&old.namespaces, &old.missing, old.is_partial) == (&new.namespaces, &new.missing, new.is_partial)
         {
             return Ok(());
         }
 
-        let locked = self.making.shelf.lock("", UNLIMITED).await?;
+        let locked = self.making.destination.lock("", UNLIMITED).await?;
         locked.call(Repository::repair_index).await?;
         let written = match self.stored {
             Some(_) => locked.call(move |repository| repository.amend(&new)).await,
-            None => self.making.origin.finish(&locked, new).await,
+            None => self.making.environment.finish(&locked, new).await,
         };
 
-        locked.make_room().await;
+        locked.free_space().await;
         self.stored = Some(written?);
         Ok(())
     }
 
     /// Adds the images to a stored backup that lacks some. Returns the failures that another attempt may get past.
-    async fn save_images(&mut self) -> Attempt<Vec<Setback>> {
-        let shelf = &self.making.shelf;
+    async fn save_images(&mut self) -> JobResult<Vec<JobError>> {
+        let destination = &self.making.destination;
         let stored = self.stored.as_ref();
-        let lacking = images::unsaved(shelf.view(), stored);
+        let lacking = images::unsaved(destination.view(), stored);
         if stored.is_none() || lacking.is_empty() {
             return Ok(Vec::new());
         }
 
-        let locked = shelf.lock("", UNLIMITED).await?;
-        let saved = images::save(shelf.view(), &self.making.origin, &locked).await?;
+        let locked = destination.lock("", UNLIMITED).await?;
+        let saved = images::save(destination.view(), &self.making.environment, &locked).await?;
         if saved.lacking != lacking {
             let new = self.manifest(saved.lacking);
             let blobs = saved.blobs;
             let written = locked.call(move |repository| repository.amend_with_blobs(&new, blobs)).await;
-            locked.make_room().await;
+            locked.free_space().await;
             self.stored = Some(written?);
             // This deletes the hidden manifest, which says that all images are missing. Any later deletion does so too.
             let _ = locked.call(|repository| repository.forget(&[])).await;

@@ -12,11 +12,11 @@ use minipod_proto::{
     v1::{Object, Pod},
 };
 
-use super::{Setback, WakeOutcome, attempt::Making};
+use super::{JobError, WakeOutcome, attempt::BackupAttempt};
 
 /// The workloads of one namespace that an attempt has woken, by `KIND/NAME`. They may sleep when this is dropped.
 #[derive(Clone, Default)]
-pub(super) struct Sleepers(BTreeMap<String, WakeOutcome>);
+pub(super) struct WokenWorkloads(BTreeMap<String, WakeOutcome>);
 
 /// The part of a hook's pods that belongs to sleeping workloads.
 #[derive(Default)]
@@ -24,26 +24,26 @@ pub(super) struct SleepingPods {
     /// Whether the hook selects a workload that is still stopped.
     pub has_stopped: bool,
     /// The stand-ins that need the hook and have got no pod, each with the reason.
-    pub unwoken: Vec<(Pod, Setback)>,
+    pub failed_wakes: Vec<(Pod, JobError)>,
 }
 
-impl Sleepers {
+impl WokenWorkloads {
     /// Wakes each workload with a selected pod for which `needs_hook` holds. It tries each workload only once.
     pub async fn wake(
         &mut self,
-        making: &Making,
+        making: &BackupAttempt,
         namespace: &str,
         selector: &LabelSelector,
         needs_hook: &(dyn Fn(&Pod) -> bool + Sync),
     ) -> SleepingPods {
-        let view = making.shelf.view();
+        let view = making.destination.view();
         let is_selected = |pod: &Pod| selector.matches(&pod.meta().labels);
         let mut wakes = Vec::new();
         for workload in consumers::workloads_with_sleep(view, namespace) {
             let name = name_of(&workload);
             let wanted = templates::pods_of(&workload).into_iter().find(|pod| is_selected(pod) && needs_hook(pod));
             if let Some(pod) = wanted.filter(|_| !self.0.contains_key(&name)) {
-                wakes.push(async move { (name, making.origin.wake(&pod).await) });
+                wakes.push(async move { (name, making.environment.wake(&pod).await) });
             }
         }
         self.0.extend(join_all(wakes).await);
@@ -56,10 +56,10 @@ impl Sleepers {
             // No pod of a stopped workload is ready, although one may run.
             let serving = if templates::stopped_state(&workload).is_some() { &[][..] } else { &running[..] };
             let failure = self.0.get(&name).and_then(|outcome| outcome.failure.clone());
-            let failure = failure.map(|setback| setback.about(&format!("{name} has not woken from its sleep")));
+            let failure = failure.map(|error| error.context(&format!("{name} has not woken from its sleep")));
             for pod in templates::stand_ins([&*workload], serving).into_iter().filter(is_selected) {
                 found.has_stopped = true;
-                found.unwoken.extend(failure.clone().filter(|_| needs_hook(&pod)).map(|setback| (pod, setback)));
+                found.failed_wakes.extend(failure.clone().filter(|_| needs_hook(&pod)).map(|error| (pod, error)));
             }
         }
         found
