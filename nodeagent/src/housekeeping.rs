@@ -31,9 +31,9 @@ use crate::node::pressure::eviction::{
 };
 use crate::node::pressure::thresholds::Signal;
 use crate::pod::host::PodHost;
-use crate::pod::images::Remover;
-use crate::pod::named_images::NamedImages;
+use crate::pod::images::RemovalCause;
 use crate::pod::pods::Pods;
+use crate::pod::referenced_images::NamedImages;
 
 /// The settings from the agent's flags.
 #[derive(Debug, Clone)]
@@ -174,7 +174,7 @@ impl Housekeeper {
         };
         let choose = |all: &[gc::GcCandidate]| self.named_images.choose(&self.host.images, all, disk_is_short, plan);
 
-        match self.host.images.remove_unused(Remover::Collection, choose) {
+        match self.host.images.remove_unused(RemovalCause::Collection, choose) {
             Ok(removed) => Some(dropped_blobs || !removed.is_empty()),
             Err(error) => {
                 tracing::warn!(error = crate::report::chain(&error), "an unused image stays");

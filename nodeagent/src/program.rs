@@ -147,19 +147,19 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     };
     tokio::select! {
         // Never returns.
-        () = agent.keep_session() => {}
+        () = agent.run_sessions() => {}
         // Returns only when the runtime shuts down.
         () = housekeeper.run() => {}
         // Returns only when the runtime shuts down.
-        () = agent.host.images.keep_cluster_images() => {}
+        () = agent.host.images.maintain_cluster_images() => {}
         // Never returns.
-        () = agent.keep_spare() => {}
+        () = agent.maintain_spare() => {}
         // Never returns.
-        () = agent.keep_devices() => {}
+        () = agent.run_device_plugins() => {}
         // Never returns.
-        () = agent.keep_volumes() => {}
+        () = agent.run_volume_manager() => {}
         // Never returns.
-        () = agent.keep_machine_prepared(&config) => {}
+        () = agent.retry_machine_preparation(&config) => {}
         // Never returns.
         () = agent.host.network.keep_repaired() => {}
         // Never returns.
@@ -175,9 +175,9 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.keep_access_log() => {}
         // Never returns.
-        () = agent.keep_addresses() => {}
+        () = agent.run_virtual_ips() => {}
         // Never returns.
-        () = agent.keep_sleep() => {}
+        () = agent.run_sleep_manager() => {}
         // Never returns.
         () = agent.warnings.keep() => {}
         () = until_end => {}

@@ -13,7 +13,7 @@ pub(super) fn settings(config: &Config) -> DeviceSettings {
 
 impl Agent {
     /// Serves device plugins, and reports their devices. Never returns.
-    pub async fn keep_devices(&self) {
+    pub async fn run_device_plugins(&self) {
         let devices = &self.host.devices;
         let mut generation = devices.generation();
         let note_counts = || {

@@ -26,14 +26,14 @@ use tokio::sync::watch;
 
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
-use crate::api::image_blobs::BlobCalls;
+use crate::api::image_blobs::BlobClient;
 use crate::api::leases::Leases;
 use crate::api::outbox::Outbox;
 use crate::api::routes::KnownRoutes;
 use crate::api::servers::KnownServers;
 use crate::api::session::Sessions;
 use crate::api::sources::Sources;
-use crate::api::starts::Starts;
+use crate::api::start_ids::StartIds;
 use crate::api::tokens::Tokens;
 use crate::apparmor;
 use crate::claim_data::ClaimData;
@@ -71,7 +71,7 @@ use crate::pod::recover::{adopt_pods, saved_pods};
 use crate::pod::shim::Supervisors;
 use crate::pod::state::PodStates;
 use crate::pod::step_permits::StepPermits;
-use crate::pod::volume_care::VolumeCare;
+use crate::pod::volume_hooks::AgentVolumeHooks;
 use crate::pod::worker::WorkerSpawner;
 use crate::seccomp::Profiles;
 use crate::security::Security;
@@ -120,7 +120,7 @@ pub struct Agent {
     /// Keeps a session with an API server.
     sessions: Sessions,
     /// The random ids of this start of the agent and of its previous starts.
-    starts: Starts,
+    starts: StartIds,
     housekeeping: HousekeepingSettings,
     /// Whether there is a session with an API server.
     is_connected: AtomicBool,
@@ -187,7 +187,7 @@ impl Agent {
         let images = Arc::new(Images {
             session: tokens.sessions(),
             cluster: ClusterImageStore::open(store.clone(), node.name.clone())?,
-            blob_calls: BlobCalls::new(node.name.clone(), dialer.clone()),
+            blob_client: BlobClient::new(node.name.clone(), dialer.clone()),
             eviction_thresholds: housekeeping.eviction.thresholds.clone(),
             store,
             puller,
@@ -197,7 +197,7 @@ impl Agent {
             start_inputs: start_inputs.clone(),
         });
         let sources = Arc::new(Sources::load(paths.sources()));
-        let care = Arc::new(VolumeCare { states: states.clone(), outbox: outbox.clone() });
+        let care = Arc::new(AgentVolumeHooks { states: states.clone(), outbox: outbox.clone() });
         let mounter = crate::volumes::external::mounter(&node, &paths, kubelet_dirs.clone(), &tokens, care)?;
         let host = Arc::new(PodHost {
             freezer,
@@ -259,7 +259,7 @@ impl Agent {
             host,
             streams,
             sessions,
-            starts: Starts::begin(&paths.starts()),
+            starts: StartIds::begin(&paths.starts()),
             housekeeping,
             is_connected: AtomicBool::new(false),
         })
@@ -285,7 +285,7 @@ impl Agent {
     }
 
     /// Repeats [`Self::prepare_machine`] while the machine lacks something. Never returns.
-    pub async fn keep_machine_prepared(&self, config: &Config) {
+    pub async fn retry_machine_preparation(&self, config: &Config) {
         while [Part::Kernel, Part::Cgroups].into_iter().any(|part| self.host.network.problems.fails(part)) {
             tokio::time::sleep(CHECK_MACHINE_EVERY).await;
             self.prepare_machine(config);
@@ -318,8 +318,8 @@ impl Agent {
     }
 
     /// Keeps a session with one of the API servers, and renews the pods' service account tokens. Never returns.
-    pub async fn keep_session(&self) {
-        tokio::join!(self.sessions.run(self), self.keep_tokens());
+    pub async fn run_sessions(&self) {
+        tokio::join!(self.sessions.run(self), self.run_token_renewal());
     }
 
     /// Writes the gateway's access log. Never returns.
@@ -328,7 +328,7 @@ impl Agent {
     }
 
     /// Lets the node hold moving addresses. Never returns.
-    pub async fn keep_addresses(&self) {
+    pub async fn run_virtual_ips(&self) {
         let is_connected = || self.is_connected.load(Ordering::Relaxed);
         self.addresses
             .keep(is_connected, |addresses| self.host.node.note(|node| node.moving_addresses = addresses))
@@ -336,7 +336,7 @@ impl Agent {
     }
 
     /// Registers CSI drivers, and looks after the mounted volumes. Never returns.
-    pub async fn keep_volumes(&self) {
+    pub async fn run_volume_manager(&self) {
         let is_gone = |uid: &str| self.host.states.has_snapshot() && !self.pods.has(&Uid(uid.to_owned()));
         self.host.mounter.run(self.host.kubelet_dirs.until_prepared(), is_gone).await;
     }
@@ -348,14 +348,14 @@ impl Agent {
     }
 
     /// Keeps a spare supervisor ready, so that the next pod starts faster. Never returns.
-    pub async fn keep_spare(&self) {
-        self.host.supervisors.keep_spare(&self.host.paths.pods_run(), &self.host.steps).await;
+    pub async fn maintain_spare(&self) {
+        self.host.supervisors.maintain_spare(&self.host.paths.pods_run(), &self.host.steps).await;
     }
 
     /// Allows no new steps, and waits until the running steps have ended, for at most `patience`. Thaws the pods that
     /// sleep. Returns the number of pods that stay on the node.
-    pub async fn drain(&self, patience: Duration) -> usize {
-        self.host.steps.drain(patience).await;
+    pub async fn drain(&self, time_limit: Duration) -> usize {
+        self.host.steps.drain(time_limit).await;
         let sleep = self.host.sleep.clone();
         // An error means that the runtime has ended. The next agent then thaws the pods.
         let _ = tokio::task::spawn_blocking(move || sleep.end()).await;

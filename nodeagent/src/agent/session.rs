@@ -21,7 +21,7 @@ use crate::api::session::SessionHandler;
 use crate::manifest::helpers::use_run_names;
 use crate::net::encryption::Stage;
 use crate::node::network::{OtherNodes, Ranges};
-use crate::pod::gone::add_missing_notes;
+use crate::pod::log_retention::add_missing_checkpoints;
 use crate::pod::recover::{has_pods, remove_strays};
 use crate::volumes::projection::is_projection;
 
@@ -44,23 +44,23 @@ impl SessionHandler for Agent {
         }
     }
 
-    async fn use_registration(&self, server: &str, answer: &RegisterResponse) -> Result<(), String> {
+    async fn use_registration(&self, server: &str, response: &RegisterResponse) -> Result<(), String> {
         // The stage comes first, because pods can send as soon as the network is open.
-        if let Some(stage) = Stage::from_api(answer.encryption()) {
+        if let Some(stage) = Stage::from_api(response.encryption()) {
             self.host.network.use_stage(stage).await;
         }
-        if let Some(servers) = &answer.api_servers {
+        if let Some(servers) = &response.api_servers {
             self.use_servers(server, servers).await;
         }
 
-        let ranges = Ranges::parse(&answer.pod_cidr, &answer.cluster_cidr).map_err(|error| error.to_string())?;
+        let ranges = Ranges::parse(&response.pod_cidr, &response.cluster_cidr).map_err(|error| error.to_string())?;
         self.host.network.use_ranges(ranges).await?;
 
         // A new node learns only now that it encrypts. It must give up a VPN's address before it gets pods.
         if self.host.node.is_ip_of_other_stage() {
             self.host.node.refresh_ip(Some(server));
         }
-        if let Some(stored) = answer.node.as_ref().and_then(Node::network) {
+        if let Some(stored) = response.node.as_ref().and_then(Node::network) {
             self.host.network.use_nat(stored.is_behind_nat, stored.seen_address.parse().ok()).await;
         }
 
@@ -78,7 +78,7 @@ impl SessionHandler for Agent {
             self.host.images.end_session();
         }
         self.is_connected.store(is_connected, Ordering::Relaxed);
-        self.note_metrics();
+        self.update_metrics();
     }
 
     async fn receive(&self, server: &str, message: ServerMessage) {
@@ -92,8 +92,8 @@ impl SessionHandler for Agent {
             // An API server of another cluster knows neither this node's pods nor all nodes that they talk to, so the
             // agent ignores all other messages from such a server.
             _ if self.sessions.cluster.is_connected_to_other_cluster() => {}
-            Some(Message::Snapshot(list)) => self.take_snapshot(list.items).await,
-            Some(Message::PodUpsert(pod)) => self.take_pod(pod).await,
+            Some(Message::Snapshot(list)) => self.apply_snapshot(list.items).await,
+            Some(Message::PodUpsert(pod)) => self.apply_pod(pod).await,
             Some(Message::ConfigMap(map)) => {
                 self.host.sources.config_map(&map);
                 self.refresh_users_of(map.namespace().to_owned(), Reference::ConfigMap(map.name().to_owned())).await;
@@ -118,7 +118,7 @@ impl SessionHandler for Agent {
                 self.pods.remove(&gone);
             }
             Some(Message::LeaseGrant(grant)) => self.host.leases.take(&grant),
-            Some(Message::PodStatusAck(ack)) => self.take_acknowledgement(&ack),
+            Some(Message::PodStatusAck(ack)) => self.handle_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
             Some(Message::NetworkRules(mut rules)) => {
                 self.host.policies.take(&mut rules);
@@ -141,8 +141,8 @@ impl SessionHandler for Agent {
             Some(Message::MovingAddresses(list)) => self.addresses.take(list),
             Some(Message::PodOrigins(origins)) => self.update_origins(origins),
             Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),
-            Some(Message::ClusterImages(changes)) => self.host.images.take_table(server, &changes),
-            Some(Message::Heartbeat(answer)) => self.warnings.note_server_time(server, answer.server_time_ms),
+            Some(Message::ClusterImages(changes)) => self.host.images.apply_table(server, &changes),
+            Some(Message::Heartbeat(response)) => self.warnings.note_server_time(server, response.server_time_ms),
             None => {}
         }
     }
@@ -157,7 +157,7 @@ impl SessionHandler for Agent {
         tracing::warn!(node = self.host.node.name, "this machine's Node object was deleted: the agent ends its pods");
         self.gateway.take(minipod_proto::v1::GatewayChanges { is_complete: true, ..Default::default() });
         self.addresses.take(Default::default());
-        self.take_snapshot(Vec::new()).await;
+        self.apply_snapshot(Vec::new()).await;
     }
 
     fn heartbeat(&self) {
@@ -167,24 +167,24 @@ impl SessionHandler for Agent {
         if self.host.node.refresh_status() && self.host.steps.take_has_worked() {
             crate::free_memory::ask_all_threads();
         }
-        self.note_metrics();
+        self.update_metrics();
     }
 }
 
 impl Agent {
-    fn note_metrics(&self) {
+    fn update_metrics(&self) {
         let is_connected = self.is_connected.load(Ordering::Relaxed);
         self.host.metrics.note(self.pods.count(), is_connected, self.host.outbox.waiting());
     }
 
-    async fn take_snapshot(&self, mut pods: Vec<Pod>) {
+    async fn apply_snapshot(&self, mut pods: Vec<Pod>) {
         self.host.sources.settle();
         self.host.policies.save().await;
-        self.host.policies.note_snapshot(&pods);
+        self.host.policies.mark_snapshot_received(&pods);
         pods.iter_mut().for_each(use_run_names);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;
-        if self.host.states.note_snapshot() {
+        if self.host.states.mark_snapshot_received() {
             let host = self.host.clone();
             let pods = self.pods.clone();
             spawn_blocking(move || remove_strays(&host, &pods));
@@ -192,10 +192,10 @@ impl Agent {
 
         let host = self.host.clone();
         let pods = self.pods.clone();
-        spawn_blocking(move || add_missing_notes(&host, &pods));
+        spawn_blocking(move || add_missing_checkpoints(&host, &pods));
     }
 
-    async fn take_pod(&self, mut pod: Pod) {
+    async fn apply_pod(&self, mut pod: Pod) {
         let uid = pod.uid().to_owned();
         self.host.policies.save().await;
         self.host.policies.note_pod(&pod);
@@ -216,12 +216,12 @@ impl Agent {
         }
     }
 
-    fn take_acknowledgement(&self, ack: &PodStatusAck) {
+    fn handle_acknowledgement(&self, ack: &PodStatusAck) {
         if let Some(settled) = self.host.outbox.acknowledge(ack)
             && !settled.error.is_empty()
         {
             if settled.finished {
-                self.pods.note_end_refused(&settled.uid);
+                self.pods.on_removal_report_rejected(&settled.uid);
             }
             tracing::warn!(pod = %settled.uid, error = settled.error, "the API server refused a status report");
         }
@@ -266,7 +266,7 @@ impl Agent {
     /// session.
     async fn use_servers(&self, server: &str, servers: &ApiServers) {
         self.sessions.known.learn(server, servers, self.host.node.ip()).await;
-        self.sessions.known.follow_routes(&self.sessions.routes);
+        self.sessions.known.update_from_routes(&self.sessions.routes);
         self.reserve_servers();
         self.host.network.use_api(self.sessions.known.forward()).await;
     }
@@ -286,7 +286,7 @@ impl Agent {
         let nodes = others.clone().filter_map(other_node).collect();
         let peers = others.filter_map(peer).collect();
         self.host.network.use_routes(OtherNodes { stage, nodes, peers, moving }).await;
-        if self.sessions.known.follow_routes(&self.sessions.routes) {
+        if self.sessions.known.update_from_routes(&self.sessions.routes) {
             self.host.network.use_api(self.sessions.known.forward()).await;
         }
     }

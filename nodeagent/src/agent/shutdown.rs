@@ -15,7 +15,7 @@ use crate::pod::plan::MINIMUM_GRACE_MS;
 const CLEAN_UP_MS: u64 = 3_000;
 /// How long the agent waits for an API server to store its last reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Agent {
     /// Marks the node as not ready, ends the ordinary pods and then the critical pods, and reports the result to an API
@@ -29,7 +29,7 @@ impl Agent {
 
         let reported = async {
             while !(self.host.outbox.is_empty() && self.sessions.register_again(self).await) {
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         if timeout(REPORT_TIMEOUT, reported).await.is_err() {
@@ -51,7 +51,7 @@ impl Agent {
             if boot_ms() > deadline_ms.saturating_add(MINIMUM_GRACE_MS + CLEAN_UP_MS) {
                 return tracing::warn!(pods = ?left, "these pods have not ended in time: the shutdown goes on");
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::node::policies::GATEWAY_UID;
 
 impl Agent {
     /// Never returns.
-    pub async fn keep_sleep(&self) {
+    pub async fn run_sleep_manager(&self) {
         let sleep = &self.host.sleep;
         tokio::join!(sleep.keep_pods(), sleep.keep_asking(|request, client| self.send_wake(request, client)));
     }

@@ -8,7 +8,7 @@ use crate::volumes::account;
 
 impl Agent {
     /// Renews the pods' tokens before they expire. Never returns.
-    pub(super) async fn keep_tokens(&self) {
+    pub(super) async fn run_token_renewal(&self) {
         let tokens = &self.host.tokens;
         let unfinished = |uid: &Uid| self.pods.get(uid).filter(|pod| !pod.is_terminal());
         loop {

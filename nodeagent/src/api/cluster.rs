@@ -70,10 +70,10 @@ impl Membership {
 
     /// Records the API server's answer to a registration. Returns whether the API server belongs to a different cluster
     /// than the node's pods.
-    pub fn registered(&self, answer: &RegisterResponse) -> bool {
-        let registration = Registration::of(answer);
+    pub fn registered(&self, response: &RegisterResponse) -> bool {
+        let registration = Registration::of(response);
         let mut state = lock(&self.state);
-        if answer.is_of_other_cluster {
+        if response.is_of_other_cluster {
             if state.other.as_ref() != Some(&registration) {
                 let own = state.own.as_ref().map(|own| own.cluster.as_str());
                 tracing::error!(
@@ -146,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(cluster: &str, uid: &str, is_of_other_cluster: bool) -> RegisterResponse {
+    fn response(cluster: &str, uid: &str, is_of_other_cluster: bool) -> RegisterResponse {
         let metadata = Some(ObjectMeta { uid: uid.into(), ..ObjectMeta::default() });
         let node = Some(Node { metadata, ..Node::default() });
         RegisterResponse { node, cluster_id: cluster.into(), is_of_other_cluster, ..RegisterResponse::default() }
@@ -162,23 +162,23 @@ mod tests {
         let load = || Membership::load(dir.path().join("cluster"));
         let membership = load();
         assert_eq!(membership.own(), None);
-        assert!(!membership.registered(&answer("", "u1", false)));
+        assert!(!membership.registered(&response("", "u1", false)));
         assert_eq!(membership.own(), None, "an API server without an id changes nothing");
-        membership.registered(&answer("a", "u1", false));
+        membership.registered(&response("a", "u1", false));
         assert_eq!(load().own(), registration("a", "u1"));
         assert!(!membership.accept(), "the node belongs to a already");
 
-        assert!(membership.registered(&answer("b", "u2", true)));
+        assert!(membership.registered(&response("b", "u2", true)));
         assert!(membership.is_connected_to_other_cluster());
         assert_eq!((membership.own(), load().own()), (registration("a", "u1"), registration("a", "u1")));
-        assert!(!membership.registered(&answer("a", "u1", false)), "the right store is back");
+        assert!(!membership.registered(&response("a", "u1", false)), "the right store is back");
         assert!(!membership.is_connected_to_other_cluster());
 
-        membership.registered(&answer("b", "u2", true));
+        membership.registered(&response("b", "u2", true));
         assert!(membership.accept() && membership.accept());
         assert_eq!((membership.own(), load().own()), (registration("b", "u2"), registration("b", "u2")));
         assert!(membership.is_connected_to_other_cluster(), "until it has registered");
-        assert!(!membership.registered(&answer("b", "u2", false)) && !membership.is_connected_to_other_cluster());
+        assert!(!membership.registered(&response("b", "u2", false)) && !membership.is_connected_to_other_cluster());
     }
 
     /// The seed is fixed, so that a failure can be repeated.

@@ -33,7 +33,7 @@ pub enum DialError {
     Connect(#[source] tonic::transport::Error),
     /// The node's login cannot be used.
     #[error("use the node's login")]
-    Login(#[source] TlsError),
+    Credentials(#[source] TlsError),
 }
 
 impl Dialer {
@@ -53,7 +53,7 @@ impl Dialer {
         let configure = |endpoint| configure(endpoint).connect_timeout(limit);
         if server.starts_with("https://") {
             let credentials = self.credentials.clone().unwrap_or_else(|| Credentials::none(Trust::System));
-            return credentials.channel(server, configure).map_err(DialError::Login);
+            return credentials.channel(server, configure).map_err(DialError::Credentials);
         }
         let endpoint =
             Endpoint::from_shared(server.to_owned()).map_err(|error| DialError::Address(server.to_owned(), error))?;

@@ -44,8 +44,8 @@ pub fn container_event(
     (reason, message): (&str, String),
 ) -> EventReport {
     // Users do not know the run name of a helper.
-    let message = match pod.spec().helper_run_as(container).filter(|helper| helper.name() != container) {
-        Some(helper) => format!("{} (revision {})", message.replace(container, helper.name()), helper.revision),
+    let message = match pod.spec().helper_run_as(container).filter(|injected| injected.name() != container) {
+        Some(injected) => format!("{} (revision {})", message.replace(container, injected.name()), injected.revision),
         None => message,
     };
     EventReport { field_path: field_path(pod, container), ..pod_event(pod, uid, severity, reason, message) }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn how_far_a_pull_is() {
+    fn pull_progress_messages() {
         for (bytes, of_bytes, expected) in [
             (0, 0, "the registry has not said yet what there is to fetch"),
             (0, 100, "0.0 of 0.0 MiB are here (0%)"),

@@ -13,7 +13,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The way from pods to an API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum WayToApi {
+pub(super) enum ApiPath {
     /// The node has a route to the TLS port at this address. The agent's URL may lead there too.
     Direct { server: SocketAddrV4, is_way_of_agent: bool },
     /// The node has no IPv4 route to the server. The pod network leads to the node that has one of these addresses.
@@ -22,7 +22,7 @@ pub(super) enum WayToApi {
 
 /// The way to the first of the `running` servers, which the agent calls at the URL `server`. That URL is preferred,
 /// because it is known to work. `node_ip` is this node's address.
-pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) -> WayToApi {
+pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) -> ApiPath {
     let advertised = running.addresses.first();
     let second = advertised.and_then(|first| running.second_addresses.get(first));
     let names =
@@ -47,13 +47,13 @@ pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) ->
         Some(direct) if IpAddr::V4(*direct.ip()) == node_ip && !ip::is_own(node_ip) => {
             let local = SocketAddrV4::new(Ipv4Addr::LOCALHOST, direct.port());
             let is_here = matches!(timeout(LOOKUP_TIMEOUT, TcpStream::connect(local)).await, Ok(Ok(_)));
-            WayToApi::Direct { server: if is_here { local } else { direct }, is_way_of_agent: false }
+            ApiPath::Direct { server: if is_here { local } else { direct }, is_way_of_agent: false }
         }
-        Some(direct) => WayToApi::Direct { server: direct, is_way_of_agent: of_url.contains(&direct.into()) },
+        Some(direct) => ApiPath::Direct { server: direct, is_way_of_agent: of_url.contains(&direct.into()) },
         None => {
             // The machine of this server may be no node, and that of another server may be one.
             addresses.extend(running.addresses.iter().filter_map(|other| other.parse::<SocketAddr>().ok()));
-            WayToApi::ThroughNode(addresses)
+            ApiPath::ThroughNode(addresses)
         }
     }
 }

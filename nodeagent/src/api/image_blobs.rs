@@ -17,19 +17,19 @@ use crate::image::Digest;
 use crate::image::cluster::BlobSource;
 
 /// How long a call waits for a session. After a boot, pods start before the first session.
-const SESSION_PATIENCE: Duration = Duration::from_secs(10);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The API server may ask the node for its blobs before it answers a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Calls the service ImageBlobs.
 #[derive(Debug)]
-pub struct BlobCalls {
+pub struct BlobClient {
     node: String,
     dialer: Dialer,
     server: watch::Sender<Option<String>>,
 }
 
-impl BlobCalls {
+impl BlobClient {
     /// Makes no call before [`Self::use_server`].
     #[must_use]
     pub fn new(node: String, dialer: Dialer) -> Self {
@@ -44,7 +44,7 @@ impl BlobCalls {
     /// Each call has its own connection, so that a blob never delays the heartbeats of the session.
     async fn client(&self) -> Result<ImageBlobsClient<Channel>, Status> {
         let mut servers = self.server.subscribe();
-        let waited = timeout(SESSION_PATIENCE, servers.wait_for(Option::is_some)).await;
+        let waited = timeout(SESSION_TIMEOUT, servers.wait_for(Option::is_some)).await;
         let server = waited.ok().and_then(|server| server.ok()?.clone());
         let server =
             server.ok_or_else(|| Status::unavailable("this node reaches no API server that passes images on"))?;
@@ -58,12 +58,12 @@ impl BlobCalls {
     /// When the API server has not taken the report.
     pub async fn report_loss(&self) -> Result<(), Status> {
         let mut client = self.client().await?;
-        let answer = timeout(REPORT_TIMEOUT, client.report_loss(BlobLossReport { node: self.node.clone() })).await;
-        answer.map_err(|_| Status::deadline_exceeded("the API server does not answer"))?.map(drop)
+        let response = timeout(REPORT_TIMEOUT, client.report_loss(BlobLossReport { node: self.node.clone() })).await;
+        response.map_err(|_| Status::deadline_exceeded("the API server does not answer"))?.map(drop)
     }
 }
 
-impl BlobSource for BlobCalls {
+impl BlobSource for BlobClient {
     fn read(&self, digest: &Digest) -> BoxStream<'_, Result<Bytes, String>> {
         let request = ReadBlobRequest { node: self.node.clone(), digest: digest.to_string() };
         let opened = async move { Ok::<_, Status>(self.client().await?.read(request).await?.into_inner()) };

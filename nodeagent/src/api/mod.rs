@@ -6,6 +6,7 @@ pub mod dialer;
 pub mod events;
 mod forward;
 mod heartbeats;
+mod idle_timeout;
 pub mod image_blobs;
 pub mod leases;
 pub mod outbox;
@@ -13,9 +14,8 @@ mod rotation;
 pub mod routes;
 pub mod servers;
 pub mod session;
-mod silence;
 pub mod sources;
-pub mod starts;
+pub mod start_ids;
 pub mod tokens;
 
 use minipod_proto::v1::Time;

@@ -72,7 +72,7 @@ impl PendingStatus {
 
 /// The API server's answer to a pod's status: stored or refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settled {
+pub struct AcknowledgedStatus {
     /// The pod.
     pub uid: Uid,
     /// Whether the status has reported that nothing of the pod is left.
@@ -207,13 +207,13 @@ impl Outbox {
 
     /// Removes the status that the API server has acknowledged. Returns `None` and removes nothing if the pod has no
     /// waiting status, or if a newer status has replaced the acknowledged one.
-    pub fn acknowledge(&self, ack: &PodStatusAck) -> Option<Settled> {
+    pub fn acknowledge(&self, ack: &PodStatusAck) -> Option<AcknowledgedStatus> {
         let uid = Uid::parse(&ack.uid)?;
         let mut inner = lock(&self.inner);
         let entry = inner.statuses.get(&uid).filter(|entry| entry.report.sequence <= ack.sequence)?;
         let finished = entry.report.finished;
         inner.statuses.remove(&uid);
-        Some(Settled { uid, finished, error: ack.error.clone() })
+        Some(AcknowledgedStatus { uid, finished, error: ack.error.clone() })
     }
 
     /// Removes the pod's waiting status.

@@ -27,7 +27,7 @@ pub(super) struct Rotation {
     index: usize,
     /// The number of servers that have failed since the last long session or the last pause.
     failed: usize,
-    pauses: Backoff,
+    backoff: Backoff,
 }
 
 impl Rotation {
@@ -45,7 +45,7 @@ impl Rotation {
             servers,
             index: 0,
             failed: 0,
-            pauses: Backoff::new(RETRY.0, RETRY.1),
+            backoff: Backoff::new(RETRY.0, RETRY.1),
         }
     }
 
@@ -67,7 +67,7 @@ impl Rotation {
     }
 
     /// How long the agent waits for each answer while a session begins.
-    pub(super) fn answer_timeout(&self) -> Duration {
+    pub(super) fn response_timeout(&self) -> Duration {
         if self.servers.len() == 1 { ONLY_SERVER_TIMEOUT } else { CONNECT_TIMEOUT }
     }
 
@@ -78,10 +78,10 @@ impl Rotation {
 
     /// Moves on to the next server, because the session with the current server has ended or could not begin. Returns
     /// how long to wait before connecting. `lived` says whether the session lasted long.
-    pub(super) fn leave(&mut self, lived: bool) -> Duration {
-        if lived {
+    pub(super) fn leave(&mut self, was_long_lived: bool) -> Duration {
+        if was_long_lived {
             self.failed = 0;
-            self.pauses.reset();
+            self.backoff.reset();
         }
 
         self.failed += 1;
@@ -93,7 +93,7 @@ impl Rotation {
         }
 
         self.failed = 0;
-        self.pauses.next_wait()
+        self.backoff.next_wait()
     }
 }
 
@@ -124,8 +124,8 @@ mod tests {
         }
 
         // A long session resets the waits.
-        for lived in [true, false, false] {
-            assert!(rotation.leave(lived) <= first);
+        for was_long_lived in [true, false, false] {
+            assert!(rotation.leave(was_long_lived) <= first);
         }
         (0..60).for_each(|_| assert!(rotation.leave(false) <= RETRY.1));
     }

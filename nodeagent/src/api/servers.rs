@@ -11,7 +11,7 @@ use minipod_component_base::lock;
 use minipod_proto::v1::ApiServers;
 use serde::{Deserialize, Serialize};
 
-use super::forward::{self, WayToApi};
+use super::forward::{self, ApiPath};
 use super::routes::KnownRoutes;
 use crate::net::ApiForward;
 
@@ -37,7 +37,7 @@ struct ServerRecord {
 pub struct KnownServers {
     file: PathBuf,
     record: Mutex<ServerRecord>,
-    /// The service address and the addresses of [`WayToApi::ThroughNode`], while that is the way.
+    /// The service address and the addresses of [`ApiPath::ThroughNode`], while that is the way.
     through_node: Mutex<Option<(SocketAddrV4, Vec<SocketAddr>)>>,
 }
 
@@ -66,12 +66,13 @@ impl KnownServers {
     /// list is the sender's own. `node_ip` is this node's address.
     pub async fn learn(&self, server: &str, running: &ApiServers, node_ip: IpAddr) {
         let service = running.service_address.parse().ok().map(|address| SocketAddrV4::new(address, SERVICE_PORT));
-        let way = if running.addresses.is_empty() { None } else { Some(forward::find(server, running, node_ip).await) };
+        let path =
+            if running.addresses.is_empty() { None } else { Some(forward::find(server, running, node_ip).await) };
         let old = lock(&self.record).clone();
-        let is_way_of_agent = service.is_some() && matches!(way, Some(WayToApi::Direct { is_way_of_agent: true, .. }));
-        let (forward, through_node) = match way {
-            Some(WayToApi::Direct { server, .. }) => (service.zip(Some(server)).or(old.forward), None),
-            Some(WayToApi::ThroughNode(addresses)) => {
+        let is_way_of_agent = service.is_some() && matches!(path, Some(ApiPath::Direct { is_way_of_agent: true, .. }));
+        let (forward, through_node) = match path {
+            Some(ApiPath::Direct { server, .. }) => (service.zip(Some(server)).or(old.forward), None),
+            Some(ApiPath::ThroughNode(addresses)) => {
                 tracing::info!(
                     server,
                     "this machine has no IPv4 route to the API server: pods call that server's node"
@@ -87,7 +88,7 @@ impl KnownServers {
 
     /// Leads the API calls of pods to the node of an API server, if this machine has no IPv4 route to the server.
     /// Returns whether [`KnownServers::forward`] has changed.
-    pub fn follow_routes(&self, routes: &KnownRoutes) -> bool {
+    pub fn update_from_routes(&self, routes: &KnownRoutes) -> bool {
         let Some((service, addresses)) = lock(&self.through_node).clone() else { return false };
         let at_node = |server: &SocketAddr| Some(SocketAddrV4::new(routes.gateway_at(server.ip())?, server.port()));
         let Some(server) = addresses.iter().find_map(at_node) else { return false };

@@ -61,7 +61,7 @@ pub enum SessionError {
     },
     /// The API server has sent nothing for too long.
     #[error("the API server was silent for {0} ms")]
-    Silent(u128),
+    Timeout(u128),
     /// The API server does not renew the leases, without which movable pods (see `leases.rs`) may not run.
     #[error("the API server confirms no heartbeats, which the pods with minipod.dev/on-node-loss need")]
     NoLease,
@@ -99,7 +99,7 @@ pub trait SessionHandler {
     ///
     /// # Errors
     /// When the node cannot use the address ranges in the answer.
-    fn use_registration(&self, server: &str, answer: &RegisterResponse) -> impl Future<Output = Result<(), String>>;
+    fn use_registration(&self, server: &str, response: &RegisterResponse) -> impl Future<Output = Result<(), String>>;
 
     /// Whether the node follows another stage of encryption than Off.
     fn uses_encryption(&self) -> bool;
@@ -196,7 +196,7 @@ impl Sessions {
     /// failed, the agent stays with this one even if it belongs to another cluster, or is too old to encrypt.
     async fn session(&self, handler: &impl SessionHandler, rotation: &Rotation) -> Result<Infallible, SessionError> {
         let server = rotation.current();
-        let limit = rotation.answer_timeout();
+        let limit = rotation.response_timeout();
         let channel = self.dialer.connect_within(server, limit).await?;
         let mut client = NodesClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let registered = self.register(handler, rotation, &mut client).await?;
@@ -222,16 +222,16 @@ impl Sessions {
         let open = client.session(ReceiverStream::new(receiver));
         let response = timeout(limit, open)
             .await
-            .map_err(|_| SessionError::Silent(limit.as_millis()))?
+            .map_err(|_| SessionError::Timeout(limit.as_millis()))?
             .map_err(call("open session"))?;
         handler.connected(true);
         let incoming = response.into_inner();
         if is_other_cluster {
             // If there are several API servers, the agent tries the next one after a while. With a single server it
             // stays.
-            let patience = if self.servers.as_slice().len() > 1 { OTHER_CLUSTER_TIMEOUT } else { Duration::MAX };
+            let time_limit = if self.servers.as_slice().len() > 1 { OTHER_CLUSTER_TIMEOUT } else { Duration::MAX };
             let visit = self.serve(handler, server, incoming, sender, heartbeat_ms);
-            return timeout(patience, visit).await.unwrap_or(Err(SessionError::OtherCluster));
+            return timeout(time_limit, visit).await.unwrap_or(Err(SessionError::OtherCluster));
         }
         self.tokens.use_session(Some(channel));
         self.outbox.rewind();
@@ -247,10 +247,10 @@ impl Sessions {
         client: &mut NodesClient<Channel>,
     ) -> Result<RegisterResponse, SessionError> {
         let server = rotation.current();
-        let limit = rotation.answer_timeout();
+        let limit = rotation.response_timeout();
         let registered = timeout(limit, client.register(handler.registration(Some(server))))
             .await
-            .map_err(|_| SessionError::Silent(limit.as_millis()))?
+            .map_err(|_| SessionError::Timeout(limit.as_millis()))?
             .map_err(call("register node"))?
             .into_inner();
 
@@ -278,7 +278,7 @@ impl Sessions {
     ) -> Result<Infallible, SessionError> {
         let period = Duration::from_millis(heartbeat_ms);
         let mut heartbeats = super::heartbeats::every(period);
-        let mut silence = super::silence::Silence::new(period, Instant::now());
+        let mut silence = super::idle_timeout::IdleTimeout::new(period, Instant::now());
         let mut sequence = 0;
         self.leases.begin_session();
 
@@ -310,7 +310,7 @@ impl Sessions {
                 // Cancel safe: a tick that was not taken comes again.
                 _ = heartbeats.tick() => {
                     if let Some(too_long) = silence.count_heartbeat(Instant::now()) {
-                        return Err(SessionError::Silent(too_long.as_millis()));
+                        return Err(SessionError::Timeout(too_long.as_millis()));
                     }
                     if !self.leases.heartbeat(crate::clock::boot_ms()) {
                         return Err(SessionError::NoLease);

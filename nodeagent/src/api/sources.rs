@@ -198,7 +198,7 @@ pub const CLAIM_VOLUME: &str = "volume";
 /// The key of the uid of the claim's controller, if it has one.
 pub const CLAIM_OWNER: &str = "owner";
 /// A key that the content of a claim has if no pod may begin to use the claim now. The value is the reason.
-pub const CLAIM_HELD: &str = "held";
+pub const CLAIM_LOCKED: &str = "held";
 /// A key that the content of a claim with a standby copy has. The value is the enforced size in bytes.
 pub const CLAIM_DISK_BYTES: &str = "disk-bytes";
 
@@ -206,7 +206,7 @@ fn claim_content(claim: &PersistentVolumeClaim) -> Content {
     let mut data = BTreeMap::from([(CLAIM_UID.to_owned(), claim.copy_id().into_bytes())]);
     let record = claim.data();
     if let Some(why) = record.why_held(claim.name()) {
-        data.insert(CLAIM_HELD.to_owned(), why.into_bytes());
+        data.insert(CLAIM_LOCKED.to_owned(), why.into_bytes());
     }
     if record.standby_policy().is_some() {
         data.insert(CLAIM_DISK_BYTES.to_owned(), claim.size_bytes().to_string().into_bytes());
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_is_there_after_a_restart_and_goes_when_a_session_does_not_tell_it() {
+    fn objects_survive_a_restart_until_a_session_omits_them() {
         let dir = tempfile::tempdir().expect("tempdir");
         let sources_dir = dir.path().join("sources");
         let sources = Sources::load(sources_dir.clone());

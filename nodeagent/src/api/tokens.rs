@@ -145,8 +145,8 @@ impl Tokens {
         let failed = |status| TokenError { account: pod.spec().service_account_name.clone(), status: Box::new(status) };
         let mut fresh = PodTokens::new();
         for spec in self.due(pod, uid) {
-            let answer = tokio::time::timeout(FETCH_TIMEOUT, Box::pin(self.request_token(pod, uid, &spec))).await;
-            let token = answer.unwrap_or_else(|_| Err(no_server())).map_err(failed)?;
+            let response = tokio::time::timeout(FETCH_TIMEOUT, Box::pin(self.request_token(pod, uid, &spec))).await;
+            let token = response.unwrap_or_else(|_| Err(no_server())).map_err(failed)?;
             fresh.insert(spec, Arc::new(token));
         }
 
@@ -163,15 +163,16 @@ impl Tokens {
             pod: pod.name().to_owned(),
             uid: uid.0.clone(),
             audience: spec.audience.clone(),
-            expiration_seconds: spec.life_s,
+            expiration_seconds: spec.lifetime_s,
         };
 
         let channel = self.connection().await.ok_or_else(no_server)?;
-        let answer = IdentitiesClient::new(channel).pod_token(request).await?.into_inner();
+        let response = IdentitiesClient::new(channel).pod_token(request).await?.into_inner();
         let arrived_ms = boot_ms();
-        let dates_s = answer.expires.map(|end| end.seconds.saturating_sub(spec.life_s + CLOCK_LAG_S)..end.seconds);
-        let renew_at_ms = arrived_ms + renewal_age_ms(spec.life_s, self.max_age_ms);
-        Ok(Token { text: answer.token, authority: answer.authority, renew_at_ms, arrived_ms, dates_s })
+        let dates_s =
+            response.expires.map(|end| end.seconds.saturating_sub(spec.lifetime_s + CLOCK_LAG_S)..end.seconds);
+        let renew_at_ms = arrived_ms + renewal_age_ms(spec.lifetime_s, self.max_age_ms);
+        Ok(Token { text: response.token, authority: response.authority, renew_at_ms, arrived_ms, dates_s })
     }
 }
 
@@ -179,8 +180,8 @@ fn no_server() -> Status {
     Status::unavailable("no API server answers")
 }
 
-fn renewal_age_ms(life_s: i64, max_age_ms: u64) -> u64 {
-    (life_s.unsigned_abs().saturating_mul(1_000) / 2).min(max_age_ms)
+fn renewal_age_ms(lifetime_s: i64, max_age_ms: u64) -> u64 {
+    (lifetime_s.unsigned_abs().saturating_mul(1_000) / 2).min(max_age_ms)
 }
 
 #[cfg(test)]
@@ -188,9 +189,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_renewed_long_before_it_ends() {
-        for (life_s, age_ms) in [(600, 300_000), (3_600, 1_800_000), (1 << 32, 86_400_000)] {
-            assert_eq!(renewal_age_ms(life_s, 86_400_000), age_ms);
+    fn a_token_is_renewed_long_before_it_expires() {
+        for (lifetime_s, age_ms) in [(600, 300_000), (3_600, 1_800_000), (1 << 32, 86_400_000)] {
+            assert_eq!(renewal_age_ms(lifetime_s, 86_400_000), age_ms);
         }
     }
 

@@ -16,12 +16,12 @@ use crate::node::pressure::thresholds::Signal;
 
 /// The longest pause of the upkeep on a node that has blobs. Each round checks at most one blob, and repeats the report
 /// of a loss.
-const UPKEEP_EVERY: Duration = Duration::from_secs(60);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Images {
     /// Takes a message of the session with `server`. Pods that come after it get the new versions.
-    pub fn take_table(&self, server: &str, changes: &ClusterImageChanges) {
-        self.blob_calls.use_server(Some(server));
+    pub fn apply_table(&self, server: &str, changes: &ClusterImageChanges) {
+        self.blob_client.use_server(Some(server));
         if self.cluster.apply_changes(changes) {
             self.start_inputs.send_replace(());
         }
@@ -29,7 +29,7 @@ impl Images {
 
     /// Notes the end of a session.
     pub fn end_session(&self) {
-        self.blob_calls.use_server(None);
+        self.blob_client.use_server(None);
         self.cluster.end_session();
     }
 
@@ -38,12 +38,12 @@ impl Images {
     /// # Errors
     /// When no keeper gives it, or the node cannot unpack it.
     pub async fn fetch(&self, wanted: &NamedVersion, progress: &Progress) -> Result<Arc<ImageRecord>, ImageError> {
-        self.cluster.fetch(wanted, &self.blob_calls, progress).await.inspect(|_| self.note_loaded())
+        self.cluster.fetch(wanted, &self.blob_client, progress).await.inspect(|_| self.notify_loaded())
     }
 
     /// The bytes that blobs can take before the node evicts pods. Blocks.
     #[must_use]
-    pub fn room_bytes(&self) -> u64 {
+    pub fn available_bytes(&self) -> u64 {
         let Some(disk) = FileSystem::of(&self.dir) else { return 0 };
         let is_about_bytes = |signal| matches!(signal, Signal::NodefsAvailable | Signal::ImagefsAvailable);
         let thresholds = self.eviction_thresholds.iter().filter(|threshold| is_about_bytes(threshold.signal));
@@ -53,13 +53,13 @@ impl Images {
 
     /// Follows the table on the disk, checks the kept blobs, and reports their loss. Returns only when the runtime
     /// shuts down.
-    pub async fn keep_cluster_images(&self) {
+    pub async fn maintain_cluster_images(&self) {
         let mut is_idle = true;
         loop {
             let is_due = tokio::select! {
                 // Cancel safe, as its documentation says.
                 () = self.cluster.changed() => false,
-                () = tokio::time::sleep(UPKEEP_EVERY), if !is_idle => true,
+                () = tokio::time::sleep(MAINTENANCE_INTERVAL), if !is_idle => true,
             };
 
             let cluster = self.cluster.clone();
@@ -76,7 +76,7 @@ impl Images {
             }
 
             if findings.has_missing_blobs
-                && let Err(status) = self.blob_calls.report_loss().await
+                && let Err(status) = self.blob_client.report_loss().await
             {
                 tracing::warn!(
                     error = status.message(),

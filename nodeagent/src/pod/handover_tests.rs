@@ -58,11 +58,11 @@ fn observed_of(words: &[&str]) -> ObservedContainer {
     }
 
     (observed.health.ready, observed.health.listens) = (has("ready"), has("listens"));
-    observed.helper.get_or_insert_default().changes_user = has("other-user");
+    observed.injected.get_or_insert_default().changes_user = has("other-user");
     observed
 }
 
-fn helper_of(revision: i64, words: &[&str]) -> Option<PodHelper> {
+fn sidecar_of(revision: i64, words: &[&str]) -> Option<PodHelper> {
     let roles = [("current", Role::Current), ("predecessor", Role::Predecessor), ("leaving", Role::Leaving)];
     let container = Container {
         name: "helper".into(),
@@ -70,7 +70,7 @@ fn helper_of(revision: i64, words: &[&str]) -> Option<PodHelper> {
         readiness_probe: words.contains(&"probe").then(Box::default),
         ..Container::default()
     };
-    let mut helper = PodHelper {
+    let mut injected = PodHelper {
         revision,
         run_name: format!("v{revision}"),
         container: Some(container),
@@ -78,8 +78,8 @@ fn helper_of(revision: i64, words: &[&str]) -> Option<PodHelper> {
         overlaps: words.contains(&"overlap"),
         ..PodHelper::default()
     };
-    helper.set_role(roles.into_iter().find(|(word, _)| words.contains(word))?.1);
-    Some(helper)
+    injected.set_role(roles.into_iter().find(|(word, _)| words.contains(word))?.1);
+    Some(injected)
 }
 
 fn result_of(versions: [&str; 2]) -> String {
@@ -88,11 +88,11 @@ fn result_of(versions: [&str; 2]) -> String {
     let mut observed = ObservedPod { dir: true, volumes: true, shim: Shim::Up, ..ObservedPod::default() };
     (observed.sandbox, observed.sandbox_attempt) = (SandboxState::Up, 1);
     (observed.network_attempt, observed.etc_attempt) = (1, 1);
-    observed.containers.insert("app".into(), Box::new(ObservedContainer { helper: None, ..observed_of(&["runs"]) }));
+    observed.containers.insert("app".into(), Box::new(ObservedContainer { injected: None, ..observed_of(&["runs"]) }));
 
     for (revision, text) in (1..).zip(versions) {
         let words: Vec<&str> = text.split_whitespace().collect();
-        pod.spec_mut().helpers.extend(helper_of(revision, &words));
+        pod.spec_mut().helpers.extend(sidecar_of(revision, &words));
         observed.containers.insert(format!("v{revision}"), Box::new(observed_of(&words)));
         if words.contains(&"large") {
             observed.pod_applied.get_or_insert_default().memory_limit_bytes = Some(1);
@@ -102,7 +102,7 @@ fn result_of(versions: [&str; 2]) -> String {
     use_run_names(&mut pod);
     let spec = pod_spec_view(&pod);
     let plan = plan(&spec, &observed, 0);
-    let end = |version: Version| Some(format!("end {} {}", version.container.name, version.end_within_ms()? / 1000));
+    let end = |version: Version| Some(format!("end {} {}", version.container.name, version.stop_within_ms()? / 1000));
     let mut result: Vec<String> = Version::all(&spec, &observed).filter_map(end).collect();
     for planned in &plan.steps {
         let text = format!("{:?}", planned.step);

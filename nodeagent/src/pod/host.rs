@@ -119,7 +119,7 @@ impl PodHost {
     }
 
     /// Lets the pods that wait for the first content of a volume look again.
-    pub fn note_filled(&self) {
+    pub fn notify_volume_filled(&self) {
         self.fills.fetch_add(1, Ordering::SeqCst);
         self.start_inputs.send_replace(());
     }
@@ -174,7 +174,7 @@ pub(super) mod tests {
     use crate::net::{Cidr, NetConfig, PolicyRules, Tunnel};
     use crate::node::local::{NodeSettings, StatusInputs};
     use crate::node::machine::Machine;
-    use crate::pod::volume_care::VolumeCare;
+    use crate::pod::volume_hooks::AgentVolumeHooks;
     use crate::seccomp::Profiles;
     use crate::security::users::{Span, UserRanges};
     use crate::volumes::external::mounter;
@@ -223,7 +223,7 @@ pub(super) mod tests {
             session: watch::channel(None).1,
             cluster: crate::image::cluster::ClusterImageStore::open(store.clone(), node.name.clone())
                 .expect("no blobs"),
-            blob_calls: crate::api::image_blobs::BlobCalls::new(node.name.clone(), Default::default()),
+            blob_client: crate::api::image_blobs::BlobClient::new(node.name.clone(), Default::default()),
             eviction_thresholds: Vec::new(),
             puller: Puller::new(store.clone(), Registries::default()),
             store,
@@ -245,13 +245,19 @@ pub(super) mod tests {
         let dns = crate::node::dns::DnsProcess::new(paths.clone(), PathBuf::new());
         let freezer = Freezer::new("minipod");
         let sleep = Arc::new(NodeSleep::new("mptest0", freezer.clone()));
-        let helper = PathBuf::from("/bin/true");
+        let stub = PathBuf::from("/bin/true");
         Arc::new(PodHost {
             tokens: Arc::new(Tokens::new(1_000)),
             kubelet_dirs: KubeletDirs::choose(crate::kubelet_dirs::View::Own, &paths),
             kept_logs: RetainedLogs::new(paths.kept_logs(), Default::default()),
-            mounter: mounter(&node, &paths, Default::default(), &Tokens::new(1_000), Arc::<VolumeCare>::default())
-                .expect("no records"),
+            mounter: mounter(
+                &node,
+                &paths,
+                Default::default(),
+                &Tokens::new(1_000),
+                Arc::<AgentVolumeHooks>::default(),
+            )
+            .expect("no records"),
             refreshing: Mutex::default(),
             freezer,
             sleep: sleep.clone(),
@@ -265,7 +271,7 @@ pub(super) mod tests {
             images: Arc::new(images),
             devices: DeviceManager::load(Default::default(), &paths, KubeletDirs::default()),
             security: Arc::new(security),
-            supervisors: Supervisors::new(Program::plain(helper.clone()), helper, "minipod".to_owned()),
+            supervisors: Supervisors::new(Program::plain(stub.clone()), stub, "minipod".to_owned()),
             steps: StepPermits::default(),
             leases: Arc::default(),
             states,

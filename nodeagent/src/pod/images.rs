@@ -11,8 +11,8 @@ use minipod_proto::v1::EventReport;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use super::state::{PodStates, STATE_PATIENCE};
-use crate::api::image_blobs::BlobCalls;
+use super::state::{PodStates, STATE_TIMEOUT};
+use crate::api::image_blobs::BlobClient;
 use crate::image::cluster::ClusterImageStore;
 use crate::image::gc::GcCandidate;
 use crate::image::pull::Puller;
@@ -21,11 +21,11 @@ use crate::node::local::LocalNode;
 use crate::node::pressure::thresholds::Threshold;
 
 /// Pause between two checks whether the state of all pods is known.
-const STATE_CHECK_PAUSE: Duration = Duration::from_millis(20);
+const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The cause of an image's removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Remover {
+pub enum RemovalCause {
     /// The garbage collection.
     Collection,
     /// A user's request.
@@ -42,7 +42,7 @@ pub struct Images {
     /// The images that belong to the cluster.
     pub cluster: Arc<ClusterImageStore>,
     /// Reads the blobs that other nodes keep.
-    pub blob_calls: BlobCalls,
+    pub blob_client: BlobClient,
     /// Kept blobs never go for a full disk, so the node takes none beyond these thresholds.
     pub eviction_thresholds: Vec<Threshold>,
     /// The directory of the image store.
@@ -58,7 +58,7 @@ pub struct Images {
 }
 
 impl Images {
-    /// Returns the images that the pods use. Blocks until the agent knows them, and fails after `STATE_PATIENCE`.
+    /// Returns the images that the pods use. Blocks until the agent knows them, and fails after `STATE_TIMEOUT`.
     fn wait_for_images_in_use(&self) -> Result<HashSet<Digest>, ImageError> {
         let began = Instant::now();
         loop {
@@ -66,7 +66,7 @@ impl Images {
                 return Ok(in_use);
             }
 
-            if began.elapsed() > STATE_PATIENCE {
+            if began.elapsed() > STATE_TIMEOUT {
                 let why = "not all pods of this node have been looked at yet: try again in a minute";
                 return Err(ImageError::Io(FileError {
                     operation: "find out what pods use of",
@@ -74,7 +74,7 @@ impl Images {
                     source: std::io::Error::new(std::io::ErrorKind::TimedOut, why),
                 }));
             }
-            std::thread::sleep(STATE_CHECK_PAUSE);
+            std::thread::sleep(STATE_CHECK_INTERVAL);
         }
     }
 
@@ -85,7 +85,7 @@ impl Images {
     /// At the first image that cannot be removed, and when the agent cannot find out which images the pods use.
     pub fn remove_unused(
         &self,
-        remover: Remover,
+        remover: RemovalCause,
         choose: impl FnOnce(&[GcCandidate]) -> Vec<Digest>,
     ) -> Result<Vec<(ImageRecord, u64)>, ImageError> {
         let checked_at_ms = self.store.now_ms();
@@ -145,7 +145,7 @@ impl Images {
                 removed.ok_or_else(|| ImageError::InUse(reference.to_owned()))?
             }
         };
-        self.report_removal(&removed.0, Remover::User);
+        self.report_removal(&removed.0, RemovalCause::User);
         self.node.report_changed_status();
         Ok(Some(removed))
     }
@@ -155,14 +155,14 @@ impl Images {
         image.may_be_loaded() && !self.cluster.can_refetch(image)
     }
 
-    fn report_removal(&self, image: &ImageRecord, remover: Remover) {
+    fn report_removal(&self, image: &ImageRecord, remover: RemovalCause) {
         let name = if image.names.is_empty() { image.id.to_string() } else { image.names.join(", ") };
         let (severity, why) = match remover {
-            Remover::User => ("Normal", "at a user's request"),
-            Remover::Collection if self.may_be_last_copy(image) && !image.names.is_empty() => {
+            RemovalCause::User => ("Normal", "at a user's request"),
+            RemovalCause::Collection if self.may_be_last_copy(image) && !image.names.is_empty() => {
                 ("Warning", "to free disk space; no workload names it, and only minictl image load brings it back")
             }
-            Remover::Collection => ("Normal", "to free disk space"),
+            RemovalCause::Collection => ("Normal", "to free disk space"),
         };
         self.node.report_event(EventReport {
             r#type: severity.to_owned(),
@@ -173,7 +173,7 @@ impl Images {
     }
 
     /// Tells waiting pods and the API server about new images.
-    pub fn note_loaded(&self) {
+    pub fn notify_loaded(&self) {
         self.start_inputs.send_replace(());
         self.node.report_status();
     }

@@ -27,14 +27,14 @@ use crate::report::chain;
 use crate::volumes::VolumeError;
 
 /// A file in the data directory of a reader. A pod of an earlier release lacks it, so an upgrade shows it no more data.
-const READER_MARK: &str = "reads-volumes";
+const READER_MARKER: &str = "reads-volumes";
 
 /// Makes the mirrors that are due when this pod has got its volumes. A failed mirror stops no pod.
 pub(super) fn add(host: &PodHost, uid: &Uid, pod: &Pod) -> Result<(), FileError> {
     if is_reader(pod) {
         // A helper's hostPath comes later, and the shared mount would then cover the mirrors.
         host.kubelet_dirs.prepare()?;
-        let mark = host.paths.pod(uid).data.join(READER_MARK);
+        let mark = host.paths.pod(uid).data.join(READER_MARKER);
         File::create(&mark).map_err(file_error("create", &mark))?;
         for (uid, state) in host.states.all().iter().filter(|(_, state)| !state.pod.is_terminal()) {
             mirror_pod(host, uid, &state.pod);
@@ -68,7 +68,7 @@ fn is_reader(pod: &Pod) -> bool {
 
 fn has_reader(host: &PodHost) -> bool {
     let pods = || host.paths.pods_data().read_dir().into_iter().flatten().flatten();
-    host.kubelet_dirs.kubelet().exists() && pods().any(|pod| pod.path().join(READER_MARK).exists())
+    host.kubelet_dirs.kubelet().exists() && pods().any(|pod| pod.path().join(READER_MARKER).exists())
 }
 
 /// Locks a pod's data directory. `None` if it is gone.
@@ -81,7 +81,7 @@ fn mirror_pod(host: &PodHost, uid: &Uid, pod: &Pod) {
     let Some(_lock) = lock(&paths.data) else { return };
     let mut errors = Vec::from_iter(host.mounter.make_pod_dir(&uid.0).err().map(MountError::from));
     for volume in volumes_of(pod.spec(), None) {
-        let Some((kind, name)) = place_of(host, pod, volume) else { continue };
+        let Some((kind, name)) = location_of(host, pod, volume) else { continue };
         let source = paths.volume(&volume.name);
         let is_in_place = source.read_link().is_ok_and(|target| target.starts_with(host.kubelet_dirs.kubelet()));
         if !is_in_place && source.is_dir() {
@@ -103,7 +103,7 @@ fn bind_privately(source: &Path, target: &Path) -> std::io::Result<()> {
 }
 
 /// The kind and the name of a volume's mirror. That of a claim has the name of its PersistentVolume.
-fn place_of(host: &PodHost, pod: &Pod, volume: &Volume) -> Option<(MirrorKind, String)> {
+fn location_of(host: &PodHost, pod: &Pod, volume: &Volume) -> Option<(MirrorKind, String)> {
     if volume.empty_dir.is_some() {
         return Some((MirrorKind::EmptyDir, volume.name.clone()));
     }

@@ -4,10 +4,10 @@
 //! - [`plan`] decides the next steps of a pod, from its desired and its observed state. Pure.
 //! - [`execute`] performs the steps. [`host`] has the parts of the agent that the steps need.
 //! - [`container`] builds the specs of sandboxes and containers, and [`shim`] sends them to the pod's supervisor.
-//! - [`probe`] checks whether containers work, and [`helper_watch`] whether they still do with a new helper.
+//! - [`probe`] checks whether containers work, and [`sidecar_observation`] whether they still do with a new helper.
 //! - [`record`] saves the state of a pod on disk, and [`recover`] finds the pods again after a restart of the agent.
-//! - [`gone`] describes a pod for the logs that the node keeps after its removal.
-//! - `mirrors` shows volumes to backup programs, and [`volume_care`] follows the renewals of volumes.
+//! - [`log_retention`] describes a pod for the logs that the node keeps after its removal.
+//! - `mirrors` shows volumes to backup programs, and [`volume_hooks`] follows the renewals of volumes.
 //! - [`stages`] records how long the parts of a pod's start take. Pure.
 //! - [`state`] and [`status`]: the pod as other tasks and as the API server see it.
 
@@ -15,25 +15,25 @@ mod cluster_images;
 pub mod container;
 pub mod execute;
 pub mod failpoints;
-pub mod gone;
 #[cfg(test)]
 mod handover_tests;
-pub mod helper_watch;
 pub mod host;
 pub mod images;
+pub mod log_retention;
 mod mirrors;
-pub mod named_images;
 pub mod plan;
 pub mod pods;
 pub mod probe;
 pub mod record;
 pub mod recover;
+pub mod referenced_images;
 pub mod shim;
+pub mod sidecar_observation;
 pub mod spec_view;
 pub mod stages;
 pub mod state;
 pub mod status;
 pub mod step_permits;
 pub mod termination;
-pub mod volume_care;
+pub mod volume_hooks;
 pub mod worker;

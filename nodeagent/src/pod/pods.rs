@@ -163,7 +163,7 @@ impl Pods {
 
     /// Call this when the API server has refused the report that nothing of the pod is left. If the API server then
     /// sends the pod again, the pod gets a new worker.
-    pub fn note_end_refused(&self, uid: &Uid) {
+    pub fn on_removal_report_rejected(&self, uid: &Uid) {
         lock(&self.inner).ended.remove(uid);
     }
 
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_in_the_snapshot_is_ended() {
+    fn pods_missing_from_the_snapshot_are_terminated() {
         let (pods, spawned) = pods();
         pods.snapshot(vec![pod("a", "1"), pod("b", "2")]);
         pods.snapshot(vec![pod("b", "2")]);
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_waits_for_the_end_of_its_former_pod() {
+    fn a_pod_waits_for_the_removal_of_an_older_pod_with_the_same_name() {
         let (pods, spawned) = pods();
         pods.upsert(pod("a", "1"));
         pods.snapshot(vec![pod("a", "2")]);
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_pod_that_goes_is_never_begun() {
+    fn a_waiting_pod_that_is_deleted_never_starts() {
         let (pods, spawned) = pods();
         pods.upsert(pod("a", "1"));
         pods.upsert(pod("a", "2"));
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_still_said_of_a_pod_that_has_ended_begins_nothing() {
+    fn stale_updates_of_a_removed_pod_start_no_worker() {
         let (pods, spawned) = pods();
         let uid = Uid("1".into());
         let mut ending = pod("a", "1");
@@ -390,7 +390,7 @@ mod tests {
 
         pods.ended(&uid, true);
         assert_eq!(resend(), 1, "it has heard of the end, or will");
-        pods.note_end_refused(&uid);
+        pods.on_removal_report_rejected(&uid);
         assert_eq!(resend(), 2, "it has not taken that");
 
         pods.ended(&uid, false);
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_asked_to_go_can_be_evicted_all_the_same() {
+    fn a_terminating_pod_can_still_be_evicted() {
         let (pods, _spawned) = pods();
         let mut ending = pod("a", "1");
         ending.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default());
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_was_found_is_told_of_by_the_first_snapshot() {
+    fn the_first_snapshot_confirms_an_adopted_pod() {
         let (pods, spawned) = pods();
         let found = Desired {
             pod: Arc::new(pod("a", "1")),

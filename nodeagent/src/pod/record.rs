@@ -16,11 +16,11 @@ use minipod_proto::v1::{ContainerStatus, PinnedImage, Pod, PodSpec};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use crate::pod::helper_watch::Watches;
 use crate::pod::plan::backoff::Backoff;
 use crate::pod::plan::model::{
-    Ended, Health, ObservedContainer, ObservedHelper, ObservedPod, PendingKill, Resources, Run, RunState, Terminal,
+    Ended, Health, ObservedContainer, ObservedPod, ObservedSidecar, PendingKill, Resources, Run, RunState, Terminal,
 };
+use crate::pod::sidecar_observation::Observations;
 use crate::pod::stages::Stages;
 use minipod_fs::{FileError, file_error};
 
@@ -59,8 +59,8 @@ pub struct Record {
     /// The stages of the pod's first start.
     pub stages: Stages,
     /// How the pod fares with new versions of helpers.
-    #[serde(skip_serializing_if = "Watches::is_empty")]
-    pub watches: Watches,
+    #[serde(skip_serializing_if = "Observations::is_empty")]
+    pub observations: Observations,
 }
 
 /// A container's runs.
@@ -97,7 +97,7 @@ pub struct ContainerRecord {
     pub backoff: Backoff,
     /// Set for a version of a helper.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub helper: Option<Box<ObservedHelper>>,
+    pub injected: Option<Box<ObservedSidecar>>,
     /// The runs that an earlier agent has started. The records of such an agent lack this field.
     #[serde(default = "PathIds::all")]
     pub path_ids: PathIds,
@@ -122,8 +122,8 @@ impl PathIds {
 impl ContainerRecord {
     /// The image that a version of a helper has got, without its name.
     #[must_use]
-    pub fn helper_image(&self) -> Option<PinnedImage> {
-        self.helper.as_ref().filter(|_| !self.image_id.is_empty())?;
+    pub fn sidecar_image(&self) -> Option<PinnedImage> {
+        self.injected.as_ref().filter(|_| !self.image_id.is_empty())?;
         let digest = self.image_pulled_as.rsplit_once('@').unwrap_or_default().1;
         Some(PinnedImage { name: String::new(), id: self.image_id.clone(), digest: digest.to_owned() })
     }
@@ -219,7 +219,7 @@ impl Record {
             observed.pending_kill.clone_from(&container.pending_kill);
             observed.applied = container.applied;
             observed.started_from.clone_from(&container.started_from);
-            observed.helper.clone_from(&container.helper);
+            observed.injected.clone_from(&container.injected);
             observed.backoff = container.backoff;
             observed.backoff_ms = container.backoff_ms;
 
@@ -230,7 +230,7 @@ impl Record {
     }
 
     /// Copies the facts that must be saved from `observed` into this record.
-    pub fn note(&mut self, observed: &ObservedPod) {
+    pub fn update_from(&mut self, observed: &ObservedPod) {
         self.sandbox_attempt = observed.sandbox_attempt;
         self.network_attempt = observed.network_attempt;
         self.etc_attempt = observed.etc_attempt;
@@ -246,7 +246,7 @@ impl Record {
             record.previous.clone_from(&container.previous);
             record.health = container.health;
             record.pending_kill.clone_from(&container.pending_kill);
-            record.helper.clone_from(&container.helper);
+            record.injected.clone_from(&container.injected);
             record.applied = container.applied;
             record.started_from.clone_from(&container.started_from);
             (record.retry_ms, record.backoff_ms, record.backoff) =
@@ -328,15 +328,16 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             (None, None, None) => continue,
         };
 
-        let helper = run_of(pod, container).and_then(|(name, _)| status.helpers.iter().find(|it| it.run_name == name));
-        let name = helper.map_or(&container.name, |helper| &helper.run_name);
-        let attempt = u32::try_from(helper.and_then(|it| it.attempt).unwrap_or(container.restart_count)).unwrap_or(0);
+        let injected =
+            run_of(pod, container).and_then(|(name, _)| status.helpers.iter().find(|it| it.run_name == name));
+        let name = injected.map_or(&container.name, |injected| &injected.run_name);
+        let attempt = u32::try_from(injected.and_then(|it| it.attempt).unwrap_or(container.restart_count)).unwrap_or(0);
 
         // The number 1 stands for the lost sandbox. The next sandbox gets a higher number.
         observed.sandbox_attempt = 1;
         let entry: &mut ObservedContainer = observed.containers.entry(name.clone()).or_default();
-        if let Some(helper) = helper {
-            entry.helper.get_or_insert_default().returns = attempt.saturating_sub(helper.restarts.unsigned_abs());
+        if let Some(injected) = injected {
+            entry.injected.get_or_insert_default().returns = attempt.saturating_sub(injected.restarts.unsigned_abs());
         }
 
         entry.run =
@@ -371,7 +372,7 @@ mod tests {
         observed.containers.insert("x".into(), Box::new(of_x));
 
         let mut record = Record { start_wall_ms: 5, ..Record::default() };
-        record.note(&observed);
+        record.update_from(&observed);
         record.save(dir.path()).expect("save");
         let loaded = Record::load(dir.path());
         assert_eq!(loaded, record);
@@ -423,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_reboot_what_ran_is_over_and_counts_go_on() {
+    fn after_a_reboot_containers_count_as_exited_and_keep_their_restart_counts() {
         let running = ContainerState { running: Some(ContainerStateRunning::default()), ..ContainerState::default() };
         let status =
             ContainerStatus { name: "x".into(), restart_count: 4, state: Some(running), ..ContainerStatus::default() };

@@ -52,8 +52,8 @@ pub fn saved_pods(paths: &Paths) -> Vec<Pod> {
 #[must_use]
 pub fn without_deadline(paths: &Paths) -> BTreeSet<String> {
     /// The wait for supervisors that are just starting. It is short, because the other pods' leases run meanwhile.
-    const PATIENCE: Duration = Duration::from_secs(3);
-    let wait_until = Instant::now() + PATIENCE;
+    const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
+    let wait_until = Instant::now() + STARTUP_TIMEOUT;
     let is_movable_without_deadline = |uid: &Uid| {
         let dir = paths.pod(uid).run;
         record::load_spec(&dir).is_some_and(|pod| node_loss::is_movable(&pod))

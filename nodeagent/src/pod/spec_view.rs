@@ -10,7 +10,7 @@ use minipod_proto::{DEFAULT_GRACE_SECONDS, resize};
 use crate::manifest::grace_ms;
 use crate::manifest::resources::Resources;
 use crate::pod::plan::model::{
-    ContainerSpecView, Gates, HelperView, Kind, PodSpecView, ResizePolicy, RestartPolicy, RestartRule,
+    ContainerSpecView, Gates, InjectedSidecarView, Kind, PodSpecView, ResizePolicy, RestartPolicy, RestartRule,
 };
 
 /// The planner's view of the desired pod. The worker adds the deletion, the deadline, the eviction, the shutdown and
@@ -20,7 +20,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
     let spec = pod.spec();
     let restart = policy(&spec.restart_policy).unwrap_or(RestartPolicy::Always);
     let init = spec.init_containers.iter().map(|container| ContainerSpecView {
-        helper: spec.helper_run_as(&container.name).map(helper_view),
+        injected: spec.helper_run_as(&container.name).map(sidecar_view),
         ..init_spec_view(container, restart)
     });
 
@@ -34,7 +34,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         gates: Gates::default(),
         resources: Resources::default(),
         resize: ResizePolicy::default(),
-        helper: None,
+        injected: None,
     });
     let containers = init.chain(spec.containers.iter().map(app_view)).chain(debug);
     PodSpecView {
@@ -81,16 +81,16 @@ pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
     Arc::new(granted)
 }
 
-fn helper_view(helper: &PodHelper) -> HelperView {
-    HelperView {
-        public_name: helper.name().to_owned(),
-        source: helper.source.clone(),
-        revision: helper.revision,
-        role: helper.role(),
-        is_required: helper.required,
-        starts_with_app: helper.starts_with_app,
-        has_joined: helper.joined_later,
-        overlaps: helper.overlaps,
+fn sidecar_view(injected: &PodHelper) -> InjectedSidecarView {
+    InjectedSidecarView {
+        public_name: injected.name().to_owned(),
+        source: injected.source.clone(),
+        revision: injected.revision,
+        role: injected.role(),
+        is_required: injected.required,
+        starts_with_app: injected.starts_with_app,
+        has_joined: injected.joined_later,
+        overlaps: injected.overlaps,
     }
 }
 
@@ -116,7 +116,7 @@ fn spec_view(container: &Container, kind: Kind, restart: RestartPolicy) -> Conta
         gates: gates(container),
         resources: Resources::of(container.resources.as_ref()),
         resize: resize_policy(container),
-        helper: None,
+        injected: None,
     }
 }
 
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wish_without_room_leaves_what_was() {
+    fn a_resize_without_capacity_keeps_the_old_resources() {
         use minipod_proto::v1::{ContainerStatus, PodStatus, ResourceRequirements, Time};
         let resources = |cpu: &str| {
             let requests = [("cpu".to_owned(), cpu.to_owned())].into();
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn the_longest_grace_that_a_manifest_can_have_ends_at_some_time() {
         use crate::pod::plan::model::{Deletion, ObservedPod, Run, RunState, SandboxState, Shim, Step};
-        use crate::pod::probe::{Gate, Kind as ProbeKind, Outcome, Probes, Verdict};
+        use crate::pod::probe::{Gate, Kind as ProbeKind, Outcome, ProbeEffect, Probes};
         let mut app = container("x", "");
         let forever = Some(i64::MAX);
         app.liveness_probe = Some(Box::new(minipod_proto::v1::Probe {
@@ -244,8 +244,8 @@ mod tests {
         let now_ms = 1_000;
         let mut probes = Probes::of(&app, 0, now_ms, true).expect("a probe");
         assert_eq!(probes.due(Gate { post_started: true, ending: false }, now_ms), [ProbeKind::Liveness]);
-        let (verdict, _) = probes.take(ProbeKind::Liveness, &Outcome::Failure(String::new()));
-        let Some(Verdict::Kill { grace_ms: Some(grace_ms) }) = verdict else { panic!("{verdict:?}") };
+        let (effect, _) = probes.take(ProbeKind::Liveness, &Outcome::Failure(String::new()));
+        let Some(ProbeEffect::Kill { grace_ms: Some(grace_ms) }) = effect else { panic!("{effect:?}") };
         assert!(now_ms.checked_add(grace_ms).is_some(), "{grace_ms}");
 
         let spec = PodSpec { containers: vec![app], termination_grace_period_seconds: forever, ..PodSpec::default() };

@@ -72,7 +72,7 @@ pub struct Stages {
     list: Vec<Stage>,
 }
 
-/// The state of a pod from which [`Stages::follow`] sees that stages have ended.
+/// The state of a pod from which [`Stages::update`] sees that stages have ended.
 #[derive(Debug, Clone, Copy)]
 pub struct Progress<'a> {
     /// The pod's spec.
@@ -130,7 +130,7 @@ impl Stages {
 
     /// Ends the stages whose goal the pod has reached, and returns them. This function looks at the pod's state and not
     /// at the outcomes of steps, because a container may start or end while no agent runs.
-    pub fn follow(&mut self, progress: Progress<'_>, now_us: u64) -> Vec<Stage> {
+    pub fn update(&mut self, progress: Progress<'_>, now_us: u64) -> Vec<Stage> {
         let mut ended = Vec::new();
         if !self.is_open {
             return ended;
@@ -302,7 +302,7 @@ mod tests {
         }
 
         /// The stages that end now, as `KIND CONTAINER BEGAN-ENDED`.
-        fn follow(&mut self, is_ready: bool, now_us: u64) -> Vec<String> {
+        fn update(&mut self, is_ready: bool, now_us: u64) -> Vec<String> {
             let view = plan(&self.spec, &self.observed, 0).view;
             let progress = Progress { spec: &self.spec, observed: &self.observed, view: &view, is_ready };
             let shown = |stage: Stage| {
@@ -310,7 +310,7 @@ mod tests {
                 let aborted = if stage.is_aborted { "!" } else { "" };
                 format!("{:?} {} {}-{ended_us}{aborted}{}", stage.kind(), stage.container, stage.began_us, stage.detail)
             };
-            self.stages.follow(progress, now_us).into_iter().map(shown).collect()
+            self.stages.update(progress, now_us).into_iter().map(shown).collect()
         }
     }
 
@@ -321,26 +321,26 @@ mod tests {
     #[test]
     fn each_stage_ends_once_at_the_time_of_its_goal() {
         let mut pod = Start::new();
-        assert_eq!(pod.follow(false, 2_000), ["Received  1000-2000"]);
+        assert_eq!(pod.update(false, 2_000), ["Received  1000-2000"]);
         pod.start("prepare", 10_000, exit(1, 12));
-        assert!(pod.follow(false, 13_000).is_empty(), "a failed init container goes on");
+        assert!(pod.update(false, 13_000).is_empty(), "a failed init container goes on");
 
         // The agent sees the end much later, as after its restart.
         pod.start("prepare", 20_000, exit(0, 25));
-        assert_eq!(pod.follow(false, 90_000), ["Init prepare 10000-25000"]);
+        assert_eq!(pod.update(false, 90_000), ["Init prepare 10000-25000"]);
 
         let step = pod.start("main", 100_000, RunState::Running);
         pod.observed.in_flight.insert(step.clone());
-        assert!(pod.follow(false, 102_000).is_empty(), "the step still brings the supervisor's times");
+        assert!(pod.update(false, 102_000).is_empty(), "the step still brings the supervisor's times");
 
         pod.stages.supervisor_worked(&step, &pod.spec, Timing { began_wall_us: 100_500, ended_wall_us: 101_700 });
         pod.observed.in_flight.clear();
-        assert_eq!(pod.follow(false, 103_000), ["Started main 100000-101700"]);
-        assert_eq!(pod.follow(true, 500_000), ["Ready  101700-500000"]);
+        assert_eq!(pod.update(false, 103_000), ["Started main 100000-101700"]);
+        assert_eq!(pod.update(true, 500_000), ["Ready  101700-500000"]);
 
         let closed = pod.stages.clone();
         pod.stages.step_began(&Step::SpawnShim, &pod.spec, 600_000);
-        assert!(pod.follow(true, 700_000).is_empty() && pod.stages == closed && !closed.is_open());
+        assert!(pod.update(true, 700_000).is_empty() && pod.stages == closed && !closed.is_open());
     }
 
     #[test]
@@ -353,7 +353,7 @@ mod tests {
             grace_ms: None,
         };
         let mut pod = Start::new();
-        pod.follow(false, 2_000);
+        pod.update(false, 2_000);
         let pull = Step::PrepareImage { name: "main".into(), image: "a".into() };
         for now_us in [3_000, 4_000] {
             pod.stages.step_began(&pull, &pod.spec, now_us);
@@ -361,12 +361,12 @@ mod tests {
         }
         assert_eq!(pod.stages.to_api().last().map(|stage| (stage.failures, stage.ended)), Some((2, None)));
         pod.observed.terminal = Some(terminal(false));
-        assert_eq!(pod.follow(false, 9_000), ["Image main 3000-9000!no such image"]);
+        assert_eq!(pod.update(false, 9_000), ["Image main 3000-9000!no such image"]);
 
         let mut job = Start::new();
-        job.follow(false, 2_000);
+        job.update(false, 2_000);
         job.start("main", 10_000, exit(0, 12));
         job.observed.terminal = Some(terminal(true));
-        assert_eq!(job.follow(false, 13_000), ["Started main 10000-11000"], "a job need not be ready");
+        assert_eq!(job.update(false, 13_000), ["Started main 10000-11000"], "a job need not be ready");
     }
 }

@@ -21,7 +21,7 @@ use crate::manifest::Uid;
 
 /// How long a user's request waits until the agent knows the state of its pod. This equals the time limit for an answer
 /// of the pod's supervisor, from which the agent gets the state.
-pub const STATE_PATIENCE: Duration = Duration::from_secs(30);
+pub const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of a pod that other tasks can see.
 #[derive(Debug, Clone, Default)]
@@ -98,7 +98,7 @@ impl PodStates {
 
     /// Notes that a snapshot of the API server has arrived. Returns whether it is the first snapshot since the agent
     /// started.
-    pub fn note_snapshot(&self) -> bool {
+    pub fn mark_snapshot_received(&self) -> bool {
         !self.has_snapshot.swap(true, Ordering::Relaxed)
     }
 
@@ -128,7 +128,7 @@ impl PodStates {
         if !state.borrow().is_known {
             tracing::debug!(%uid, "a request waits until the pod's supervisor has answered");
             // An error means that the worker and its pod are gone. After a timeout the caller sees `is_known: false`.
-            let _ = tokio::time::timeout(STATE_PATIENCE, state.wait_for(|state| state.is_known)).await;
+            let _ = tokio::time::timeout(STATE_TIMEOUT, state.wait_for(|state| state.is_known)).await;
         }
         Some(state.borrow().clone())
     }
@@ -161,7 +161,7 @@ impl PodStates {
 
     /// Waits for the run that goes on with the work of a helper's version, and returns its container and number. `seen`
     /// has the runs that do not count. `None` if the version is still the current one, or the helper or its pod ends.
-    pub async fn next_helper_run(
+    pub async fn next_sidecar_run(
         &self,
         uid: &Uid,
         (source, run_name): (&str, &str),

@@ -80,7 +80,7 @@ pub fn pod_status(
         helpers: view
             .helpers
             .iter()
-            .map(|helper| with_image(with_time(helper, previous, now_wall_ms), pod, facts))
+            .map(|injected| with_image(with_time(injected, previous, now_wall_ms), pod, facts))
             .collect(),
         ..PodStatus::default()
     }
@@ -111,13 +111,17 @@ fn as_users_see_it(mut status: ContainerStatus, spec: &PodSpec, view: &PodView) 
 }
 
 fn with_time(status: &PodHelperStatus, previous: &PodStatus, now_wall_ms: u64) -> PodHelperStatus {
-    let is_excused = status.ready || status.gone || matches!(status.reason.as_str(), POD_INITIALIZING | HANDING_OVER);
+    let has_prior_failures =
+        status.ready || status.gone || matches!(status.reason.as_str(), POD_INITIALIZING | HANDING_OVER);
     let known = previous.helpers.iter().find(|it| it.run_name == status.run_name).and_then(|it| it.unready_since);
-    PodHelperStatus { unready_since: (!is_excused).then(|| known.unwrap_or(time(now_wall_ms))), ..status.clone() }
+    PodHelperStatus {
+        unready_since: (!has_prior_failures).then(|| known.unwrap_or(time(now_wall_ms))),
+        ..status.clone()
+    }
 }
 
 fn with_image(mut status: PodHelperStatus, pod: &Pod, facts: &StatusFacts<'_>) -> PodHelperStatus {
-    let found = facts.containers.get(status.run_name.as_str()).and_then(|record| record.helper_image());
+    let found = facts.containers.get(status.run_name.as_str()).and_then(|record| record.sidecar_image());
     let container = pod.spec().container(&status.run_name);
     status.image = found.zip(container).map(|(found, it)| PinnedImage { name: it.image.clone(), ..found });
     status
@@ -325,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn transition_times_change_with_the_status_only_and_conditions_of_others_are_theirs_to_tell() {
+    fn transition_times_track_the_status_and_third_party_conditions_are_omitted() {
         // These conditions say that something was in progress at the last report. It is over by now.
         let over = [sandbox_restart::RESTARTING, resize::IN_PROGRESS];
         let pod = pod_with(&[("PodScheduled", "True"), (over[0], "True"), (over[1], "True")], &[]);
@@ -355,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn last_words_of_many_containers_share_the_room() {
+    fn termination_messages_share_the_size_limit() {
         let mut pod = pod_with(&[], &[]);
         for (containers, bytes) in [(1, 4096), (3, 4096), (4, 3072), (5, 2456)] {
             let spec = pod.spec.get_or_insert_default();

@@ -42,7 +42,7 @@ impl StepPermits {
         self.has_worked.store(true, Ordering::Relaxed);
         let permit = self.all.acquire().await.ok()?;
         // This always succeeds, because `creating` has as many permits as `all`.
-        let creating = if step.makes_something() { self.creating.try_acquire().ok() } else { None };
+        let creating = if step.creates_resources() { self.creating.try_acquire().ok() } else { None };
         Some(StepPermit { _creating: creating, _step: permit })
     }
 
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_what_is_being_made_has_the_next_supervisor_wait() {
+    async fn only_creating_steps_delay_the_next_spare_supervisor() {
         let permits = StepPermits::default();
         let end = permits.acquire(&Step::StopSandbox).await;
         assert!(end.is_some() && !permits.is_creating());

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_wins_and_the_log_stands_in_after_failures_only() {
+    fn the_file_wins_and_the_log_is_a_fallback_only_after_failures() {
         let dir = tempfile::tempdir().expect("tempdir");
         let own = dir.path().join("own");
         let log = dir.path().join("log");

@@ -64,7 +64,7 @@ pub(super) async fn upload(
         let filled = if is_late {
             Ok(false)
         } else if paths.takes_uploads().exists() {
-            fill().map_err(failed).inspect(|_| host.note_filled())
+            fill().map_err(failed).inspect(|_| host.notify_volume_filled())
         } else {
             Err(Status::unavailable(format!("the pod has no volumes yet: wait until it shows {AWAITS_UPLOAD}")))
         };

@@ -38,12 +38,12 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
         ImageWork::Provide { image, version } => {
             let wanted = NamedVersion { image, version };
             let record = tokio::select! {
-                record = images.cluster.provide(&wanted, &images.blob_calls) => record,
+                record = images.cluster.provide(&wanted, &images.blob_client) => record,
                 // The API server sends nothing more, so this arm only notices its end.
                 _ = tunnel.incoming.message() => return Err(Status::cancelled("the API server has ended the work")),
             };
             let record = record.map_err(|error| work_status(&error))?;
-            images.note_loaded();
+            images.notify_loaded();
             tunnel.send(Frame::ImageLoaded(ImageLoadResponse { images: vec![info(&record)] })).await
         }
     }
@@ -55,7 +55,7 @@ fn work_status(error: &ImageError) -> Status {
 
 async fn missing_and_room(images: &Arc<Images>, blobs: Vec<ImageBlob>) -> Result<(Vec<ImageBlob>, u64), Status> {
     let images = images.clone();
-    blocking(move || (images.cluster.blobs.missing(&blobs), images.room_bytes())).await
+    blocking(move || (images.cluster.blobs.missing(&blobs), images.available_bytes())).await
 }
 
 fn total_bytes(blobs: &[ImageBlob]) -> u64 {

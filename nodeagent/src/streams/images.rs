@@ -21,8 +21,8 @@ use super::tunnel::{FRAME_QUEUE, Tunnel};
 use crate::image::pull::{Fetched, Progress, PullError};
 use crate::image::{ImageError, ImageRecord, Keyring, LoadOptions, gc, secrets};
 use crate::pod::execute::find_image;
-use crate::pod::images::{Images, Remover};
-use crate::pod::named_images::{ids_with, needed_references, without};
+use crate::pod::images::{Images, RemovalCause};
+use crate::pod::referenced_images::{ids_with, needed_references, without};
 use crate::report::chain;
 
 /// Maximum number of bytes of an archive in one frame.
@@ -70,7 +70,7 @@ pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -
     drop(sender);
     let loaded =
         load.await.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))?;
-    images.note_loaded();
+    images.notify_loaded();
     tunnel.send(Frame::ImageLoaded(ImageLoadResponse { images: loaded.iter().map(info).collect() })).await
 }
 
@@ -99,7 +99,7 @@ pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, all: bool) -> Result<(
     let task_images = images.clone();
     let needed = ids_with(&images.store.list(), &needed_references(images).await?);
     let choose = move |images: &[gc::GcCandidate]| gc::prune(&without(images, &needed), all);
-    let pruned = tokio::task::spawn_blocking(move || task_images.remove_unused(Remover::User, choose)).await;
+    let pruned = tokio::task::spawn_blocking(move || task_images.remove_unused(RemovalCause::User, choose)).await;
     let removed_images =
         pruned.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))?;
     tunnel.send(Frame::Images(ImageListResponse { images: removed_images.iter().map(removed).collect() })).await
@@ -160,7 +160,7 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
             Some(pulled) = pulling.join_next() => {
                 let pulled = pulled.map_err(|error| Status::internal(error.to_string()))?;
                 let image = pulled.map_err(|error| pull_status(&error))?;
-                images.note_loaded();
+                images.notify_loaded();
                 // Reads the image's record again, because the image may have more names on this node.
                 let image = images.store.get(image.id.as_str()).unwrap_or(image);
                 return tunnel.send(Frame::Images(ImageListResponse { images: vec![info(&image)] })).await;
@@ -202,7 +202,7 @@ pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage)
         if found.map_err(|error| Status::failed_precondition(chain(&error)))?.is_none() {
             let pulled = images.puller.pull(&wanted.reference, &keys, &Progress::default()).await;
             pulled.map_err(|error| Status::failed_precondition(chain(&error)))?;
-            images.note_loaded();
+            images.notify_loaded();
         }
         Ok(())
     };

@@ -62,7 +62,7 @@ pub(super) async fn send(
     loop {
         seen.insert((name.clone(), attempt));
         let next = tokio::select! {
-            next = pods.next_helper_run(uid, (&helper.source, &name), &seen) => next,
+            next = pods.next_sidecar_run(uid, (&helper.source, &name), &seen) => next,
             () = tunnel.sender.closed() => return Err(Status::cancelled("the reader is gone")),
         };
         let Some(next) = next else { return Ok(()) };

@@ -27,7 +27,7 @@ use nix::unistd::{Gid, fchownat};
 use super::disk::Disk;
 use super::removal::remove_tree;
 use super::{make_on_disk, memory_owner, open_mode, own};
-use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_HELD, CLAIM_OWNER, CLAIM_UID};
+use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_LOCKED, CLAIM_OWNER, CLAIM_UID};
 use crate::manifest::Uid;
 use crate::paths::Paths;
 use crate::pod_facts::PodFacts;
@@ -89,7 +89,7 @@ fn text_of(claim: &str, facts: &PodFacts, key: &str) -> Option<String> {
 /// Why no pod may begin to use the claim now.
 #[must_use]
 pub fn why_held(claim: &str, facts: &PodFacts) -> Option<String> {
-    text_of(claim, facts, CLAIM_HELD)
+    text_of(claim, facts, CLAIM_LOCKED)
 }
 
 /// The enforced size of a claim that has a [`Disk`].

@@ -176,7 +176,7 @@ impl Agent {
         restarts: &mut mpsc::UnboundedReceiver<i32>,
     ) -> Result<Infallible, Failure> {
         let server = rotation.current();
-        let limit = rotation.answer_timeout();
+        let limit = rotation.response_timeout();
         let channel = Dialer { credentials: self.target.credentials() }.connect_within(server, limit).await?;
         let node = Some(objects::node(self.index));
         let agent_id = format!("{:032x}", self.index);

@@ -38,11 +38,11 @@ pub fn environment(
     let mut out = Environment::default();
     // The position of each name in `out.all`. A search through the list would take too long, because an image or a
     // manifest can have several hundred thousand variables.
-    let mut places: HashMap<String, usize> = HashMap::new();
-    let mut set = |name: &str, value: String| match places.get(name) {
+    let mut positions: HashMap<String, usize> = HashMap::new();
+    let mut set = |name: &str, value: String| match positions.get(name) {
         Some(index) => out.all[*index].1 = value,
         None => {
-            places.insert(name.to_owned(), out.all.len());
+            positions.insert(name.to_owned(), out.all.len());
             out.all.push((name.to_owned(), value));
         }
     };

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_without_room_for_a_process_is_named() {
+    fn a_limit_too_small_for_any_process_is_reported() {
         for (of_pod, own, wanted) in [
             ("", "", ""),
             ("", "64Mi", ""),
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_node_needs_is_killed_last() {
+    fn node_critical_pods_are_killed_last() {
         let container = Container::default();
         for (class, priority, score) in [
             ("system-node-critical", Some(2_000_001_000), -997),

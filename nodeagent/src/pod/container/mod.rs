@@ -40,7 +40,7 @@ pub enum ConfigError {
     },
     /// A user or group id that does not exist in the pod's user namespace.
     #[error("the container has {what} {id}; a pod with hostUsers: false has the ids 0 to {last}")]
-    BeyondUsers {
+    IdOutsideUserNamespace {
         /// `user`, `group`, or `supplementary group`.
         what: &'static str,
         /// The id.

@@ -79,7 +79,7 @@ pub(super) fn all(
 
     let termination = match container.termination_message_path.as_str() {
         "" => TERMINATION_LOG.to_owned(),
-        path => plain(path),
+        path => normalize(path),
     };
 
     let own = paths.container(&container.name, input.attempt);
@@ -124,14 +124,14 @@ pub(super) fn all(
     }
 
     others.extend(volumes);
-    let files = pod.spec().helper_run_as(&container.name).into_iter().flat_map(|helper| helper.files.keys());
+    let files = pod.spec().helper_run_as(&container.name).into_iter().flat_map(|injected| injected.files.keys());
     for (index, target) in files.enumerate() {
         others.retain(|other| other.target != *target);
         others.push(bind(&paths.helper_files(&container.name).join(index.to_string()), target, true));
     }
 
     if let Some(dir) = &input.facts.account_volume
-        && !others.iter().any(is_in_way_of_token)
+        && !others.iter().any(conflicts_with_token)
     {
         others.push(Mount { idmapped: false, ..bind(dir, TOKEN_PATH, true) });
     }
@@ -144,7 +144,7 @@ pub(super) fn all(
 }
 
 /// Whether a mount prevents the mount of the service account's token.
-fn is_in_way_of_token(mount: &Mount) -> bool {
+fn conflicts_with_token(mount: &Mount) -> bool {
     let forbids_submounts = mount.readonly || mount.propagation() == Propagation::Bidirectional;
     token_volume::is_in_way(Path::new(&mount.target), forbids_submounts)
 }
@@ -152,11 +152,11 @@ fn is_in_way_of_token(mount: &Mount) -> bool {
 /// The volumes that the image declares, except those with a mount at the same path or above it.
 pub(super) fn image_volumes(image: &ImageConfig, mounts: &[Mount]) -> Vec<String> {
     let is_free = |path: &String| path != "/" && !mounts.iter().any(|mount| Path::new(path).starts_with(&mount.target));
-    image.volumes.iter().map(|path| plain(path)).filter(is_free).collect()
+    image.volumes.iter().map(|path| normalize(path)).filter(is_free).collect()
 }
 
 /// An absolute path without `.`, `..` and repeated slashes, so that paths can be compared.
-fn plain(path: &str) -> String {
+fn normalize(path: &str) -> String {
     let mut names: Vec<&str> = Vec::new();
     for name in path.split('/') {
         match name {
@@ -189,7 +189,7 @@ fn volume_mount(
         sub_path: sub_path(mount, environment)?,
         noexec: volume.image.is_some(),
         idmapped: !is_in_memory(volume),
-        ..bind(source, &plain(&mount.mount_path), readonly)
+        ..bind(source, &normalize(&mount.mount_path), readonly)
     })
 }
 
@@ -289,7 +289,7 @@ mod tests {
     /// Checks the order of the mounts' targets. The kernel's file systems come first, without those that a volume
     /// replaces.
     #[test]
-    fn a_volume_lies_below_what_belongs_into_it() {
+    fn outer_mounts_come_before_nested_mounts() {
         let kernels = "/proc /dev /dev/mqueue /sys /sys/fs/cgroup";
         let own_files = "/dev/shm /etc/hosts /etc/hostname /etc/resolv.conf";
         for (volumes, termination, want) in [
@@ -315,7 +315,7 @@ mod tests {
     /// Files that the agent creates in memory already belong to the node's ids for the pod's users. Files on a disk
     /// belong to the ids that the pod sees, so they need an idmapped mount.
     #[test]
-    fn ids_of_a_disk_are_shown_as_the_pods() {
+    fn volumes_on_disk_get_idmapped_mounts() {
         let spec = made(|pod| {
             pod.spec_mut().volumes[0].empty_dir.get_or_insert_default().medium = "Memory".into();
             let source = HostPathVolumeSource { path: "/srv".into(), ..HostPathVolumeSource::default() };

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_word_decides_the_user() {
+    fn the_most_specific_setting_decides_the_user() {
         let image = ResolvedUser { uid: 100, gid: 101, groups: vec![5], home: "/home/x".into() };
         let own = |uid, gid| SecurityContext { run_as_user: uid, run_as_group: gid, ..SecurityContext::default() };
         let pod = |uid| PodSecurityContext {

@@ -260,7 +260,7 @@ fn check_ids_in_namespace(users: Option<IdRange>, user: &ResolvedUser) -> Result
     let own = [("user", user.uid), ("group", user.gid)].into_iter();
     let mut all = own.chain(user.groups.iter().map(|group| ("supplementary group", *group)));
     match all.find(|(_, id)| users.outside(*id).is_none()) {
-        Some((what, id)) => Err(ConfigError::BeyondUsers { what, id, last: users.count - 1 }),
+        Some((what, id)) => Err(ConfigError::IdOutsideUserNamespace { what, id, last: users.count - 1 }),
         None => Ok(()),
     }
 }
@@ -353,7 +353,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_plain_container_has_the_fields_defaults() {
+    fn a_minimal_container_gets_the_usual_runtime_defaults() {
         let spec = made(|_| {}).expect("made");
         assert_eq!((spec.argv, spec.cwd, spec.attempt), (vec!["serve".to_owned()], "/srv".to_owned(), 3));
         assert!(spec.env.contains(&"HOME=/root".to_owned()) && spec.env.iter().any(|pair| pair.starts_with("PATH=")));
@@ -372,7 +372,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_not_carried_out_does_not_start() {
+    fn unsupported_fields_fail_the_start() {
         type Change = fn(&mut Pod);
         let table: [(Change, &str); 7] = [
             (|pod| context(pod).proc_mount = "Unmasked".into(), "procMount"),
@@ -482,7 +482,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_nearest_word_names_the_user() {
+    fn the_most_specific_setting_selects_the_user_to_look_up() {
         let image = ImageConfig { user: "web:7".into(), ..ImageConfig::default() };
         let mut pod = pod();
         assert_eq!(user_text(&pod, &pod.spec().containers[0].clone(), &image), "web:7");

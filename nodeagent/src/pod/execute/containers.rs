@@ -20,7 +20,7 @@ use crate::image::{ImageError, ImageRecord};
 use crate::manifest::resources::Resources;
 use crate::pod::container::{ConfigError, process, spec};
 use crate::pod::failpoints::failpoint;
-use crate::pod::gone;
+use crate::pod::log_retention;
 use crate::pod::record::ProcessSettings;
 use crate::pod_facts::PodFacts;
 use crate::volumes::removal::remove_tree;
@@ -84,7 +84,7 @@ pub(super) fn prepare_run(
     let gets_token = match pod_spec.ephemeral_container(name) {
         // As in Kubernetes, a debug container gets the token only if it mounts the volume.
         Some(debug) => debug.volume_mounts.iter().any(|mount| pod_spec.is_token_volume(&mount.name)),
-        None => pod_spec.helper_run_as(name).is_none_or(|helper| helper.service_account_token),
+        None => pod_spec.helper_run_as(name).is_none_or(|injected| injected.service_account_token),
     };
 
     let has_links = pod_spec.additions.as_ref().is_some_and(|additions| additions.service_links);
@@ -180,8 +180,8 @@ pub(super) async fn start_container(
     attempt: u32,
     devices: Option<Box<Edits>>,
 ) -> Result<StepOutput, StepError> {
-    if let Some(helper) = job.pod.spec().helper_run_as(name) {
-        Box::pin(super::helpers::prepare_network(&job, helper)).await?;
+    if let Some(injected) = job.pod.spec().helper_run_as(name) {
+        Box::pin(super::sidecars::prepare_network(&job, injected)).await?;
     }
 
     let container_name = name.to_owned();
@@ -211,7 +211,7 @@ pub(super) async fn start_container(
 
     let Job { host, uid, pod, record, sandbox, .. } = job;
     // The start does not wait for the note.
-    tokio::task::spawn_blocking(move || gone::save_checkpoint(&host, &uid, &pod, &record));
+    tokio::task::spawn_blocking(move || log_retention::save_checkpoint(&host, &uid, &pod, &record));
     Ok(StepOutput::Started { sandbox, wall_ms: started.started_wall_ms, process, timing: started.timing })
 }
 

@@ -5,7 +5,7 @@
 
 use super::{Job, StepError, set_mode};
 use crate::pod::failpoints::failpoint;
-use crate::pod::{gone, mirrors, record};
+use crate::pod::{log_retention, mirrors, record};
 use crate::volumes::removal::{remove_pod_data, remove_tree};
 use minipod_fs::file_error;
 
@@ -62,13 +62,13 @@ fn remove_data(job: &Job) -> Result<(), StepError> {
 
 /// Removes the data of a pod that is done. Its logs stay.
 pub(super) fn remove_data_of_done_pod(job: &Job) -> Result<(), StepError> {
-    gone::save_checkpoint(&job.host, &job.uid, &job.pod, &job.record);
+    log_retention::save_checkpoint(&job.host, &job.uid, &job.pod, &job.record);
     remove_data(job)
 }
 
 pub(super) fn remove_all(job: &Job) -> Result<(), StepError> {
     remove_data(job)?;
-    gone::keep_logs(&job.host, &job.uid, &job.pod, &job.record);
+    log_retention::retain_logs(&job.host, &job.uid, &job.pod, &job.record);
     failpoint("remove-pod-dir:before-logs");
     let logs = job.host.paths.logs_of(&job.pod, &job.uid);
     remove_tree(&logs)?;

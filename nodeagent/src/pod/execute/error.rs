@@ -55,7 +55,7 @@ pub enum StepError {
         "image {image:?} is on this node for pods with credentials that this one does not have, and imagePullPolicy is Never: \
          name the Secret in imagePullSecrets"
     )]
-    ImageOfOthers {
+    ImageNeedsCredentials {
         /// The image's reference, as written in the manifest.
         image: String,
     },
@@ -130,7 +130,7 @@ pub enum StepError {
     File(#[from] FileError),
     /// The worker has cancelled the step, because nobody needs its result any more.
     #[error("given up")]
-    GivenUp,
+    Cancelled,
     /// The agent is shutting down and has stopped the thread of this step.
     #[error("interrupted")]
     Interrupted,
@@ -142,7 +142,7 @@ impl StepError {
     pub fn waiting_reason(&self) -> Option<&'static str> {
         match self {
             Self::Config(_) => Some("CreateContainerConfigError"),
-            Self::ImageAbsent { .. } | Self::ImageOfOthers { .. } => Some("ErrImageNeverPull"),
+            Self::ImageAbsent { .. } | Self::ImageNeedsCredentials { .. } => Some("ErrImageNeverPull"),
             Self::Pull { source, .. }
             | Self::Unconfirmed { source, .. }
             | Self::RegistryBeforeCluster { source, .. } => Some(source.waiting_reason()),

@@ -9,7 +9,7 @@ use minipod_nodeagent_storage::{MountError, MountRequest, MountedVolume};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, PodVolumeName, Volume};
 
-use super::{Job, StepError, blocking, container, unless_given_up};
+use super::{Job, StepError, blocking, container, unless_cancelled};
 use crate::report::chain;
 use crate::volumes::claims::replace_link;
 use crate::volumes::{VolumeError, external, fs_group};
@@ -66,10 +66,10 @@ async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
     let namespace = job.pod.namespace().to_owned();
     let pod = job.pod.name().to_owned();
     let name = PodVolumeName { namespace, pod, uid: job.uid.0.clone(), volume: volume.clone() };
-    let request = MountRequest { name, fs_group: fs_group(&job.pod), given_up: &job.given_up };
+    let request = MountRequest { name, fs_group: fs_group(&job.pod), cancelled: &job.cancelled };
     let mounted = match job.host.mounter.mount(request).await {
         Ok(mounted) => mounted,
-        Err(MountError::Cancelled) => return Err(StepError::GivenUp),
+        Err(MountError::Cancelled) => return Err(StepError::Cancelled),
         Err(source) => return Err(VolumeError::Mount { volume, source: Box::new(source) }.into()),
     };
 
@@ -80,7 +80,7 @@ async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
         let stop = Arc::clone(&stop);
         move || make_ready(&job, &volume, mounted, &stop)
     });
-    let ready = unless_given_up(job, async { work.await.map_err(|_| StepError::Interrupted) }).await;
+    let ready = unless_cancelled(job, async { work.await.map_err(|_| StepError::Interrupted) }).await;
     stop.store(true, Ordering::Relaxed);
     let path = ready??;
     blocking(move || Ok(replace_link(&link, &path)?)).await.map(drop)

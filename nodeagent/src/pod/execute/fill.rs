@@ -11,7 +11,7 @@ use minipod_proto::fill::FillSource;
 use minipod_proto::v1::Volume;
 
 use super::image::obtain_image;
-use super::{Job, StepError, blocking, unless_given_up};
+use super::{Job, StepError, blocking, unless_cancelled};
 use crate::volumes::fill::empty::{EmptyVolume, is_unfinished};
 use crate::volumes::fill::image::{copy_directory, open_directory, stored_id};
 use crate::volumes::fill::{has_run, volumes_to_fill, whole_mounts};
@@ -39,7 +39,7 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
             }
 
             let obtained = obtain_image(job, &container.image, &container.image_pull_policy, &container.name);
-            let (image, _) = unless_given_up(job, Box::pin(obtained)).await?;
+            let (image, _) = unless_cancelled(job, Box::pin(obtained)).await?;
             let layers = job.host.images.store.lower_dirs(&image);
             let users: Option<IdRange> = job.host.security.users_of(&job.uid).filter(|_| is_in_memory(volume));
             let group = fs_group(&job.pod).map(|group| stored_id(users, group));
@@ -52,7 +52,7 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
                 copy_directory(&from, empty, users, stop).map(|()| true)
             };
             if run(job, volume, Box::new(copy)).await? {
-                job.host.note_filled();
+                job.host.notify_volume_filled();
             }
         }
     }
@@ -63,7 +63,7 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
 /// Whether the volume is empty, or somebody is still filling it.
 async fn lacks_content(job: &Job, volume: &Volume) -> Result<bool, StepError> {
     let dir = job.paths().volume(&volume.name);
-    let look = move |_: &AtomicBool| {
+    let check = move |_: &AtomicBool| {
         if is_unfinished(&dir) {
             return Ok(true);
         }
@@ -72,7 +72,7 @@ async fn lacks_content(job: &Job, volume: &Volume) -> Result<bool, StepError> {
             found => found.map(|empty| empty.is_some()),
         }
     };
-    run(job, volume, Box::new(look)).await
+    run(job, volume, Box::new(check)).await
 }
 
 /// Blocking work on a volume. It ends soon after its argument is set.
@@ -85,8 +85,8 @@ async fn run(job: &Job, volume: &Volume, work: VolumeWork) -> Result<bool, StepE
         let stop = Arc::clone(&stop);
         move || work(&stop)
     });
-    let ended = unless_given_up(job, async { (&mut task).await.map_err(|_| StepError::Interrupted) }).await;
-    if matches!(ended, Err(StepError::GivenUp)) {
+    let ended = unless_cancelled(job, async { (&mut task).await.map_err(|_| StepError::Interrupted) }).await;
+    if matches!(ended, Err(StepError::Cancelled)) {
         stop.store(true, Ordering::Relaxed);
         let _ = task.await;
     }

@@ -82,7 +82,7 @@ pub(super) async fn obtain_image(
     let data_of = |name: &str| objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
     let (mut keys, mut problems) = secrets::credentials(&job.pod, data_of);
 
-    for key in job.pod.spec().helper_run_as(name).iter().flat_map(|helper| &helper.image_pull_secrets) {
+    for key in job.pod.spec().helper_run_as(name).iter().flat_map(|injected| &injected.image_pull_secrets) {
         let (namespace, secret) = key.split_once('/').unwrap_or_default();
         let content = job.host.sources.get(namespace, &Source::Secret(secret.to_owned()));
         match content.map_or(Err("not found".to_owned()), |content| secrets::read(&content.data)) {
@@ -114,7 +114,7 @@ pub(super) async fn obtain_image(
         _ => StepError::Pull { image: image.to_owned(), source },
     })?;
 
-    job.host.images.note_loaded();
+    job.host.images.notify_loaded();
     // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
     // unused for a long time.
     let record = images.get_for_use(record.id.as_str()).unwrap_or_else(|| Arc::new(record));
@@ -166,7 +166,7 @@ pub async fn find_image(
         ("Never" | "IfNotPresent", Some(record)) if may_use(&record) => {
             return Ok(Some((record, ImageOrigin::Present)));
         }
-        ("Never", Some(_)) => return Err(StepError::ImageOfOthers { image: image.to_owned() }),
+        ("Never", Some(_)) => return Err(StepError::ImageNeedsCredentials { image: image.to_owned() }),
         (_, Some(record)) => {
             let must_ask = !may_use(&record);
             let unconfirmed = |source| {

@@ -13,9 +13,9 @@ use super::{Job, StepError, StepOutput, container};
 use crate::pod::probe::perform::port_of;
 
 /// The pauses before the looks of one step, in milliseconds. The planner repeats the step.
-const PAUSES_MS: [u64; 6] = [10, 20, 50, 120, 300, 500];
+const POLL_DELAYS_MS: [u64; 6] = [10, 20, 50, 120, 300, 500];
 /// A version with neither a port nor a probe must survive this long before its predecessor ends.
-const MIN_LIFE: Duration = Duration::from_secs(1);
+const MIN_UPTIME: Duration = Duration::from_secs(1);
 /// `TCP_LISTEN` as /proc/net/tcp prints it (proc_net(5)).
 const LISTEN: &str = "0A";
 
@@ -25,13 +25,13 @@ pub(super) async fn wait(job: &Job, name: &str, attempt: u32) -> Result<StepOutp
     let ports = ports_of(&container);
     if ports.is_empty() {
         if container.readiness_probe.is_none() && container.startup_probe.is_none() {
-            tokio::time::sleep(MIN_LIFE).await;
+            tokio::time::sleep(MIN_UPTIME).await;
         }
         return Ok(StepOutput::Listens);
     }
 
     let of_pod = Cgroups::detect()?.pod(job.host.cgroup_root(), &job.uid.0);
-    for pause_ms in PAUSES_MS {
+    for pause_ms in POLL_DELAYS_MS {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         let group = of_pod.child(&format!("{name}.{attempt}"));
         let ports = ports.clone();

@@ -8,11 +8,11 @@ mod error;
 mod etc_files;
 mod external_volumes;
 mod fill;
-mod helpers;
 mod hooks;
 mod image;
 pub(super) mod listener;
 mod sandbox;
+mod sidecars;
 mod threads;
 
 use std::borrow::Cow;
@@ -49,8 +49,8 @@ use sandbox::{attach_network, create_sandbox, detach_network, stop_sandbox};
 
 pub use containers::make_mount_points;
 pub use error::StepError;
-pub use helpers::PreparedHelper;
 pub use image::{ImageOrigin, find_image};
+pub use sidecars::PreparedSidecar;
 
 /// The data that a step needs, as it was when the step began.
 #[derive(Debug, Clone)]
@@ -74,7 +74,7 @@ pub struct Job {
     /// The pod's current state. A step that runs a hook watches it to see when the container's run is over.
     pub state: watch::Receiver<PodState>,
     /// Notified to cancel a step that fetches images or tokens which nobody needs any more.
-    pub given_up: Arc<Notify>,
+    pub cancelled: Arc<Notify>,
 }
 
 /// The result of a step.
@@ -96,7 +96,7 @@ pub enum StepOutput {
     /// The volumes exist. The map has the image id of each image volume, by volume name.
     Volumes(BTreeMap<String, String>),
     /// A container's image, and how the node got it. A helper has got its volumes and files too.
-    Image(Arc<ImageRecord>, ImageOrigin, Option<Box<PreparedHelper>>),
+    Image(Arc<ImageRecord>, ImageOrigin, Option<Box<PreparedSidecar>>),
     /// A process of the container listens on its port.
     Listens,
     /// The limits were changed.
@@ -169,7 +169,7 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
 
     // The future is large. In a box it takes its memory only now, and not while the step waits for its permit.
     let outcome = Box::pin(perform_now(job, step, devices)).await;
-    let failed = outcome.as_ref().is_err_and(|error| !matches!(error, StepError::GivenUp));
+    let failed = outcome.as_ref().is_err_and(|error| !matches!(error, StepError::Cancelled));
     host.metrics.step(name(step), began.elapsed(), failed);
     failpoint(after(step));
     outcome
@@ -193,8 +193,8 @@ async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Resu
         Step::WriteEtcFiles { .. } => blocking(move || etc_files::write(&job)).await,
         Step::PrepareImage { name, .. } => {
             let prepared = match job.pod.spec().helper_run_as(name) {
-                Some(helper) => Box::pin(helpers::prepare(&job, helper)).await?,
-                None => unless_given_up(&job, Box::pin(prepare_image(&job, name))).await?,
+                Some(injected) => Box::pin(sidecars::prepare(&job, injected)).await?,
+                None => unless_cancelled(&job, Box::pin(prepare_image(&job, name))).await?,
             };
             let name = name.clone();
             // Creates the directories of the container's first run now, because this step usually runs while the
@@ -209,7 +209,7 @@ async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Resu
         }
         Step::Resize { runs } => resize(&job, runs).await,
         Step::AwaitListener { name, attempt } => Box::pin(listener::wait(&job, name, *attempt)).await,
-        Step::RemoveHelper { name } => Box::pin(helpers::remove(job, name.clone())).await,
+        Step::RemoveHelper { name } => Box::pin(sidecars::remove(job, name.clone())).await,
         Step::StopSandbox => stop_sandbox(&job).await,
         Step::DetachNetwork => detach_network(job).await,
         Step::RemovePodData | Step::RemovePodDir => {
@@ -222,11 +222,11 @@ async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Resu
 
 /// Waits for `fetch`, which gets an image or tokens, unless the step is cancelled first. A cancelled pull leaves
 /// nothing behind.
-async fn unless_given_up<T>(job: &Job, fetch: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
+async fn unless_cancelled<T>(job: &Job, fetch: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
     tokio::select! {
         result = fetch => result,
         // Cancel safe: the notification is kept until a task waits for it.
-        () = job.given_up.notified() => Err(StepError::GivenUp),
+        () = job.cancelled.notified() => Err(StepError::Cancelled),
     }
 }
 
@@ -256,7 +256,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
     for volume in volumes {
         let Some(source) = &volume.image else { continue };
         let obtained = Box::pin(obtain_image(&job, &source.reference, &source.pull_policy, owner));
-        let (image, origin) = unless_given_up(&job, obtained).await?;
+        let (image, origin) = unless_cancelled(&job, obtained).await?;
         if let ImageOrigin::Pulled { .. } | ImageOrigin::Fetched { .. } = origin {
             job.add_event("", "Pulled", origin.message(&source.reference, &image));
         }
@@ -265,7 +265,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
     }
 
     if needs_tokens {
-        unless_given_up(&job, Box::pin(fetch_tokens(&job))).await?;
+        unless_cancelled(&job, Box::pin(fetch_tokens(&job))).await?;
     }
 
     let owner = owner.to_owned();
@@ -285,7 +285,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
         let paths = job.paths();
         match job.pod.spec().helper_run_as(&owner) {
             None => volumes::prepare(&job.pod, &paths, &inputs),
-            helper => volumes::prepare_each(&job.pod, volumes_of(job.pod.spec(), helper), &paths, &inputs),
+            injected => volumes::prepare_each(&job.pod, volumes_of(job.pod.spec(), injected), &paths, &inputs),
         }?;
         Ok(mirrors::add(host, &job.uid, &job.pod)?)
     })

@@ -10,25 +10,25 @@ use tokio::sync::Semaphore;
 use super::StepError;
 
 /// The number of jobs that run at the same time, without the slow ones.
-const TURNS: usize = 8;
+const SLOTS: usize = 8;
 /// A job gives up its turn after this time and goes on. So a disk that hangs does not stop the steps of other pods.
-const TURN_TIME: Duration = Duration::from_millis(500);
+const MAX_SLOT_TIME: Duration = Duration::from_millis(500);
 
 /// Runs blocking work on a thread of its own. All writing to the disk is blocking work. The agent has only two threads
 /// for its tasks: if both waited for a slow disk, no probe would run and no heartbeat would be sent.
 pub(super) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StepError> + Send + 'static,
 ) -> Result<T, StepError> {
-    static ALL_TURNS: Semaphore = Semaphore::const_new(TURNS);
-    run_in_turn(&ALL_TURNS, TURN_TIME, work).await
+    static ALL_SLOTS: Semaphore = Semaphore::const_new(SLOTS);
+    run_in_slot(&ALL_SLOTS, MAX_SLOT_TIME, work).await
 }
 
-async fn run_in_turn<T: Send + 'static>(
-    turns: &Semaphore,
+async fn run_in_slot<T: Send + 'static>(
+    slots: &Semaphore,
     turn_time: Duration,
     work: impl FnOnce() -> Result<T, StepError> + Send + 'static,
 ) -> Result<T, StepError> {
-    let turn = turns.acquire().await.map_err(|_| StepError::Interrupted)?;
+    let turn = slots.acquire().await.map_err(|_| StepError::Interrupted)?;
     let mut job = tokio::task::spawn_blocking(work);
     let in_time = tokio::time::timeout(turn_time, &mut job).await;
     drop(turn);
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn no_more_jobs_run_than_there_are_turns() {
+    async fn no_more_jobs_run_than_there_are_slots() {
         static TWO: Semaphore = Semaphore::const_new(2);
         static RUNNING: AtomicUsize = AtomicUsize::new(0);
         let work = || {
@@ -58,7 +58,7 @@ mod tests {
             RUNNING.fetch_sub(1, Ordering::SeqCst);
             Ok(running)
         };
-        let jobs: JoinSet<_> = (0..20).map(|_| run_in_turn(&TWO, Duration::from_secs(600), work)).collect();
+        let jobs: JoinSet<_> = (0..20).map(|_| run_in_slot(&TWO, Duration::from_secs(600), work)).collect();
         let most = jobs.join_all().await.into_iter().map(|running| running.expect("done")).max();
         assert!(matches!(most, Some(1 | 2)), "{most:?}");
     }
@@ -70,8 +70,8 @@ mod tests {
         let (sender, receiver) = mpsc::channel();
         let (first, second) = tokio::join!(
             biased;
-            run_in_turn(&one, turn_time, move || Ok(receiver.recv_timeout(Duration::from_secs(30)))),
-            run_in_turn(&one, turn_time, move || Ok(sender.send(()))),
+            run_in_slot(&one, turn_time, move || Ok(receiver.recv_timeout(Duration::from_secs(30)))),
+            run_in_slot(&one, turn_time, move || Ok(sender.send(()))),
         );
         assert!(first.expect("done").is_ok() && second.expect("done").is_ok());
     }

@@ -50,14 +50,14 @@ impl Backoff {
 
 /// Notes in `observed` that the run `attempt` has started. Returns `false` and changes nothing if this run or a newer
 /// one is already known.
-pub fn note_started(observed: &mut ObservedContainer, attempt: u32, sandbox: u32, started_wall_ms: u64) -> bool {
+pub fn record_start(observed: &mut ObservedContainer, attempt: u32, sandbox: u32, started_wall_ms: u64) -> bool {
     if observed.run.as_ref().is_some_and(|run| run.attempt >= attempt) {
         return false;
     }
 
     if let Some(Run { state: RunState::Ended(ended), .. }) = observed.run.take() {
-        if let Some(helper) = observed.helper.as_mut().filter(|_| ended.reason == REPLACED) {
-            helper.returns += 1;
+        if let Some(injected) = observed.injected.as_mut().filter(|_| ended.reason == REPLACED) {
+            injected.returns += 1;
         }
         observed.previous = Some(ended);
     }
@@ -70,7 +70,7 @@ pub fn note_started(observed: &mut ObservedContainer, attempt: u32, sandbox: u32
 
 /// Notes in `observed` that the run `attempt` has ended or could not start. Returns `false` and changes nothing if this
 /// end or a newer run is already known. Also computes the delay before the container's next start.
-pub fn note_ended(
+pub fn record_exit(
     observed: &mut ObservedContainer,
     (attempt, sandbox): (u32, u32),
     ended: Ended,
@@ -84,7 +84,7 @@ pub fn note_ended(
 
     let known = observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
     if !known {
-        note_started(observed, attempt, sandbox, ended.started_wall_ms);
+        record_start(observed, attempt, sandbox, ended.started_wall_ms);
     }
 
     let began = if ended.started_wall_ms == 0 { ended.finished_wall_ms } else { ended.started_wall_ms };
@@ -167,13 +167,13 @@ mod tests {
     #[test]
     fn an_old_or_repeated_end_changes_nothing() {
         let mut observed = ObservedContainer::default();
-        assert!(note_started(&mut observed, 1, 1, 5));
-        assert!(!note_started(&mut observed, 1, 1, 5));
+        assert!(record_start(&mut observed, 1, 1, 5));
+        assert!(!record_start(&mut observed, 1, 1, 5));
         let ended = Ended { exit_code: 3, started_wall_ms: 5, finished_wall_ms: 9, ..Ended::default() };
-        assert!(!note_ended(&mut observed, (0, 1), ended.clone(), (0, 1)));
-        assert!(note_ended(&mut observed, (1, 1), ended.clone(), (0, 1)));
-        assert!(!note_ended(&mut observed, (1, 1), ended.clone(), (0, 1)));
-        assert!(note_started(&mut observed, 2, 1, 10));
+        assert!(!record_exit(&mut observed, (0, 1), ended.clone(), (0, 1)));
+        assert!(record_exit(&mut observed, (1, 1), ended.clone(), (0, 1)));
+        assert!(!record_exit(&mut observed, (1, 1), ended.clone(), (0, 1)));
+        assert!(record_start(&mut observed, 2, 1, 10));
         assert_eq!(observed.previous, Some(ended));
     }
 }

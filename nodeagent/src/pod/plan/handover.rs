@@ -7,7 +7,7 @@
 use minipod_proto::helpers::Role;
 
 use super::model::{
-    ContainerSpecView, HelperView, Image, ObservedContainer, ObservedPod, PodSpecView, REPLACED, Run, Step,
+    ContainerSpecView, Image, InjectedSidecarView, ObservedContainer, ObservedPod, PodSpecView, REPLACED, Run, Step,
 };
 use super::resize::pod_differs;
 use super::{MINIMUM_GRACE_MS, Planner};
@@ -19,14 +19,14 @@ pub struct Version<'a> {
     observed: &'a ObservedPod,
     /// The version as a container.
     pub container: &'a ContainerSpecView,
-    helper: &'a HelperView,
+    injected: &'a InjectedSidecarView,
 }
 
 impl<'a> Version<'a> {
     /// `None` if the container is no helper.
     #[must_use]
     pub fn of(container: &'a ContainerSpecView, spec: &'a PodSpecView, observed: &'a ObservedPod) -> Option<Self> {
-        Some(Self { spec, observed, container, helper: container.helper.as_ref()? })
+        Some(Self { spec, observed, container, injected: container.injected.as_ref()? })
     }
 
     /// The versions of all helpers of a pod.
@@ -36,11 +36,11 @@ impl<'a> Version<'a> {
 
     /// All versions of this helper.
     fn siblings(self) -> impl Iterator<Item = Self> {
-        Self::all(self.spec, self.observed).filter(move |other| other.helper.source == self.helper.source)
+        Self::all(self.spec, self.observed).filter(move |other| other.injected.source == self.injected.source)
     }
 
     fn sibling(self, role: Role) -> Option<Self> {
-        self.siblings().find(|other| other.helper.role == role)
+        self.siblings().find(|other| other.injected.role == role)
     }
 
     fn state(self) -> &'a ObservedContainer {
@@ -61,7 +61,7 @@ impl<'a> Version<'a> {
     }
 
     fn overlaps(self) -> bool {
-        self.helper.overlaps && !self.state().helper.as_ref().is_some_and(|helper| helper.changes_user)
+        self.injected.overlaps && !self.state().injected.as_ref().is_some_and(|injected| injected.changes_user)
     }
 
     /// Whether the predecessor may be the one that answers this version's probes.
@@ -70,7 +70,7 @@ impl<'a> Version<'a> {
         // A version to which the pod returns may have served all the time.
         let started_ms = |version: Self| version.state().run.as_ref().map_or(u64::MAX, |run| run.started_wall_ms);
         let came_later = |other: Self| other.is_rolled_back() && started_ms(other) > started_ms(self);
-        self.helper.role == Role::Current
+        self.injected.role == Role::Current
             && !self.state().health.listens
             && self.overlaps()
             && self.sibling(Role::Predecessor).is_some_and(|other| other.is_serving() && !came_later(other))
@@ -97,7 +97,7 @@ impl<'a> Version<'a> {
     /// Whether the version is a predecessor that works beside the current version.
     #[must_use]
     pub fn serves_beside_successor(self) -> bool {
-        self.helper.role == Role::Predecessor
+        self.injected.role == Role::Predecessor
             && self.is_ready()
             && self.sibling(Role::Current).is_some_and(Self::is_ready)
     }
@@ -105,11 +105,11 @@ impl<'a> Version<'a> {
     /// Whether the version has become what its role says.
     #[must_use]
     pub fn is_settled(self) -> bool {
-        if self.helper.role == Role::Current { self.is_ready() } else { self.is_gone() }
+        if self.injected.role == Role::Current { self.is_ready() } else { self.is_gone() }
     }
 
     /// Whether the pod's cgroup has to grow for this version. Otherwise the version could take the app's memory.
-    pub(super) fn awaits_room(self) -> bool {
+    pub(super) fn awaits_pod_resize(self) -> bool {
         let Some(applied) = self.observed.pod_applied.filter(|_| self.state().run.is_none()) else { return false };
         let grows = |now: Option<u64>, wanted: Option<u64>| now.is_some_and(|now| wanted.is_none_or(|it| it > now));
         grows(applied.memory_limit_bytes, self.spec.resources.memory_limit_bytes)
@@ -118,8 +118,8 @@ impl<'a> Version<'a> {
 
     /// Whether another version has to end before this one starts.
     #[must_use]
-    pub fn awaits_an_end(self) -> bool {
-        self.siblings().filter(|other| other.is_live()).any(|other| match other.helper.role {
+    pub fn awaits_sibling_exit(self) -> bool {
+        self.siblings().filter(|other| other.is_live()).any(|other| match other.injected.role {
             Role::Current => false,
             Role::Predecessor => !self.overlaps(),
             Role::Leaving => true,
@@ -134,11 +134,11 @@ impl<'a> Version<'a> {
             return self.is_ready()
                 || (has_crashed && self.sibling(Role::Predecessor).is_some_and(Self::is_rolled_back));
         }
-        self.is_live() || (self.state().image == Image::Ready && !self.awaits_room())
+        self.is_live() || (self.state().image == Image::Ready && !self.awaits_pod_resize())
     }
 
-    fn is_relieved(self) -> bool {
-        match self.helper.role {
+    fn is_superseded(self) -> bool {
+        match self.injected.role {
             Role::Current => false,
             Role::Predecessor => self.sibling(Role::Current).is_none_or(Self::takes_over),
             Role::Leaving => true,
@@ -146,14 +146,14 @@ impl<'a> Version<'a> {
     }
 
     fn is_rolled_back(self) -> bool {
-        self.sibling(Role::Current).is_some_and(|current| current.helper.revision < self.helper.revision)
+        self.sibling(Role::Current).is_some_and(|current| current.injected.revision < self.injected.revision)
     }
 
     /// The grace period, if the version has to end now. One that has failed must not hold up the rollback.
     #[must_use]
-    pub fn end_within_ms(self) -> Option<u64> {
+    pub fn stop_within_ms(self) -> Option<u64> {
         let has_failed = self.is_rolled_back() && !self.state().is_ready(self.container.gates);
-        (self.is_serving() && self.is_relieved()).then_some(if has_failed {
+        (self.is_serving() && self.is_superseded()).then_some(if has_failed {
             MINIMUM_GRACE_MS
         } else {
             self.spec.grace_ms
@@ -165,15 +165,16 @@ impl<'a> Version<'a> {
     pub fn is_wanted(self) -> bool {
         let has_served = self.state().run.is_some() && !self.was_replaced();
         let leaves_room = |current: Self| current.overlaps() || current.state().run.is_none();
-        self.helper.role == Role::Current
+        self.injected.role == Role::Current
             || (has_served
-                && !self.is_relieved()
+                && !self.is_superseded()
                 && !self.is_rolled_back()
                 && self.sibling(Role::Current).is_some_and(leaves_room))
     }
 
     pub(super) fn may_start(self) -> bool {
-        self.is_wanted() && !(self.helper.role == Role::Current && (self.awaits_room() || self.awaits_an_end()))
+        self.is_wanted()
+            && !(self.injected.role == Role::Current && (self.awaits_pod_resize() || self.awaits_sibling_exit()))
     }
 
     /// Whether the version has ended for good.
@@ -201,9 +202,9 @@ impl<'a> Version<'a> {
         let is_about_to_run = !(gates.readiness || gates.startup || matches!(state.image, Image::Failed { .. }))
             && (state.run.is_none() || current.was_replaced() || current.is_serving());
         let is_between_versions = is_about_to_run && self.sibling(Role::Predecessor).is_some_and(Self::was_replaced);
-        let is_joining = current.helper.has_joined && self.siblings().all(|version| version.state().run.is_none());
+        let is_joining = current.injected.has_joined && self.siblings().all(|version| version.state().run.is_none());
         let is_any_ready = self.siblings().any(|version| version.state().is_ready(version.container.gates));
-        current.helper.is_required && !(is_any_ready || is_between_versions || is_joining)
+        current.injected.is_required && !(is_any_ready || is_between_versions || is_joining)
     }
 }
 
@@ -214,7 +215,7 @@ impl Planner<'_> {
     }
 
     /// Plans the waits for listeners, and the removal of the versions that the pod no longer has.
-    pub(super) fn tend_helpers(&mut self) {
+    pub(super) fn plan_sidecar_versions(&mut self) {
         let Planner { spec, observed, .. } = *self;
         for version in Version::all(spec, observed).filter(|it| it.is_serving() && it.awaits_listener()) {
             let attempt = version.state().run.as_ref().map_or(0, |run| run.attempt);
@@ -223,7 +224,7 @@ impl Planner<'_> {
         }
 
         let dropped =
-            observed.containers.iter().filter(|(name, it)| it.helper.is_some() && spec.container(name).is_none());
+            observed.containers.iter().filter(|(name, it)| it.injected.is_some() && spec.container(name).is_none());
 
         // The change of the cgroup counts as a helper's only while the version is known.
         let is_shrinking = pod_differs(spec, observed) && observed.resize_error.is_empty();

@@ -42,7 +42,7 @@ pub struct Plan {
     pub steps: Vec<Planned>,
     /// Running steps whose result is not needed any more. The worker cancels them. They count as running until they
     /// have ended.
-    pub given_up: Vec<Step>,
+    pub cancelled: Vec<Step>,
     /// Plan again at this time (boot clock) even if nothing happens before.
     pub wake_at_ms: Option<u64>,
     /// Set when the pod reaches a terminal phase with this plan. The worker must store it in [`ObservedPod::terminal`]
@@ -85,11 +85,11 @@ pub fn plan(spec: &PodSpecView, observed: &ObservedPod, now_ms: u64) -> Plan {
         // applies.
         let evicted = terminal.as_ref().and_then(|terminal| Some(terminal.since_ms.saturating_add(terminal.grace_ms?)));
         let deadline_ms = deletion.since_ms.saturating_add(deletion.grace_ms);
-        planner.end_pod(evicted.map_or(deadline_ms, |eviction_ms| eviction_ms.min(deadline_ms)), true);
+        planner.terminate_pod(evicted.map_or(deadline_ms, |eviction_ms| eviction_ms.min(deadline_ms)), true);
     } else if let Some(terminal) = &terminal {
-        planner.end_pod(terminal.since_ms.saturating_add(terminal.grace_ms.unwrap_or(spec.grace_ms)), false);
+        planner.terminate_pod(terminal.since_ms.saturating_add(terminal.grace_ms.unwrap_or(spec.grace_ms)), false);
     } else if let Some(deadline_ms) = spec.shutdown_ms {
-        planner.end_processes(deadline_ms);
+        planner.stop_processes(deadline_ms);
     } else {
         planner.keep_running();
     }
@@ -120,7 +120,7 @@ static UNKNOWN_CONTAINER: ObservedContainer = ObservedContainer {
     pending_kill: None,
     applied: None,
     started_from: String::new(),
-    helper: None,
+    injected: None,
 };
 
 impl ObservedPod {
@@ -241,7 +241,7 @@ impl Planner<'_> {
     /// Plans the clean-up after a dead supervisor. Running steps that create something have to end first, so that they
     /// do not reach the next supervisor. The clean-up does not wait for steps that fetch images.
     fn clean_up(&mut self, why: &'static str) {
-        if !self.observed.in_flight.iter().any(|step| step.makes_something() && !step.fetches()) {
+        if !self.observed.in_flight.iter().any(|step| step.creates_resources() && !step.fetches()) {
             self.emit(Step::CleanUpShim, why);
         }
     }
@@ -249,7 +249,7 @@ impl Planner<'_> {
     /// Cancels the running steps that fetch images which are not needed any more.
     fn cancel_fetches(&mut self, is_unwanted: impl Fn(&Step) -> bool) {
         let fetching = self.observed.in_flight.iter().filter(|step| step.fetches());
-        self.out.given_up.extend(fetching.filter(|step| is_unwanted(step)).cloned());
+        self.out.cancelled.extend(fetching.filter(|step| is_unwanted(step)).cloned());
     }
 
     fn anything_live(&self) -> bool {
@@ -282,7 +282,7 @@ impl Planner<'_> {
                     self.run_hooks_and_kills();
                     self.resize();
                     self.run_containers();
-                    self.tend_helpers();
+                    self.plan_sidecar_versions();
                 }
             }
         }
@@ -431,7 +431,7 @@ impl Planner<'_> {
                 || observed.run.as_ref().is_some_and(|run| self.is_in_current_sandbox(run))
         };
         // A helper may have had another place in the list when it ran.
-        later.iter().any(|container| container.helper.is_none() && ran(container))
+        later.iter().any(|container| container.injected.is_none() && ran(container))
             || self.spec.containers.iter().any(|container| container.kind == Kind::App && ran(container))
     }
 
@@ -485,7 +485,7 @@ impl Planner<'_> {
     /// have to wait for a higher limit of the pod.
     fn start(&mut self, container: &ContainerSpecView, why: &'static str) {
         let observed = self.observed.container(&container.name);
-        if self.observed.is_live(&container.name) || resize::waits_for_room(container, self.spec, self.observed) {
+        if self.observed.is_live(&container.name) || resize::waits_for_pod_limit(container, self.spec, self.observed) {
             return;
         }
         if Version::of(container, self.spec, self.observed).is_some_and(|version| !version.may_start()) {

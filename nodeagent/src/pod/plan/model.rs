@@ -83,12 +83,12 @@ pub struct ContainerSpecView {
     /// Which changes of its resources need a restart.
     pub resize: ResizePolicy,
     /// Set if the container is a version of a helper, which comes from a Sidecar object.
-    pub helper: Option<HelperView>,
+    pub injected: Option<InjectedSidecarView>,
 }
 
 /// The part that a version of a helper has in its pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HelperView {
+pub struct InjectedSidecarView {
     /// The name of the container for users.
     pub public_name: String,
     /// The Sidecar. All versions of a helper have the same one.
@@ -113,7 +113,7 @@ pub const REPLACED: &str = "Replaced";
 /// The facts that only a version of a helper has. Saved across restarts of the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct ObservedHelper {
+pub struct ObservedSidecar {
     /// The runs that began because the pod returned to this version. They are no restarts.
     pub returns: u32,
     /// How a run last ended by its own fault.
@@ -132,14 +132,14 @@ impl ContainerSpecView {
     /// The name for messages.
     #[must_use]
     pub fn public_name(&self) -> &str {
-        self.helper.as_ref().map_or(&self.name, |helper| &helper.public_name)
+        self.injected.as_ref().map_or(&self.name, |injected| &injected.public_name)
     }
 
     /// Whether later containers wait until this one has succeeded or started.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
-        let is_awaited = |it: &HelperView| it.role == Role::Current && it.is_required && !it.starts_with_app;
-        self.kind.is_of_init_list() && self.helper.as_ref().is_none_or(is_awaited)
+        let is_awaited = |it: &InjectedSidecarView| it.role == Role::Current && it.is_required && !it.starts_with_app;
+        self.kind.is_of_init_list() && self.injected.as_ref().is_none_or(is_awaited)
     }
 
     /// Whether the container starts again after a run that ended with `ended`, in the same sandbox.
@@ -404,7 +404,7 @@ pub struct ObservedContainer {
     /// version of the agent started the run.
     pub started_from: String,
     /// Set if the container is, or was, a version of a helper.
-    pub helper: Option<Box<ObservedHelper>>,
+    pub injected: Option<Box<ObservedSidecar>>,
 }
 
 impl ObservedContainer {
@@ -632,7 +632,7 @@ impl Step {
 
     /// Whether the step may create something, such as a process, a file or the rule for a host port.
     #[must_use]
-    pub fn makes_something(&self) -> bool {
+    pub fn creates_resources(&self) -> bool {
         match self {
             Self::EnsurePodDir
             | Self::SpawnShim

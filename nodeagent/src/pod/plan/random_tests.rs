@@ -1,7 +1,7 @@
 //! Tests the planner with random events on a simple model of a node. Init containers must keep their order, no
 //! container may run twice at the same time, and a deletion must leave nothing.
 
-use super::backoff::{note_ended, note_started};
+use super::backoff::{record_exit, record_start};
 use super::model::*;
 use super::{Plan, plan};
 
@@ -80,7 +80,7 @@ fn random_pod(random: &mut Random) -> PodSpecView {
             gates: if sidecar { random_gates(random) } else { Gates::default() },
             resources: Resources::default(),
             resize: ResizePolicy::default(),
-            helper: None,
+            injected: None,
         });
     }
 
@@ -94,7 +94,7 @@ fn random_pod(random: &mut Random) -> PodSpecView {
             gates: random_gates(random),
             resources: Resources::default(),
             resize: ResizePolicy::default(),
-            helper: None,
+            injected: None,
         });
     }
 
@@ -146,7 +146,7 @@ impl World {
         if plan.terminal.is_some() {
             self.observed.terminal.clone_from(&plan.terminal);
         }
-        for step in &plan.given_up {
+        for step in &plan.cancelled {
             assert!(step.fetches() && self.observed.in_flight.remove(step), "{step:?} is not to be given up");
         }
         for planned in &plan.steps {
@@ -168,7 +168,7 @@ impl World {
         let began = container.run.as_ref().map_or(0, |run| run.started_wall_ms);
         let ended =
             Ended { exit_code: code, started_wall_ms: began, finished_wall_ms: self.now_ms, ..Ended::default() };
-        note_ended(container, (process.attempt, process.sandbox), ended, (self.now_ms, 300_000));
+        record_exit(container, (process.attempt, process.sandbox), ended, (self.now_ms, 300_000));
     }
 
     fn kill_all(&mut self) {
@@ -205,7 +205,7 @@ impl World {
                 let container = self.observed.containers.entry(name.clone()).or_default();
                 let ended = Ended { exit_code: 128, finished_wall_ms: self.now_ms, ..Ended::default() };
                 let run = (*attempt, self.observed.sandbox_attempt);
-                note_ended(container, run, ended, (self.now_ms, 300_000));
+                record_exit(container, run, ended, (self.now_ms, 300_000));
             } else if let Step::PrepareImage { name, .. } = step {
                 self.observed.containers.entry(name.clone()).or_default().image = Image::Failed {
                     reason: "ErrImageNeverPull".into(),
@@ -257,7 +257,7 @@ impl World {
                 self.check_start(name);
                 let sandbox = self.observed.sandbox_attempt;
                 let container = self.observed.containers.entry(name.clone()).or_default();
-                assert!(note_started(container, *attempt, sandbox, self.now_ms), "attempt {attempt} of {name} is old");
+                assert!(record_start(container, *attempt, sandbox, self.now_ms), "attempt {attempt} of {name} is old");
                 let process = Process { name: name.clone(), attempt: *attempt, sandbox, kill_at_ms: None };
                 self.processes.push(process);
             }
@@ -355,7 +355,7 @@ impl World {
 }
 
 #[test]
-fn whatever_happens_order_holds_and_deletion_ends_with_nothing() {
+fn start_order_holds_and_deletion_leaves_nothing_under_random_events() {
     for seed in 0..4_000 {
         let mut world = World::new(seed);
         let length = 20 + world.random.below(150);

@@ -54,7 +54,7 @@ fn exceeds(limit: Option<u64>, other: Option<u64>) -> bool {
 /// The change of the pod's limits may never succeed. So a container that fits into the present limits does not wait,
 /// and after a failure no container waits for CPU.
 #[must_use]
-pub fn waits_for_room(container: &ContainerSpecView, spec: &PodSpecView, observed: &ObservedPod) -> bool {
+pub fn waits_for_pod_limit(container: &ContainerSpecView, spec: &PodSpecView, observed: &ObservedPod) -> bool {
     let Some(current) = observed.pod_applied else { return false };
     let lacks = |limit: fn(&Resources) -> Option<u64>| {
         let needed = limit(&container.resources);
@@ -81,10 +81,10 @@ fn waits_for_old_run(spec: &PodSpecView, observed: &ObservedPod) -> bool {
 }
 
 /// Whether a change of the pod's cgroup alone comes from its helpers. For users that is no resize, unless it fails.
-fn follows_helpers(observed: &ObservedPod) -> bool {
+fn is_caused_by_sidecars(observed: &ObservedPod) -> bool {
     !observed.is_resizing
         && observed.resize_error.is_empty()
-        && observed.containers.values().any(|container| container.helper.is_some())
+        && observed.containers.values().any(|container| container.injected.is_some())
 }
 
 /// Whether a change of the pod's resources is not complete yet. A container that restarts for the change has to run
@@ -94,11 +94,11 @@ pub fn is_in_progress(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     let is_pending = |container: &ContainerSpecView| {
         let state = observed.container(&container.name);
         let differs = change(container, state) != Change::None;
-        let ended = state.run.as_ref().and_then(Run::ended).filter(|_| container.helper.is_none());
+        let ended = state.run.as_ref().and_then(Run::ended).filter(|_| container.injected.is_none());
         let is_between_runs = ended.is_some_and(|ended| ended.restart && container.restarts(ended));
         (differs && observed.is_live(&container.name)) || (is_between_runs && (differs || observed.is_resizing))
     };
-    (pod_differs(spec, observed) && !follows_helpers(observed)) || spec.containers.iter().any(is_pending)
+    (pod_differs(spec, observed) && !is_caused_by_sidecars(observed)) || spec.containers.iter().any(is_pending)
 }
 
 impl Planner<'_> {

@@ -45,7 +45,7 @@ mod tests {
     use crate::pod::plan::model::{Gates, ResizePolicy, Resources, RestartPolicy, RunState};
 
     #[test]
-    fn another_image_ends_what_is_kept_running() {
+    fn an_image_change_restarts_apps_and_sidecars() {
         let spec = |kind, image: &str| ContainerSpecView {
             name: "x".into(),
             kind,
@@ -55,7 +55,7 @@ mod tests {
             gates: Gates::default(),
             resources: Resources::default(),
             resize: ResizePolicy { cpu_restarts: true, memory_restarts: false },
-            helper: None,
+            injected: None,
         };
 
         let run = |state| Some(Run { attempt: 0, sandbox: 1, started_wall_ms: 1, state });

@@ -29,6 +29,6 @@ pub(super) fn has_cut_short(spec: &PodSpecView, observed: &ObservedPod) -> bool 
 pub fn is_stopped(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     spec.shutdown_ms.is_some()
         && observed.shim == Shim::Absent
-        && !observed.in_flight.iter().any(Step::makes_something)
+        && !observed.in_flight.iter().any(Step::creates_resources)
         && !spec.containers.iter().any(|container| observed.is_live(&container.name))
 }

@@ -47,7 +47,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
                 other => panic!("unknown kind {other:?}"),
             };
             spec.containers.push(ContainerSpecView {
-                helper: None,
+                injected: None,
                 name: name.into(),
                 kind,
                 image: String::new(),
@@ -311,7 +311,7 @@ fn render(plan: &Plan) -> String {
     for planned in &plan.steps {
         let _ = writeln!(out, "{} because {}", step_text(&planned.step), planned.why);
     }
-    for step in &plan.given_up {
+    for step in &plan.cancelled {
         let _ = writeln!(out, "gives up {}", step_text(step));
     }
     if let Some(at_ms) = plan.wake_at_ms {

@@ -8,8 +8,8 @@ use super::{MINIMUM_GRACE_MS, Planner};
 impl Planner<'_> {
     /// Plans the next steps to end the pod. `deadline_ms` is the end of its grace period. With `remove`, the pod's logs
     /// and its record are removed too, so that nothing of the pod is left.
-    pub(super) fn end_pod(&mut self, deadline_ms: u64, remove: bool) {
-        if !self.end_processes(deadline_ms) {
+    pub(super) fn terminate_pod(&mut self, deadline_ms: u64, remove: bool) {
+        if !self.stop_processes(deadline_ms) {
             return;
         }
         if self.observed.network_held {
@@ -26,20 +26,20 @@ impl Planner<'_> {
     }
 
     /// Plans the next steps to end the pod's containers, its sandbox and its supervisor. Returns whether they are gone.
-    pub(super) fn end_processes(&mut self, deadline_ms: u64) -> bool {
+    pub(super) fn stop_processes(&mut self, deadline_ms: u64) -> bool {
         // If the machine shuts down, its deadline also shortens the grace period of a pod that was already ending.
         let deadline_ms = self.spec.shutdown_ms.map_or(deadline_ms, |shutdown_ms| shutdown_ms.min(deadline_ms));
         self.cancel_fetches(|_| true);
 
         // Running steps that create something end within milliseconds. The sandbox ends only after them, so that
         // everything they create is removed too.
-        let is_creating = self.observed.in_flight.iter().any(Step::makes_something);
+        let is_creating = self.observed.in_flight.iter().any(Step::creates_resources);
         if self.observed.shim == Shim::Dead {
             self.clean_up("the pod ends and its supervisor died");
             return false;
         }
         if self.observed.shim == Shim::Up && self.observed.sandbox == SandboxState::Up {
-            self.end_containers(deadline_ms);
+            self.stop_containers(deadline_ms);
         }
         if is_creating || self.anything_live() {
             return false;
@@ -54,7 +54,7 @@ impl Planner<'_> {
 
     /// Ends all containers at once, except for the sidecars. The sidecars end after the apps, one by one in reverse
     /// order. When the grace period is over, the remaining sidecars end at once.
-    fn end_containers(&mut self, deadline_ms: u64) {
+    fn stop_containers(&mut self, deadline_ms: u64) {
         let (sidecars, others): (Vec<&ContainerSpecView>, Vec<&ContainerSpecView>) =
             self.spec.containers.iter().partition(|container| container.kind == Kind::Sidecar);
         let mut apps_live = false;

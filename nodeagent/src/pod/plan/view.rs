@@ -154,7 +154,7 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     let mut helpers = Vec::new();
     if Version::all(spec, observed).next().is_some() {
         helpers
-            .extend(containers.iter().filter_map(|view| Some(helper_status(version_of(view)?, view, spec, observed))));
+            .extend(containers.iter().filter_map(|view| Some(sidecar_status(version_of(view)?, view, spec, observed))));
         containers.retain(|view| version_of(view).is_none_or(Version::is_shown));
     }
 
@@ -169,21 +169,21 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     }
 
     if spec.shutdown_ms.is_some() && !ending {
-        note_shutdown(&mut conditions, spec, observed);
+        apply_shutdown(&mut conditions, spec, observed);
     }
 
     let applied = observed.pod_applied.filter(|_| observed.sandbox == SandboxState::Up);
     PodView { phase, reason, message, conditions, containers, helpers, applied }
 }
 
-fn helper_status(
+fn sidecar_status(
     version: Version<'_>,
     view: &ContainerView,
     spec: &PodSpecView,
     observed: &ObservedPod,
 ) -> PodHelperStatus {
     let state = observed.container(&view.name);
-    let facts = state.helper.clone().unwrap_or_default();
+    let facts = state.injected.clone().unwrap_or_default();
     let awaits_turn = !observed.volumes || waits_for_init_list(spec, version.container, observed);
     let (reason, message) = match &view.state {
         _ if version.is_ready() || version.is_gone() => ("", ""),
@@ -200,8 +200,8 @@ fn helper_status(
         _ => match &state.image {
             Image::Failed { reason, message, .. } => (reason.as_str(), message.as_str()),
             Image::Unknown => (CREATING, "the node prepares its image and its volumes"),
-            Image::Ready if version.awaits_room() => (CREATING, "the pod's cgroup has not grown yet"),
-            Image::Ready if version.awaits_an_end() => (HANDING_OVER, "the old version has not ended yet"),
+            Image::Ready if version.awaits_pod_resize() => (CREATING, "the pod's cgroup has not grown yet"),
+            Image::Ready if version.awaits_sibling_exit() => (HANDING_OVER, "the old version has not ended yet"),
             Image::Ready if awaits_turn && !apps_ran(spec, observed) => (POD_INITIALIZING, ""),
             Image::Ready => (CREATING, "the node starts it"),
         },
@@ -224,7 +224,7 @@ fn helper_status(
 /// Adjusts the conditions while the machine shuts down. `Ready` becomes False. Once the pod is stopped,
 /// `PodReadyToStartContainers` gets the shutdown as its reason. The API server then moves a movable pod to another
 /// node, so a pod counts as stopped only after it has given up its lease.
-fn note_shutdown(conditions: &mut [ConditionView], spec: &PodSpecView, observed: &ObservedPod) {
+fn apply_shutdown(conditions: &mut [ConditionView], spec: &PodSpecView, observed: &ObservedPod) {
     let is_stopped = super::shutdown::is_stopped(spec, observed) && observed.lease_until_ms.unwrap_or(0) == 0;
     for condition in conditions {
         let message = match condition.kind {
@@ -306,7 +306,7 @@ fn state_before_first_run(
     state: &ObservedContainer,
     observed: &ObservedPod,
 ) -> StateView {
-    let joins = container.helper.is_some() && apps_ran(spec, observed);
+    let joins = container.injected.is_some() && apps_ran(spec, observed);
     if !joins && waits_for_init_list(spec, container, observed) {
         return waiting("PodInitializing", "");
     }

@@ -28,11 +28,11 @@ const PROBE_USER_AGENT: &str = concat!("kube-probe/1.37 minipod-probe/", env!("C
 /// The most of a body that is kept for an event.
 const MAX_BODY_BYTES: usize = 512;
 /// The longest wait for a body. The body is only for an event, so a slow one must not fail the probe.
-const BODY_PATIENCE: Duration = Duration::from_millis(100);
+const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The answer of a server.
 #[derive(Debug)]
-pub struct Answer {
+pub struct ProbeResponse {
     /// The status of the answer.
     pub status: StatusCode,
     /// The beginning of the body of a redirect that is not followed. Otherwise empty.
@@ -46,18 +46,18 @@ pub struct Answer {
 ///
 /// # Errors
 /// When there is no answer. The text says why.
-pub async fn get(url: &str, headers: &HeaderMap) -> Result<Answer, String> {
+pub async fn get(url: &str, headers: &HeaderMap) -> Result<ProbeResponse, String> {
     let mut url = Url::parse(url).map_err(|error| format!("{url}: {error}"))?;
     for _ in 0..=MAX_REDIRECTS {
         match send(&url, headers).await? {
-            Answer { next: Some(next), .. } => url = next,
+            ProbeResponse { next: Some(next), .. } => url = next,
             answer => return Ok(answer),
         }
     }
     Err(format!("{url}: too many redirects"))
 }
 
-async fn send(url: &Url, headers: &HeaderMap) -> Result<Answer, String> {
+async fn send(url: &Url, headers: &HeaderMap) -> Result<ProbeResponse, String> {
     let mut headers = headers.clone();
     for (name, value) in [(USER_AGENT, PROBE_USER_AGENT), (ACCEPT, "*/*"), (CONNECTION, "close")] {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
@@ -91,14 +91,14 @@ async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     url: &Url,
     request: http::Request<String>,
-) -> hyper::Result<Answer> {
+) -> hyper::Result<ProbeResponse> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(WriteFirst::new(stream))).await?;
     let talk = async {
         let (head, body) = sender.send_request(request).await?.into_parts();
         let next = redirect_within_host(url, &head);
         let body =
             if head.status.is_redirection() && next.is_none() { beginning_of(body).await } else { String::new() };
-        Ok::<_, hyper::Error>(Answer { status: head.status, body, next })
+        Ok::<_, hyper::Error>(ProbeResponse { status: head.status, body, next })
     };
 
     // If the connection fails, `send_request` returns the error.
@@ -125,7 +125,7 @@ async fn beginning_of(mut body: Incoming) -> String {
     };
 
     // After the timeout, the part that has arrived is enough.
-    let _ = tokio::time::timeout(BODY_PATIENCE, read).await;
+    let _ = tokio::time::timeout(BODY_TIMEOUT, read).await;
     bytes.truncate(MAX_BODY_BYTES);
     String::from_utf8_lossy(&bytes).trim_end().to_owned()
 }
@@ -150,7 +150,7 @@ impl<T> WriteFirst<T> {
         Self { stream, has_written: false, reader: None }
     }
 
-    fn note_written(&mut self) {
+    fn mark_written(&mut self) {
         self.has_written = true;
         if let Some(reader) = self.reader.take() {
             reader.wake();
@@ -171,7 +171,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for WriteFirst<T> {
 impl<T: AsyncWrite + Unpin> AsyncWrite for WriteFirst<T> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes));
-        self.note_written();
+        self.mark_written();
         Poll::Ready(Ok(written.unwrap_or(bytes.len())))
     }
 
@@ -194,7 +194,7 @@ mod tests {
 
     /// A server such as `printf … | nc -l`. It may have closed the connection before the request arrives.
     #[tokio::test]
-    async fn an_answer_before_the_question_is_one() {
+    async fn a_response_sent_before_the_request_is_accepted() {
         for waits in [false, true] {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
             let url = format!("http://{}/", listener.local_addr().expect("address"));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_does_not_answer_is_told_why() {
+    async fn a_missing_response_is_explained() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let url = format!("http://{}/", listener.local_addr().expect("address"));
         let asked = tokio::spawn({

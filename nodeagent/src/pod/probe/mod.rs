@@ -53,7 +53,7 @@ pub enum Outcome {
 
 /// The effect of a probe's results on the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ProbeEffect {
     /// The startup probe passed.
     Started,
     /// The container is ready, or not ready. Each additional equal result repeats this verdict, even if nothing has
@@ -82,7 +82,7 @@ struct ProbeState {
     unknown_streak: u32,
     /// Whether the probe has done its work for this run of the container, and does not run again.
     is_done: bool,
-    /// The time of the next *extra* probe, see [`Probes::hurry`].
+    /// The time of the next *extra* probe, see [`Probes::set_expedited`].
     extra_ms: u64,
     /// Whether the probe in flight is an extra one.
     is_extra: bool,
@@ -100,8 +100,8 @@ pub struct Probes {
     probes: Vec<ProbeState>,
     startup_passed: bool,
     started_ms: u64,
-    is_hurried: bool,
-    is_watched: bool,
+    is_expedited: bool,
+    is_observed: bool,
 }
 
 /// The state of the run that decides which probes may run.
@@ -116,7 +116,7 @@ pub struct Gate {
 const KINDS: [Kind; 3] = [Kind::Startup, Kind::Liveness, Kind::Readiness];
 
 /// The longest pause of a probe for which a release waits.
-pub const WATCHED_PERIOD_MS: u64 = 10_000;
+pub const OBSERVED_PERIOD_MS: u64 = 10_000;
 
 /// How often in a row a probe must fail to have an effect.
 #[must_use]
@@ -131,7 +131,7 @@ fn positive_or(value: i32, default: u32) -> u32 {
 /// The pause between two looks at a pod for which clients wait. It adds at most an eighth to their wait, and a slow
 /// start gets few looks.
 #[must_use]
-pub fn hurried_pause_ms(waited_ms: u64) -> u64 {
+pub fn expedited_interval_ms(waited_ms: u64) -> u64 {
     (waited_ms / 8).clamp(2, 1_000)
 }
 
@@ -151,20 +151,20 @@ impl Probes {
             probes,
             startup_passed,
             started_ms,
-            is_hurried: false,
-            is_watched: false,
+            is_expedited: false,
+            is_observed: false,
         })
     }
 
     /// Sets whether clients wait for the pod. Then the probes that make it ready also run between their regular times.
     /// Only the success of such an *extra* probe counts, so a slow container is not killed sooner.
-    pub fn hurry(&mut self, is_hurried: bool) {
-        self.is_hurried = is_hurried;
+    pub fn set_expedited(&mut self, is_expedited: bool) {
+        self.is_expedited = is_expedited;
     }
 
-    /// Sets whether a release waits for these probes. Then extra probes fill pauses above [`WATCHED_PERIOD_MS`].
-    pub fn watch(&mut self, is_watched: bool) {
-        self.is_watched = is_watched;
+    /// Sets whether a release waits for these probes. Then extra probes fill pauses above [`OBSERVED_PERIOD_MS`].
+    pub fn watch(&mut self, is_observed: bool) {
+        self.is_observed = is_observed;
     }
 
     /// Whether the newest outcome of a probe is a failure.
@@ -197,10 +197,10 @@ impl Probes {
         let startup_passed = self.startup_passed;
         let mut due = Vec::new();
         for probe in &mut self.probes {
-            if probe.may_run(startup_passed, gate) && probe.due_ms(self.is_hurried, self.is_watched) <= now_ms {
+            if probe.may_run(startup_passed, gate) && probe.due_ms(self.is_expedited, self.is_observed) <= now_ms {
                 probe.in_flight = true;
                 probe.is_extra = now_ms < probe.next_ms;
-                probe.extra_ms = now_ms + hurried_pause_ms(now_ms.saturating_sub(self.started_ms));
+                probe.extra_ms = now_ms + expedited_interval_ms(now_ms.saturating_sub(self.started_ms));
                 probe.last_ms = now_ms;
                 if !probe.is_extra {
                     probe.is_early = false;
@@ -217,7 +217,7 @@ impl Probes {
     #[must_use]
     pub fn wake_at_ms(&self, gate: Gate) -> Option<u64> {
         let waiting = self.probes.iter().filter(|probe| probe.may_run(self.startup_passed, gate));
-        waiting.map(|probe| probe.due_ms(self.is_hurried, self.is_watched)).min()
+        waiting.map(|probe| probe.due_ms(self.is_expedited, self.is_observed)).min()
     }
 
     /// Ends a probe whose outcome says nothing about the container.
@@ -229,7 +229,7 @@ impl Probes {
 
     /// Records the outcome of a probe. Returns its effect on the container, and how many times in a row this outcome
     /// has occurred.
-    pub fn take(&mut self, kind: Kind, outcome: &Outcome) -> (Option<Verdict>, u32) {
+    pub fn take(&mut self, kind: Kind, outcome: &Outcome) -> (Option<ProbeEffect>, u32) {
         let Some(probe) = self.probes.iter_mut().find(|probe| probe.kind == kind) else { return (None, 0) };
         probe.in_flight = false;
         let is_success = match outcome {
@@ -253,19 +253,19 @@ impl Probes {
             return (None, count);
         }
 
-        let verdict = match (kind, is_success) {
-            (Kind::Readiness, ready) => Verdict::Ready(ready),
+        let effect = match (kind, is_success) {
+            (Kind::Readiness, ready) => ProbeEffect::Ready(ready),
             (Kind::Liveness, true) => return (None, count),
             (Kind::Startup, true) => {
                 (probe.is_done, self.startup_passed) = (true, true);
-                Verdict::Started
+                ProbeEffect::Started
             }
             (Kind::Startup | Kind::Liveness, false) => {
                 probe.is_done = true;
-                Verdict::Kill { grace_ms: probe.grace_ms }
+                ProbeEffect::Kill { grace_ms: probe.grace_ms }
             }
         };
-        (Some(verdict), count)
+        (Some(effect), count)
     }
 }
 
@@ -289,12 +289,12 @@ impl ProbeState {
         }
     }
 
-    fn due_ms(&self, is_hurried: bool, is_watched: bool) -> u64 {
+    fn due_ms(&self, is_expedited: bool, is_observed: bool) -> u64 {
         let has_passed = self.streak.is_some_and(|(is_success, count)| is_success && count >= self.thresholds.0);
-        if is_hurried && self.kind != Kind::Liveness && !has_passed {
+        if is_expedited && self.kind != Kind::Liveness && !has_passed {
             self.next_ms.min(self.extra_ms)
-        } else if is_watched {
-            self.next_ms.min(self.last_ms + WATCHED_PERIOD_MS)
+        } else if is_observed {
+            self.next_ms.min(self.last_ms + OBSERVED_PERIOD_MS)
         } else {
             self.next_ms
         }

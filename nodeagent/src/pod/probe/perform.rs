@@ -14,7 +14,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::Outcome;
-use super::http::Answer;
+use super::http::ProbeResponse;
 use crate::pod::shim::{ExecOutput, ExecStreams, Shim};
 use crate::security::nobody;
 
@@ -104,8 +104,8 @@ async fn exec(target: &Target, action: &ExecAction, is_probe: bool) -> Outcome {
     loop {
         match process.next().await {
             Some(ExecOutput::Stdout(data) | ExecOutput::Stderr(data)) => {
-                let room = MAX_OUTPUT_BYTES.saturating_sub(output.len());
-                output.extend(data.into_iter().take(room));
+                let remaining = MAX_OUTPUT_BYTES.saturating_sub(output.len());
+                output.extend(data.into_iter().take(remaining));
             }
             Some(ExecOutput::InputWritten) => {}
             Some(ExecOutput::Exited(0)) => return Outcome::Success(String::new()),
@@ -120,19 +120,19 @@ async fn exec(target: &Target, action: &ExecAction, is_probe: bool) -> Outcome {
 
 async fn http(target: &Target, action: &HttpGetAction) -> Outcome {
     match get(target, action).await {
-        Ok(Answer { status, .. }) if status.is_success() => Outcome::Success(String::new()),
-        Ok(Answer { status, body, .. }) if status.is_redirection() => Outcome::Success(format!(
+        Ok(ProbeResponse { status, .. }) if status.is_success() => Outcome::Success(String::new()),
+        Ok(ProbeResponse { status, body, .. }) if status.is_redirection() => Outcome::Success(format!(
             "Probe terminated redirects, Response body: {body} (the answer redirects to another host and was not \
              followed)"
         )),
-        Ok(Answer { status, .. }) => {
+        Ok(ProbeResponse { status, .. }) => {
             Outcome::Failure(format!("HTTP probe failed with statuscode: {}", status.as_u16()))
         }
         Err(why) => Outcome::Failure(why),
     }
 }
 
-async fn get(target: &Target, action: &HttpGetAction) -> Result<Answer, String> {
+async fn get(target: &Target, action: &HttpGetAction) -> Result<ProbeResponse, String> {
     let port = port_number(&target.container, action.port.as_ref())?;
     let host = bracketed(if action.host.is_empty() { &target.address } else { &action.host });
     let scheme = if action.scheme.eq_ignore_ascii_case("https") { "https" } else { "http" };
@@ -181,9 +181,9 @@ async fn grpc(target: &Target, action: &GrpcAction) -> Outcome {
 
     let request = HealthCheckRequest { service: action.service.clone().unwrap_or_default() };
     match HealthClient::new(channel).check(request).await {
-        Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => Outcome::Success(String::new()),
-        Ok(answer) => {
-            let status = answer.get_ref().status().as_str_name();
+        Ok(response) if response.get_ref().status() == ServingStatus::Serving => Outcome::Success(String::new()),
+        Ok(response) => {
+            let status = response.get_ref().status().as_str_name();
             Outcome::Failure(format!("service unhealthy (responded with {status:?}): the service is {status}"))
         }
         Err(status) => Outcome::Failure(format!("{:?}: {}", status.code(), status.message())),

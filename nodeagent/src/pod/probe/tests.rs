@@ -78,11 +78,11 @@ fn run_case(input: &str) -> String {
                 '?' => Outcome::Unknown(String::new()),
                 other => panic!("unknown outcome {other}"),
             };
-            let (verdict, count) = probes.take(kind, &outcome);
+            let (effect, count) = probes.take(kind, &outcome);
             let _ = write!(out, "{now_s} {} {sign}{count}", kind.as_str());
-            if let Some(verdict) = verdict {
-                is_kill_pending |= matches!(verdict, Verdict::Kill { .. });
-                let _ = write!(out, " {verdict:?}");
+            if let Some(effect) = effect {
+                is_kill_pending |= matches!(effect, ProbeEffect::Kill { .. });
+                let _ = write!(out, " {effect:?}");
             }
             out.push('\n');
         }
@@ -122,7 +122,7 @@ fn extra_probes_come_before_the_initial_delay_and_leave_the_regular_times_alone(
     let mut probes = Probes::of(&container, 0, 0, false).expect("probes");
     assert_eq!(probes.due(gate, 0), []);
 
-    probes.hurry(true);
+    probes.set_expedited(true);
     for (now_ms, next_ms) in [(0, 2), (800, 900), (20_000, 21_000)] {
         assert_eq!((probes.due(gate, now_ms), probes.is_extra(Kind::Readiness)), (vec![Kind::Readiness], true));
         probes.skip(Kind::Readiness);
@@ -130,7 +130,7 @@ fn extra_probes_come_before_the_initial_delay_and_leave_the_regular_times_alone(
     }
 
     assert_eq!(probes.due(gate, 21_000), [Kind::Readiness]);
-    assert_eq!(probes.take(Kind::Readiness, &Outcome::Success(String::new())).0, Some(Verdict::Ready(true)));
+    assert_eq!(probes.take(Kind::Readiness, &Outcome::Success(String::new())).0, Some(ProbeEffect::Ready(true)));
     assert_eq!(probes.wake_at_ms(gate), Some(30_000));
     assert_eq!((probes.due(gate, 30_000).len(), probes.is_extra(Kind::Readiness)), (2, false));
 }

@@ -18,12 +18,12 @@ pub enum ShimError {
     #[error("the pod's supervisor is gone{}", if .0.is_empty() { String::new() } else { format!(": {}", .0) })]
     Gone(String),
     /// The supervisor did not answer in time.
-    #[error("the pod's supervisor did not {operation} within {} s", patience.as_secs())]
-    Silent {
+    #[error("the pod's supervisor did not {operation} within {} s", time_limit.as_secs())]
+    Timeout {
         /// A description of the request.
         operation: &'static str,
         /// The timeout that has expired.
-        patience: Duration,
+        time_limit: Duration,
     },
     /// A message is too long, or the agent cannot read it.
     #[error("talk to the pod's supervisor")]
@@ -83,7 +83,7 @@ impl ShimError {
     /// The exit code with which a shell reports that it cannot run a program: 127 if the program does not exist, and
     /// 126 for other reasons. `None` if the error has nothing to do with the program.
     #[must_use]
-    pub fn shells_code(&self) -> Option<i32> {
+    pub fn shell_exit_code(&self) -> Option<i32> {
         match self {
             Self::Refused(refused) if self.is_containers_fault() && refused.step == "run the program" => {
                 Some(if matches!(refused.errno, libc::ENOENT | libc::ENOTDIR) { 127 } else { 126 })
@@ -151,10 +151,10 @@ mod tests {
 
         let code = |step: &str, errno, fault: Fault| {
             let refused = Refused { step: step.into(), errno, fault: fault.into(), ..Refused::default() };
-            ShimError::Refused(refused).shells_code()
+            ShimError::Refused(refused).shell_exit_code()
         };
 
-        assert_eq!(error.shells_code(), Some(127));
+        assert_eq!(error.shell_exit_code(), Some(127));
         assert_eq!(code("run the program", libc::EACCES, Fault::Container), Some(126));
         assert_eq!(code("run the program", libc::ENOEXEC, Fault::Container), Some(126));
         assert_eq!(code("run the program", libc::ENOMEM, Fault::Node), None);

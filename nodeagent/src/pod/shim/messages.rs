@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_are_those_of_the_field() {
+    fn exit_reasons_match_other_runtimes() {
         let reason = |exit_code, oom| ended_of(&protocol::Ended { exit_code, oom, ..Default::default() }).reason;
         assert_eq!(reason(0, false), "Completed");
         assert_eq!(reason(0, true), "Completed", "only a child of it was killed");

@@ -50,7 +50,7 @@ const CALL_QUEUE: usize = 16;
 /// connection, and later events wait in the supervisor.
 const EVENT_QUEUE: usize = 64;
 /// How long the supervisor may take for a request that does not end processes.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the supervisor may take to end a pod. Processes can hang in the kernel, and disks can be slow.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -76,7 +76,7 @@ struct Inner {
 /// A request, and the channel for its answer.
 struct Call {
     request: RequestKind,
-    answer: oneshot::Sender<ResponseKind>,
+    reply: oneshot::Sender<ResponseKind>,
 }
 
 /// Two handles are equal if they share one connection.
@@ -137,7 +137,7 @@ impl Shim {
         crate::pod::failpoints::failpoint("spawn-shim:before-connect");
         let (shim, _, events) = match Self::connect(dir.join(protocol::files::SOCKET)).await {
             Ok(connected) => connected,
-            Err(error) => return Err(spawn::reason_of_end(dir, log_offset, error).await),
+            Err(error) => return Err(spawn::exit_reason(dir, log_offset, error).await),
         };
         *lock(&shim.0.network) = network;
         Ok((shim, events))
@@ -157,7 +157,7 @@ impl Shim {
                 },
                 Err(error) => error.to_string(),
             };
-            if began.elapsed() > ANSWER_TIMEOUT {
+            if began.elapsed() > RESPONSE_TIMEOUT {
                 tracing::error!(dir = %paths.run.display(), error, "a pod's supervisor lives and does not answer");
                 return FoundShim::Dead;
             }
@@ -181,7 +181,7 @@ impl Shim {
             feature_level: AtomicU32::new(0),
             network: Mutex::default(),
         }));
-        let state = match shim.request("answer", RequestKind::Subscribe(Empty {}), ANSWER_TIMEOUT).await? {
+        let state = match shim.request("answer", RequestKind::Subscribe(Empty {}), RESPONSE_TIMEOUT).await? {
             ResponseKind::State(state) => {
                 shim.0.feature_level.store(state.version, Ordering::Relaxed);
                 state
@@ -202,18 +202,18 @@ impl Shim {
         &self,
         operation: &'static str,
         request: RequestKind,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<ResponseKind, ShimError> {
-        let (answer, answer_receiver) = oneshot::channel();
+        let (reply, response_receiver) = oneshot::channel();
         let round_trip = async {
             let gone = || ShimError::Gone(String::new());
-            self.0.calls.send(Box::new(Call { request, answer })).await.map_err(|_| gone())?;
-            answer_receiver.await.map_err(|_| gone())
+            self.0.calls.send(Box::new(Call { request, reply })).await.map_err(|_| gone())?;
+            response_receiver.await.map_err(|_| gone())
         };
-        match timeout(patience, round_trip).await {
+        match timeout(time_limit, round_trip).await {
             Ok(Ok(ResponseKind::Refused(refused))) => Err(ShimError::Refused(refused)),
-            Ok(answer) => answer,
-            Err(_) => Err(ShimError::Silent { operation, patience }),
+            Ok(reply) => reply,
+            Err(_) => Err(ShimError::Timeout { operation, time_limit }),
         }
     }
 
@@ -221,9 +221,9 @@ impl Shim {
         &self,
         operation: &'static str,
         request: RequestKind,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<(), ShimError> {
-        match self.request(operation, request, patience).await? {
+        match self.request(operation, request, time_limit).await? {
             ResponseKind::Done(_) => Ok(()),
             _ => Err(ShimError::Unexpected { operation }),
         }
@@ -234,7 +234,7 @@ impl Shim {
     /// # Errors
     /// When the supervisor does not answer.
     pub async fn state(&self) -> Result<State, ShimError> {
-        match self.request("tell its state", RequestKind::State(Empty {}), ANSWER_TIMEOUT).await? {
+        match self.request("tell its state", RequestKind::State(Empty {}), RESPONSE_TIMEOUT).await? {
             ResponseKind::State(state) => Ok(state),
             _ => Err(ShimError::Unexpected { operation: "state" }),
         }
@@ -249,7 +249,7 @@ impl Shim {
         self.require_level_if(spec.users.is_some(), USERS_SINCE, "hostUsers: false")?;
         self.require_level_if(spec.has_deadline, DEADLINE_SINCE, minipod_proto::node_loss::ANNOTATION)?;
         self.require_level_if(!spec.shared_memory.is_empty(), SHARED_MEMORY_SINCE, "the pod's /dev/shm")?;
-        match self.request("create the sandbox", RequestKind::CreateSandbox(spec), ANSWER_TIMEOUT).await? {
+        match self.request("create the sandbox", RequestKind::CreateSandbox(spec), RESPONSE_TIMEOUT).await? {
             ResponseKind::SandboxStarted(started) => Ok(started),
             _ => Err(ShimError::Unexpected { operation: "create sandbox" }),
         }
@@ -268,7 +268,7 @@ impl Shim {
         self.require_level_if(!spec.pid_of.is_empty(), ATTACH_SINCE, "targetContainerName")?;
         self.require_level_if(!spec.devices.is_empty() || !spec.hooks.is_empty(), DEVICES_SINCE, "devices")?;
         self.require_level_if(!spec.apparmor_profile.is_empty(), APPARMOR_SINCE, "AppArmor profiles")?;
-        match self.request("start the container", RequestKind::Start(Box::new(spec)), ANSWER_TIMEOUT).await? {
+        match self.request("start the container", RequestKind::Start(Box::new(spec)), RESPONSE_TIMEOUT).await? {
             ResponseKind::Started(started) => Ok(started),
             _ => Err(ShimError::Unexpected { operation: "start" }),
         }
@@ -281,7 +281,7 @@ impl Shim {
     /// When the supervisor does not answer.
     pub async fn kill(&self, name: &str, attempt: u32, signal: i32, grace_ms: u64) -> Result<(), ShimError> {
         let kill = Kill { name: name.to_owned(), attempt, signal, grace_ms };
-        self.request_without_result("kill the container", RequestKind::Kill(kill), ANSWER_TIMEOUT).await
+        self.request_without_result("kill the container", RequestKind::Kill(kill), RESPONSE_TIMEOUT).await
     }
 
     /// Changes the limits of the pod and of runs of its containers.
@@ -290,7 +290,7 @@ impl Shim {
     /// [`ShimError::Refused`] when more memory is in use than a new limit allows. Then no limit has changed.
     pub async fn resize(&self, resize: protocol::Resize) -> Result<(), ShimError> {
         self.require_level(RESIZE_SINCE, "resizes")?;
-        self.request_without_result("resize the pod", RequestKind::Resize(resize), ANSWER_TIMEOUT).await
+        self.request_without_result("resize the pod", RequestKind::Resize(resize), RESPONSE_TIMEOUT).await
     }
 
     /// Drops an ended container from the supervisor's state.
@@ -299,7 +299,8 @@ impl Shim {
     /// [`ShimError::Refused`] when the container runs. [`ShimError::TooOld`] when the supervisor does not support this.
     pub async fn forget(&self, name: &str) -> Result<(), ShimError> {
         self.require_level(FORGET_SINCE, "forgetting containers")?;
-        self.request_without_result("forget the container", RequestKind::Forget(name.to_owned()), ANSWER_TIMEOUT).await
+        self.request_without_result("forget the container", RequestKind::Forget(name.to_owned()), RESPONSE_TIMEOUT)
+            .await
     }
 
     /// Kills all processes of the pod, removes the pod's cgroups and ends the supervisor. If the supervisor has already
@@ -311,7 +312,7 @@ impl Shim {
         let result = self.request_without_result("stop", RequestKind::Stop(Empty {}), STOP_TIMEOUT).await;
         match result {
             Err(ShimError::Gone(_)) if self.has_exited_cleanly() => Ok(()),
-            answer => answer,
+            reply => reply,
         }
     }
 
@@ -368,8 +369,8 @@ impl Shim {
     }
 
     async fn begin_process(&self, operation: &'static str, request: RequestKind) -> Result<ExecProcess, ShimError> {
-        let began = timeout(ANSWER_TIMEOUT, ExecProcess::begin(&self.0.launch_socket, request)).await;
-        began.map_err(|_| ShimError::Silent { operation, patience: ANSWER_TIMEOUT })?
+        let began = timeout(RESPONSE_TIMEOUT, ExecProcess::begin(&self.0.launch_socket, request)).await;
+        began.map_err(|_| ShimError::Timeout { operation, time_limit: RESPONSE_TIMEOUT })?
     }
 
     /// Connects to the output of a container's first process, and to its input if that is open. Dropping the result
@@ -440,4 +441,4 @@ pub fn unread_events(paths: &PodPaths) -> Vec<ShimEvent> {
 }
 
 #[cfg(test)]
-mod abilities_tests;
+mod feature_level_tests;

@@ -32,7 +32,7 @@ const BACKLOG: i32 = 64;
 const ERROR_LOG: &str = "shim.log";
 /// How long the agent waits for the error message of a supervisor that has failed. The supervisor closes its socket
 /// shortly before it writes the message.
-const LAST_ERROR_PAUSE: Duration = Duration::from_millis(50);
+const LAST_ERROR_DELAY: Duration = Duration::from_millis(50);
 
 /// Starts a supervisor, unless one runs. Returns the network namespace that the supervisor has ready, if it was the
 /// spare.
@@ -82,11 +82,11 @@ pub(super) fn error_log(dir: &Path) -> String {
 
 /// The reason why a new supervisor has ended: the last line of the error log, or `error` if the supervisor wrote
 /// nothing. The log before `log_offset` is from earlier supervisors.
-pub(super) async fn reason_of_end(dir: &Path, log_offset: usize, error: ShimError) -> ShimError {
+pub(super) async fn exit_reason(dir: &Path, log_offset: usize, error: ShimError) -> ShimError {
     if !matches!(error, ShimError::Gone(_)) {
         return error;
     }
-    tokio::time::sleep(LAST_ERROR_PAUSE).await;
+    tokio::time::sleep(LAST_ERROR_DELAY).await;
     let all = error_log(dir);
     let last_line = all.get(log_offset..).and_then(|new| new.lines().next_back());
     last_line.map_or(error, |why| ShimError::Gone(why.to_owned()))

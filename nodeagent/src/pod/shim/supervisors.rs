@@ -55,7 +55,7 @@ impl Supervisors {
     /// The agent starts a new spare only while it creates nothing for any pod. Otherwise the spare would take processor
     /// time from a pod that is starting. Pods that are ending do not delay the spare, because their end can take
     /// minutes.
-    pub async fn keep_spare(&self, pods: &Path, steps: &StepPermits) {
+    pub async fn maintain_spare(&self, pods: &Path, steps: &StepPermits) {
         loop {
             if !steps.is_creating() {
                 self.spare.fill(&self.podshim, pods).await;

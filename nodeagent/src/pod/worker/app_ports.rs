@@ -8,7 +8,7 @@ use minipod_proto::v1::{Container, PodSpec};
 
 use super::Worker;
 use crate::pod::execute::listener::{declared_ports, has_listener};
-use crate::pod::probe::hurried_pause_ms;
+use crate::pod::probe::expedited_interval_ms;
 
 /// The app may never open a port that it declares. This is half of the default time for which a client waits.
 const DECLARED_WAIT: Duration = Duration::from_secs(30);
@@ -61,12 +61,12 @@ impl Worker {
                 while began.elapsed() < limit {
                     let groups: Vec<_> = containers.iter().map(|name| of_pod.child(name)).collect();
                     let ports = ports.clone();
-                    let look = move || groups.iter().any(|group| has_listener(&group.processes(), &ports));
-                    if tokio::task::spawn_blocking(look).await.unwrap_or(true) {
+                    let check = move || groups.iter().any(|group| has_listener(&group.processes(), &ports));
+                    if tokio::task::spawn_blocking(check).await.unwrap_or(true) {
                         break;
                     }
                     let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-                    tokio::time::sleep(Duration::from_millis(hurried_pause_ms(waited_ms))).await;
+                    tokio::time::sleep(Duration::from_millis(expedited_interval_ms(waited_ms))).await;
                 }
             }
         }

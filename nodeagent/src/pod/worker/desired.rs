@@ -40,8 +40,8 @@ impl Worker {
         let deadline_s = desired.pod.spec().active_deadline_seconds;
         let same_deadline = self.pod.spec().active_deadline_seconds == deadline_s;
         let is_pod_resized = self.pod.spec().resources != desired.pod.spec().resources;
-        self.reports.note_images(&self.pod, &desired.pod);
-        self.note_pending_resize(&desired.pod);
+        self.reports.detect_image_change(&self.pod, &desired.pod);
+        self.report_pending_resize(&desired.pod);
         self.pod = desired.pod;
         self.reports.is_from_server = desired.is_from_server;
         if changed {
@@ -87,9 +87,9 @@ impl Worker {
             }
         }
 
-        self.note_helpers();
-        self.note_new_resources(&old, is_pod_resized);
-        self.note_sleep_settings(false);
+        self.record_sidecar_files();
+        self.on_resources_changed(&old, is_pod_resized);
+        self.update_sleep_settings(false);
     }
 
     /// Extends the drain time, and so delays SIGTERM, while this node still sends new connections to the deleted pod.

@@ -25,7 +25,7 @@ impl Lease {
 
 impl Worker {
     /// Asks for a lease while the pod can have processes, and saves each new deadline for the supervisor.
-    pub(super) fn follow_lease(&mut self) {
+    pub(super) fn sync_lease(&mut self) {
         if self.is_ending() && self.observed.shim == Shim::Absent {
             self.lease.0 = None;
             return;

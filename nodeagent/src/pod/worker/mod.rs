@@ -10,13 +10,13 @@
 mod app_ports;
 mod counting;
 mod desired;
-mod helpers;
 mod lease;
 mod outcomes;
 mod probing;
 mod reporting;
 mod resizing;
 mod retry_inputs;
+mod sidecars;
 mod sleep;
 mod spawner;
 mod steps;
@@ -54,7 +54,7 @@ use outcomes::Failures;
 use probing::{ProbeResult, RunningProbes};
 use reporting::Reports;
 use retry_inputs::RetryInputs;
-use sleep::PodRest;
+use sleep::SleepTracker;
 use steps::RunningSteps;
 use supervisor::Supervisor;
 
@@ -96,9 +96,9 @@ struct Worker {
     /// Signals that images were loaded or that ConfigMaps or Secrets have changed.
     start_inputs: watch::Receiver<()>,
     probes: RunningProbes,
-    sleep: PodRest,
+    sleep: SleepTracker,
     /// The old versions of helpers that wait until Services have left their ports.
-    drains: Vec<helpers::Drain>,
+    drains: Vec<sidecars::Drain>,
     reports: Reports,
     /// The state that other tasks can see.
     state: watch::Sender<PodState>,
@@ -112,13 +112,13 @@ enum Event {
     Probe(ProbeResult),
     /// Time has passed, or an input has changed that the worker reads in each round.
     PlanAgain,
-    AgentEnds,
+    AgentExiting,
 }
 
 /// Why a worker has ended.
-enum WorkerEnd {
+enum WorkerExit {
     /// The agent ends. The pod keeps running.
-    AgentEnds,
+    AgentExiting,
     /// Nothing of the pod is left.
     PodRemoved {
         /// Whether the worker has reported this to the API server.
@@ -151,7 +151,7 @@ impl Worker {
             retry_inputs: BTreeMap::new(),
             start_inputs: host.start_inputs.subscribe(),
             probes: RunningProbes::default(),
-            sleep: PodRest::default(),
+            sleep: SleepTracker::default(),
             drains: Vec::new(),
             reports: Reports { arrived_at: Some(Instant::now()), ..Reports::default() },
             state,
@@ -160,14 +160,14 @@ impl Worker {
     }
 
     /// Runs until nothing of the pod is left, or until the agent ends.
-    async fn run(&mut self) -> WorkerEnd {
+    async fn run(&mut self) -> WorkerExit {
         self.load_state().await;
         if !self.work().await {
-            return WorkerEnd::AgentEnds;
+            return WorkerExit::AgentExiting;
         }
         self.host.states.remove(&self.uid);
         self.host.metrics.counts().probes.remove(&self.uid);
-        WorkerEnd::PodRemoved { is_reported: self.reports.has_reported_end }
+        WorkerExit::PodRemoved { is_reported: self.reports.has_reported_end }
     }
 
     /// Updates the state that other tasks can see.
@@ -248,7 +248,7 @@ impl Worker {
 
             // Puts the restart counts from the API server into the record, which the first step saves. Otherwise, if
             // the agent died right after that step, the next agent would count the restarts from 0.
-            self.record.note(&self.observed);
+            self.record.update_from(&self.observed);
             self.record.keep_ids_of(&self.pod);
 
             // A pod with a start time has been on this node before, for example before a reboot. So this is not its
@@ -269,7 +269,7 @@ impl Worker {
         }
 
         self.apply_desired();
-        self.note_sleep_settings(self.reports.arrived_at.is_some());
+        self.update_sleep_settings(self.reports.arrived_at.is_some());
     }
 
     /// Reads the record of the previous agent. A record of an earlier release is completed and saved at once, before a
@@ -292,28 +292,28 @@ impl Worker {
     async fn work(&mut self) -> bool {
         loop {
             let now_ms = boot_ms();
-            self.follow_lease();
-            let helpers_at_ms = self.follow_helpers(now_ms);
-            self.follow_resize();
-            self.end_outdated_runs();
-            self.end_needless_backoffs();
+            self.sync_lease();
+            let sidecars_at_ms = self.sync_sidecars(now_ms);
+            self.update_resize_state();
+            self.stop_outdated_runs();
+            self.cancel_needless_backoffs();
 
             let mut plan = self.plan(now_ms);
-            self.follow_sleep(&mut plan, now_ms);
+            self.sync_sleep(&mut plan, now_ms);
 
             // This comes first, because a client may ask for an exec as soon as the report is out.
             self.publish_state(&plan.view);
             self.report(&plan);
-            self.follow_stages(&plan);
+            self.update_stages(&plan);
             if plan.finished {
                 return true;
             }
 
-            self.cancel_fetches(&plan.given_up);
+            self.cancel_fetches(&plan.cancelled);
             self.begin_steps(&plan, now_ms);
             self.save_and_publish();
             let probe_at_ms = self.begin_probes();
-            let event = self.wait([plan.wake_at_ms, probe_at_ms, helpers_at_ms].into_iter().flatten().min()).await;
+            let event = self.wait([plan.wake_at_ms, probe_at_ms, sidecars_at_ms].into_iter().flatten().min()).await;
             if !self.handle(event).await {
                 return false;
             }
@@ -365,12 +365,12 @@ impl Worker {
         let waits_for_inputs = self.observed.blocked.contains_key(&Step::PrepareVolumes)
             || self.observed.containers.values().any(|observed| matches!(observed.image, Image::Failed { .. }));
         tokio::select! {
-            changed = self.desired.changed() => changed.map_or(Event::AgentEnds, |()| Event::Desired),
+            changed = self.desired.changed() => changed.map_or(Event::AgentExiting, |()| Event::Desired),
             Some(joined) = self.steps.tasks.join_next() => match joined {
                 Ok((step, outcome)) => Event::Step(step, outcome),
                 // A panic aborts the process. So a step's task can fail only when the runtime shuts down and stops the
                 // steps that are still running.
-                Err(_) => Event::AgentEnds,
+                Err(_) => Event::AgentExiting,
             },
             Some(Ok(result)) = self.probes.tasks.join_next() => Event::Probe(result),
             event = self.supervisor.next_event() => Event::Shim(event),
@@ -384,7 +384,7 @@ impl Worker {
     /// Handles an event. Returns `false` when the agent ends.
     async fn handle(&mut self, event: Event) -> bool {
         match event {
-            Event::AgentEnds => return false,
+            Event::AgentExiting => return false,
             Event::Desired => self.apply_desired(),
             Event::Step(step, outcome) => self.handle_outcome(step, outcome).await,
             Event::Shim(Some(event)) => self.handle_shim_event(*event),
@@ -431,7 +431,7 @@ impl Worker {
 
     fn save(&mut self) {
         self.has_unsaved_changes = false;
-        self.record.note(&self.observed);
+        self.record.update_from(&self.observed);
         if !self.observed.dir || self.observed.in_flight.contains(&Step::RemovePodDir) {
             return;
         }

@@ -16,7 +16,7 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::image::ImageRecord;
 use crate::net::PodNetwork;
 use crate::pod::execute::{ImageOrigin, StepError, StepOutput};
-use crate::pod::plan::backoff::{forget, image_delay_ms, note_ended, note_started, step_delay_ms, waiting_for_image};
+use crate::pod::plan::backoff::{forget, image_delay_ms, record_exit, record_start, step_delay_ms, waiting_for_image};
 use crate::pod::plan::model::{
     Ended, Image, REPLACED, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step,
 };
@@ -55,7 +55,7 @@ impl Worker {
         // the supervisor as dead if it still does not answer.
         let hangs = self.is_stopping()
             && self.observed.shim == ShimState::Up
-            && matches!(outcome, Err(StepError::Shim(ShimError::Silent { .. })));
+            && matches!(outcome, Err(StepError::Shim(ShimError::Timeout { .. })));
 
         self.apply_outcome(step, outcome);
         if died || hangs {
@@ -73,14 +73,14 @@ impl Worker {
             return;
         }
 
-        self.note_outcome_in_stage(&step, &outcome);
+        self.record_outcome_in_stage(&step, &outcome);
         match outcome {
             Ok(output) => {
                 self.failures.steps.remove(&step.without_grace());
                 self.forget_retry_inputs(&step);
                 self.apply_output(&step, output);
             }
-            Err(StepError::GivenUp) => {}
+            Err(StepError::Cancelled) => {}
             Err(wait @ StepError::AwaitsUpload { .. }) => self.await_upload(wait.to_string()),
             Err(error) => self.handle_failure(step, &error),
         }
@@ -112,14 +112,14 @@ impl Worker {
                     self.record.volume_images.extend(images);
                 }
             }
-            (Step::PrepareImage { name, .. }, StepOutput::Image(image, origin, helper)) => {
+            (Step::PrepareImage { name, .. }, StepOutput::Image(image, origin, injected)) => {
                 self.record_image(name, image, origin);
-                if let Some(helper) = helper {
-                    self.record_prepared_helper(name, *helper);
+                if let Some(injected) = injected {
+                    self.record_prepared_sidecar(name, *injected);
                 }
             }
             (Step::AwaitListener { name, attempt }, StepOutput::Listens) => self.record_listener(name, *attempt),
-            (Step::RemoveHelper { name }, _) => self.forget_helper(name),
+            (Step::RemoveHelper { name }, _) => self.forget_sidecar(name),
             (Step::StartContainer { name, attempt }, StepOutput::Started { sandbox, wall_ms, process, .. }) => {
                 self.record.containers.entry(name.clone()).or_default().process = Some(process);
                 self.record_run_start(name, *attempt, sandbox, wall_ms);
@@ -143,7 +143,7 @@ impl Worker {
             // These results are saved before a container starts. If the agent dies earlier, the next one finds them on
             // the node or repeats the step.
             Step::EnsurePodDir | Step::SpawnShim | Step::PrepareImage { .. } | Step::WriteEtcFiles { .. } => {
-                self.record.note(&self.observed);
+                self.record.update_from(&self.observed);
                 self.has_unsaved_changes = true;
             }
             _ => self.save(),
@@ -176,7 +176,7 @@ impl Worker {
 
     pub(super) fn record_run_start(&mut self, name: &str, attempt: u32, sandbox: u32, started_wall_ms: u64) {
         let observed = self.observed.containers.entry(name.to_owned()).or_default();
-        if note_started(observed, attempt, sandbox, started_wall_ms) {
+        if record_start(observed, attempt, sandbox, started_wall_ms) {
             self.container_event(name, Severity::Normal, "Created", format!("Created container: {name}"));
             self.container_event(name, Severity::Normal, "Started", format!("Started container {name}"));
         }
@@ -210,24 +210,24 @@ impl Worker {
         ended.restart = changed || is_cut_short || is_expired || resumes;
         let is_news =
             observed.run.as_ref().is_none_or(|run| run.attempt < attempt || (is_newest_run && run.is_running()));
-        if is_news && !is_newest_run && observed.helper.is_some() {
+        if is_news && !is_newest_run && observed.injected.is_some() {
             // The kill was meant for an earlier run.
             observed.pending_kill = None;
         }
 
-        let is_replaced = is_news && !is_ending && super::helpers::note_end(observed, &mut ended);
+        let is_replaced = is_news && !is_ending && super::sidecars::record_termination(observed, &mut ended);
         ended.is_stopped = changed || is_replaced || (observed.kill_at_ms.is_some() && observed.pending_kill.is_none());
         ended.is_unhealthy = observed.run.as_ref().is_some_and(|run| run.attempt == attempt)
             && observed.pending_kill.as_ref().is_some_and(|kill| kill.why != REPLACED)
             && self.spec.container(name).is_some_and(|container| restart_reason(container, observed).is_none());
         if is_news && !is_ending && self.spec.shutdown_ms.is_none() {
             let is_done = ended.exit_code == 0 && spec.is_some_and(|container| !container.restarts(&ended));
-            let crash = super::helpers::crash_of(observed, &ended).filter(|_| !changed && !is_done);
-            self.record.watches.note_end(name, attempt, crash.as_deref());
+            let crash = super::sidecars::crash_of(observed, &ended).filter(|_| !changed && !is_done);
+            self.record.observations.record_termination(name, attempt, crash.as_deref());
         }
 
         let times = (boot_ms(), self.host.settings.max_restart_backoff_ms);
-        if !note_ended(observed, (attempt, sandbox), ended, times) {
+        if !record_exit(observed, (attempt, sandbox), ended, times) {
             return;
         }
         if is_expired || changed || is_by_shutdown || is_replaced {
@@ -370,7 +370,7 @@ impl Worker {
         self.record.pod_ip = network.ip.to_string();
     }
 
-    pub(super) fn note_kill(&mut self, name: &str, kill_at_ms: u64) {
+    pub(super) fn record_kill(&mut self, name: &str, kill_at_ms: u64) {
         let observed = self.observed.containers.entry(name.to_owned()).or_default();
         let first = observed.kill_at_ms.replace(kill_at_ms).is_none();
         if first && observed.pending_kill.is_none() {

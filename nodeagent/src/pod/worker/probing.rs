@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use super::Worker;
-use super::helpers::quote;
+use super::sidecars::quote;
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::helpers::public_name;
-use crate::pod::helper_watch::Probed;
 use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{Health, PendingKill, RestartPolicy, Step};
 use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::probe::perform::{Target, probe as perform_probe};
-use crate::pod::probe::{Gate, Kind, Outcome, Probes, Verdict};
+use crate::pod::probe::{Gate, Kind, Outcome, ProbeEffect, Probes};
+use crate::pod::sidecar_observation::ProbeSample;
 
 /// While the pod is frozen, the worker looks this often whether it may probe again.
-const FROZEN_PAUSE_MS: u64 = 100;
+const FROZEN_CHECK_MS: u64 = 100;
 
 /// The probes of the pod's containers.
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl Worker {
 
         // With cgroup version 1, the program of a probe would not be frozen.
         if self.host.freezer.has_disturbed(&self.uid.0) {
-            return Some(boot_ms() + FROZEN_PAUSE_MS);
+            return Some(boot_ms() + FROZEN_CHECK_MS);
         }
 
         let now_ms = boot_ms();
@@ -78,8 +78,8 @@ impl Worker {
                 ending: is_stopping || observed.pending_kill.is_some(),
             };
 
-            probes.hurry(self.sleep.is_awaited());
-            probes.watch(!is_stopping && self.record.watches.awaits(&spec.name));
+            probes.set_expedited(self.sleep.is_awaited());
+            probes.watch(!is_stopping && self.record.observations.awaits(&spec.name));
             for kind in probes.due(gate, now_ms) {
                 let Some(probe) = kind.of(container).cloned() else { continue };
                 let target = Target {
@@ -102,16 +102,16 @@ impl Worker {
     }
 
     pub(super) fn handle_probe_result(&mut self, result: &ProbeResult) {
-        self.show_to_watches(result);
+        self.report_to_observations(result);
         let ProbeResult { name, attempt, kind, outcome, .. } = result;
         let probes = self.probes.containers.get_mut(name).filter(|probes| probes.attempt == *attempt);
         let Some(probes) = probes else { return };
-        let is_excused = || probes.is_extra(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
-        if !matches!(outcome, Outcome::Success(_)) && is_excused() {
+        let has_prior_failures = || probes.is_extra(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
+        if !matches!(outcome, Outcome::Success(_)) && has_prior_failures() {
             return probes.skip(*kind);
         }
 
-        let (verdict, count) = probes.take(*kind, outcome);
+        let (effect, count) = probes.take(*kind, outcome);
         self.count_probe(result);
         let kind = kind.as_str();
 
@@ -121,7 +121,7 @@ impl Worker {
         match outcome {
             Outcome::Failure(why) if has_event => {
                 let message = format!("{kind} probe failed: {why}");
-                self.note_probe_failure(name, &message);
+                self.record_probe_failure(name, &message);
                 self.container_event(name, Severity::Warning, "Unhealthy", message);
             }
             Outcome::Success(warning) if has_event && !warning.is_empty() => {
@@ -137,13 +137,13 @@ impl Worker {
             _ => {}
         }
 
-        match verdict {
-            Some(Verdict::Kill { grace_ms }) => {
+        match effect {
+            Some(ProbeEffect::Kill { grace_ms }) => {
                 let why = format!("Container {name} failed {} probe", kind.to_lowercase());
-                self.end_run(name, why, grace_ms);
+                self.request_kill(name, why, grace_ms);
             }
-            Some(Verdict::Started) => self.health_mut(name).startup_passed = true,
-            Some(Verdict::Ready(ready)) => self.health_mut(name).ready = ready,
+            Some(ProbeEffect::Started) => self.health_mut(name).startup_passed = true,
+            Some(ProbeEffect::Ready(ready)) => self.health_mut(name).ready = ready,
             None => return,
         }
 
@@ -151,21 +151,21 @@ impl Worker {
     }
 
     /// The failure of an extra probe has no effect on its container, but it does count against a new helper.
-    fn show_to_watches(&mut self, ProbeResult { name, attempt, kind, outcome, took }: &ProbeResult) {
-        let is_watched = self.record.watches.end_ms().is_some() && !self.is_stopping();
-        let Some(probes) = self.probes.containers.get(name).filter(|it| is_watched && it.attempt == *attempt) else {
+    fn report_to_observations(&mut self, ProbeResult { name, attempt, kind, outcome, took }: &ProbeResult) {
+        let is_observed = self.record.observations.end_ms().is_some() && !self.is_stopping();
+        let Some(probes) = self.probes.containers.get(name).filter(|it| is_observed && it.attempt == *attempt) else {
             return;
         };
 
-        let is_excused = || probes.is_early(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
+        let has_prior_failures = || probes.is_early(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
         let failure = match outcome {
             Outcome::Success(_) => None,
-            Outcome::Failure(why) if !is_excused() => Some(quote(why)),
+            Outcome::Failure(why) if !has_prior_failures() => Some(quote(why)),
             Outcome::Failure(_) | Outcome::Unknown(_) => return,
         };
 
         let began_ms = boot_ms().saturating_sub(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
-        if self.record.watches.note_probe(name, Probed { kind: *kind, began_ms, failure }) {
+        if self.record.observations.record_probe(name, ProbeSample { kind: *kind, began_ms, failure }) {
             self.save();
         }
     }
@@ -186,7 +186,7 @@ impl Worker {
 
     /// Marks the container's newest run with a `PendingKill`, so that the planner ends the run. If `grace_ms` is
     /// `None`, the run has the pod's grace period.
-    fn end_run(&mut self, name: &str, why: String, grace_ms: Option<u64>) {
+    fn request_kill(&mut self, name: &str, why: String, grace_ms: Option<u64>) {
         // If the pod is already ending, the run ends with it.
         let Some(spec) = self.spec.container(name).filter(|_| !self.is_stopping()) else { return };
         let restarts =
@@ -199,7 +199,7 @@ impl Worker {
     }
 
     /// Ends the runs that need a restart to get their new image or new resources.
-    pub(super) fn end_outdated_runs(&mut self) {
+    pub(super) fn stop_outdated_runs(&mut self) {
         if self.is_stopping() {
             return;
         }
@@ -210,7 +210,7 @@ impl Worker {
             Some((container.name.clone(), reason.why(&container.name)))
         });
         for (name, why) in due.collect::<Vec<_>>() {
-            self.end_run(&name, why, None);
+            self.request_kill(&name, why, None);
         }
     }
 
@@ -226,7 +226,7 @@ impl Worker {
             (Step::PostStart { .. }, Err(why)) => {
                 let message = format!("PostStartHook failed: {why}");
                 self.container_event(name, Severity::Warning, "FailedPostStartHook", message);
-                self.end_run(name, format!("Container {name} failed its postStart hook"), None);
+                self.request_kill(name, format!("Container {name} failed its postStart hook"), None);
             }
             (_, outcome) => {
                 observed.pre_stopped = true;

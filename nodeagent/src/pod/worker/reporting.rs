@@ -55,7 +55,7 @@ pub(super) struct Reports {
 
 impl Reports {
     /// Call this when the API server has sent a new state of the pod.
-    pub(super) fn note_images(&mut self, old: &Pod, new: &Pod) {
+    pub(super) fn detect_image_change(&mut self, old: &Pod, new: &Pod) {
         let mut pairs = old.spec().containers.iter().zip(&new.spec().containers);
         if pairs.any(|(old, new)| old.image != new.image) {
             self.stays_ready_until_ms = boot_ms() + IMAGE_CHANGE_MS;
@@ -166,8 +166,8 @@ impl Worker {
         let previous = self.reports.last.as_ref().or(self.pod.status.as_ref()).unwrap_or(&empty);
         let mut status = pod_status(&self.pod, &plan.view, &facts, previous, wall_ms());
         status.conditions.extend(self.sleep.condition());
-        for helper in &mut status.helpers {
-            helper.watch = self.record.watches.report(&helper.run_name);
+        for injected in &mut status.helpers {
+            injected.watch = self.record.observations.report(&injected.run_name);
         }
 
         status
@@ -256,10 +256,10 @@ mod tests {
         old.spec_mut().containers.push(minipod_proto::v1::Container::default());
         let mut new = old.clone();
         let mut reports = Reports::default();
-        reports.note_images(&old, &new);
+        reports.detect_image_change(&old, &new);
         assert_eq!(reports.stays_ready_until_ms, 0);
         new.spec_mut().containers[0].image = "other".into();
-        reports.note_images(&old, &new);
+        reports.detect_image_change(&old, &new);
         assert!(reports.stays_ready_until_ms >= IMAGE_CHANGE_MS);
 
         let status = |phase: &str, ready: &str| {
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_the_nodes_to_say_is_overwritten() {
+    fn only_node_owned_fields_count_as_overwritten() {
         let status = |text: &str| {
             let (phase, conditions) = text.split_once(' ').unwrap_or((text, ""));
             let one = |word: &str| {

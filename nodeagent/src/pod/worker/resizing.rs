@@ -12,7 +12,7 @@ use crate::pod::plan::resize::{is_in_progress, pod_differs};
 impl Worker {
     /// Records an event if a resize begins to wait, or waits for another reason. Call this before `new` replaces
     /// `self.pod`.
-    pub(super) fn note_pending_resize(&self, new: &Pod) {
+    pub(super) fn report_pending_resize(&self, new: &Pod) {
         let Some(condition) = pending(new) else { return };
         if pending(&self.pod).is_some_and(|old| old.reason == condition.reason && old.message == condition.message) {
             return;
@@ -27,7 +27,7 @@ impl Worker {
     }
 
     /// Call this when `self.spec` has replaced `old`. `is_pod_resized` says whether `spec.resources` has changed.
-    pub(super) fn note_new_resources(&mut self, old: &PodSpecView, is_pod_resized: bool) {
+    pub(super) fn on_resources_changed(&mut self, old: &PodSpecView, is_pod_resized: bool) {
         let has_changed = |container: &ContainerSpecView| {
             old.container(&container.name).is_some_and(|before| before.resources != container.resources)
         };
@@ -47,7 +47,7 @@ impl Worker {
     }
 
     /// Notes whether a resize has begun or has ended.
-    pub(super) fn follow_resize(&mut self) {
+    pub(super) fn update_resize_state(&mut self) {
         self.set_resizing(is_in_progress(&self.spec, &self.observed));
     }
 

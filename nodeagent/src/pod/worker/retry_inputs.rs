@@ -60,7 +60,7 @@ fn subject(step: &Step) -> Option<&str> {
 
 impl Worker {
     /// Stores the inputs of a step that begins.
-    pub(super) fn note_retry_inputs(&mut self, step: &Step) {
+    pub(super) fn record_retry_inputs(&mut self, step: &Step) {
         if let Some(name) = subject(step) {
             self.retry_inputs.insert(name.to_owned(), Box::new(self.retry_inputs_of(name)));
         }
@@ -105,7 +105,7 @@ impl Worker {
     }
 
     /// Ends the back-off of failed attempts whose inputs have changed.
-    pub(super) fn end_needless_backoffs(&mut self) {
+    pub(super) fn cancel_needless_backoffs(&mut self) {
         let failed = |image: &Image| matches!(image, Image::Failed { .. });
         let names = self
             .observed
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_comes_while_a_start_fails_for_want_of_it_is_not_missed() {
+    async fn an_input_that_arrives_during_a_failing_start_is_not_missed() {
         let source = SecretKeySelector { name: "late".into(), key: "k".into(), optional: None };
         let value_from = Some(EnvVarSource { secret_key_ref: Some(source), ..EnvVarSource::default() });
         let env = vec![EnvVar { name: "K".into(), value_from, ..EnvVar::default() }];
@@ -192,13 +192,13 @@ mod tests {
         let mut waits = Vec::new();
 
         for secret_arrives in [false, true] {
-            worker.note_retry_inputs(&start);
+            worker.record_retry_inputs(&start);
             if secret_arrives {
                 let metadata = ObjectMeta { name: "late".into(), namespace: NAMESPACE.into(), ..ObjectMeta::default() };
                 host.sources.secret(&Secret { metadata: Some(metadata), ..Secret::default() });
             }
             worker.handle_outcome(start.clone(), Err(StepError::Config("secret \"late\" not found".into()))).await;
-            worker.end_needless_backoffs();
+            worker.cancel_needless_backoffs();
             let Image::Failed { retry_ms, .. } = worker.observed.container("app").image else { panic!("it failed") };
             waits.push(retry_ms > 0);
         }

@@ -13,10 +13,10 @@ use super::Worker;
 use crate::api::events::Severity;
 use crate::api::time;
 use crate::node::sleep::{Ignoring, Rest, RestState, SleepConfig};
-use crate::pod::helper_watch::deadline_ms;
 use crate::pod::plan::Plan;
 use crate::pod::plan::handover::Version;
-use crate::pod::probe::hurried_pause_ms;
+use crate::pod::probe::expedited_interval_ms;
+use crate::pod::sidecar_observation::deadline_ms;
 use crate::security::nobody;
 
 /// No client waits longer than this, so a pod that has not listened by then is ready like any other.
@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `None` for nearly all pods.
 #[derive(Default)]
-pub(super) struct PodRest(Option<Box<State>>);
+pub(super) struct SleepTracker(Option<Box<State>>);
 
 #[derive(Default)]
 struct State {
@@ -52,7 +52,7 @@ struct Start {
     is_listening: bool,
 }
 
-impl PodRest {
+impl SleepTracker {
     pub(super) fn is_frozen(&self) -> bool {
         self.0.as_ref().is_some_and(|state| state.rest.state == RestState::Resting(Depth::Freeze))
     }
@@ -99,7 +99,7 @@ impl PodRest {
 
 impl Worker {
     /// Reads the annotation after a change of the pod. `is_new`: the pod has just arrived on this node.
-    pub(super) fn note_sleep_settings(&mut self, is_new: bool) {
+    pub(super) fn update_sleep_settings(&mut self, is_new: bool) {
         let Some(settings) = PodSleep::of(&self.pod).filter(|_| !self.spec.host_network) else {
             if self.sleep.0.take().is_some() {
                 self.host.sleep.keep_awake(&self.uid.0);
@@ -119,28 +119,28 @@ impl Worker {
     }
 
     /// Call this with each plan, before its steps begin: it thaws the pod for them.
-    pub(super) fn follow_sleep(&mut self, plan: &mut Plan, now_ms: u64) {
+    pub(super) fn sync_sleep(&mut self, plan: &mut Plan, now_ms: u64) {
         if self.sleep.0.is_none() {
             return;
         }
 
         self.await_ports(plan);
         let is_ready = plan.view.conditions.iter().any(|it| it.kind == "Ready" && it.status);
-        let held_until_ms = self.held_by_helpers_until_ms(now_ms);
+        let held_until_ms = self.awake_for_sidecars_until_ms(now_ms);
         plan.wake_at_ms = plan.wake_at_ms.into_iter().chain(held_until_ms).min();
         let is_idle = plan.steps.is_empty() && self.observed.in_flight.is_empty() && held_until_ms.is_none();
         let is_calm = is_ready && is_idle && !self.is_stopping();
         let Some(state) = &mut self.sleep.0 else { return };
-        let wish = state.settings.after_seconds.filter(|_| is_calm && state.start.is_none()).and_then(|after_s| {
+        let config = state.settings.after_seconds.filter(|_| is_calm && state.start.is_none()).and_then(|after_s| {
             let after = Duration::from_secs(after_s.into());
             let ignored = Ignoring::of(&state.settings.ignored, &self.pod);
             Some(SleepConfig { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth, ignored })
         });
-        if state.allowed.take_if(|(allowed, _)| Some(&*allowed) != wish.as_ref()).is_some() {
+        if state.allowed.take_if(|(allowed, _)| Some(&*allowed) != config.as_ref()).is_some() {
             self.host.sleep.keep_awake(&self.uid.0);
         }
-        if let Some(wish) = wish.filter(|_| state.allowed.is_none()) {
-            state.allowed = Some((wish.clone(), self.host.sleep.allow(&self.uid.0, wish)));
+        if let Some(config) = config.filter(|_| state.allowed.is_none()) {
+            state.allowed = Some((config.clone(), self.host.sleep.allow(&self.uid.0, config)));
         }
 
         let rest = state.allowed.as_mut().map(|(_, rest)| rest.borrow_and_update().clone()).unwrap_or_default();
@@ -154,7 +154,7 @@ impl Worker {
     /// The time until which the pod stays awake, because a helper changes or is watched. A version that never becomes
     /// ready holds the pod only until its release has failed: it has one deadline before the old version ends, and one
     /// after.
-    pub(super) fn held_by_helpers_until_ms(&mut self, now_ms: u64) -> Option<u64> {
+    pub(super) fn awake_for_sidecars_until_ms(&mut self, now_ms: u64) -> Option<u64> {
         let state = self.sleep.0.as_mut()?;
         let helpers = &self.pod.spec().helpers;
         let versions: Vec<_> = helpers.iter().map(|it| (it.run_name.clone(), it.role())).collect();
@@ -165,7 +165,7 @@ impl Worker {
         let limit_ms = self.spec.grace_ms.saturating_add(2 * helpers.iter().map(deadline_ms).max()?);
         let is_changing = !Version::all(&self.spec, &self.observed).all(Version::is_settled);
         let of_change = is_changing.then(|| state.changed_ms.saturating_add(limit_ms));
-        of_change.max(self.record.watches.end_ms()).filter(|until_ms| *until_ms > now_ms)
+        of_change.max(self.record.observations.end_ms()).filter(|until_ms| *until_ms > now_ms)
     }
 
     /// Waits until a new pod listens. With the depth `Stop` it is unready until then: without a probe it would refuse
@@ -220,6 +220,6 @@ async fn until_listening(address: String, mut ports: Vec<u16>) {
         }
 
         let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        tokio::time::sleep(Duration::from_millis(hurried_pause_ms(waited_ms))).await;
+        tokio::time::sleep(Duration::from_millis(expedited_interval_ms(waited_ms))).await;
     }
 }

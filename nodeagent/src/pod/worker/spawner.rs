@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::watch;
 
-use super::{Worker, WorkerEnd};
+use super::{Worker, WorkerExit};
 use crate::manifest::Uid;
 use crate::pod::host::PodHost;
 use crate::pod::pods::{Desired, Pods, Spawn};
@@ -25,7 +25,7 @@ impl Spawn for WorkerSpawner {
         tokio::spawn(async move {
             let end = worker.run().await;
             drop(worker);
-            if let WorkerEnd::PodRemoved { is_reported } = end
+            if let WorkerExit::PodRemoved { is_reported } = end
                 && let Some(pods) = pods.upgrade()
             {
                 pods.ended(&uid, is_reported);

@@ -25,8 +25,8 @@ pub(super) struct RunningSteps {
 impl Worker {
     /// Cancels `steps`, which fetch images that are not needed any more.
     pub(super) fn cancel_fetches(&self, steps: &[Step]) {
-        for given_up in steps.iter().filter_map(|step| self.steps.fetching.get(step)) {
-            given_up.notify_one();
+        for cancelled in steps.iter().filter_map(|step| self.steps.fetching.get(step)) {
+            cancelled.notify_one();
         }
     }
 
@@ -37,7 +37,7 @@ impl Worker {
             tracing::debug!(pod = %self.spec.display_name, ?step, why = planned.why, "step");
             self.observed.in_flight.insert(step.clone());
             self.observed.blocked.remove(&step.without_grace());
-            self.note_retry_inputs(&step);
+            self.record_retry_inputs(&step);
             self.record.stages.step_began(&step, &self.spec, wall_us());
 
             match &step {
@@ -45,7 +45,7 @@ impl Worker {
                 // directories.
                 Step::EnsurePodDir => (self.observed.data, self.observed.logs) = (true, true),
                 Step::AttachNetwork { .. } => self.observed.network_held = true,
-                Step::KillContainer { name, grace_ms } => self.note_kill(name, now_ms + grace_ms),
+                Step::KillContainer { name, grace_ms } => self.record_kill(name, now_ms + grace_ms),
                 Step::CreateSandbox { .. } => {
                     self.count_start();
                     self.observed.pod_applied = Some(self.spec.resources);
@@ -75,9 +75,9 @@ impl Worker {
     /// Collects the data that the step's task needs. For a step that fetches images, also registers its cancel signal.
     pub(super) fn job(&mut self, step: &Step) -> Job {
         let container = step.container().unwrap_or_default();
-        let given_up = Arc::default();
+        let cancelled = Arc::default();
         if step.fetches() {
-            self.steps.fetching.insert(step.clone(), Arc::clone(&given_up));
+            self.steps.fetching.insert(step.clone(), Arc::clone(&cancelled));
         }
 
         Job {
@@ -90,7 +90,7 @@ impl Worker {
             sandbox: self.observed.sandbox_attempt,
             record: self.record.clone(),
             state: self.state.subscribe(),
-            given_up,
+            cancelled,
         }
     }
 }

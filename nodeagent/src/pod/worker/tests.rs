@@ -126,7 +126,7 @@ async fn sandboxes_in_which_nothing_runs_are_made_ever_less_often() {
 }
 
 #[tokio::test]
-async fn a_sandbox_has_ended_also_when_that_is_heard_before_it_was_made() {
+async fn a_sandbox_exit_counts_even_if_it_arrives_before_the_creation_result() {
     for ends_first in [false, true] {
         let mut fixture = Fixture::with_supervisor();
         if ends_first {
@@ -147,7 +147,7 @@ async fn a_sandbox_has_ended_also_when_that_is_heard_before_it_was_made() {
 }
 
 #[tokio::test]
-async fn who_cannot_be_told_to_end_is_told_again_ever_less_often() {
+async fn a_failed_kill_is_retried_with_backoff() {
     let mut fixture = Fixture::with_supervisor();
     fixture.make_sandbox(1).await;
     fixture.worker.record_run_start("app", 0, 1, 1);
@@ -170,7 +170,7 @@ async fn who_cannot_be_told_to_end_is_told_again_ever_less_often() {
 }
 
 #[tokio::test]
-async fn who_is_ended_by_a_probe_runs_again_however_well_it_ends() {
+async fn a_container_killed_by_a_probe_restarts_even_after_a_clean_exit() {
     for (policy, by_probe, is_over) in
         [("OnFailure", true, false), ("OnFailure", false, true), ("Always", true, false), ("Never", true, true)]
     {
@@ -218,7 +218,7 @@ async fn a_pod_that_somebody_declares_failed_is_ended() {
 }
 
 #[tokio::test]
-async fn what_others_write_in_the_nodes_place_is_put_right() {
+async fn an_overwritten_status_is_corrected() {
     let mut fixture = Fixture::new(|_| {});
     fixture.worker.reports.arrived_at = None;
     fixture.update_pod(|_| {});
@@ -244,7 +244,7 @@ async fn what_others_write_in_the_nodes_place_is_put_right() {
 }
 
 #[tokio::test]
-async fn of_a_pod_that_is_gone_nothing_is_told_or_waits_to_be() {
+async fn no_status_is_sent_or_queued_for_a_deleted_pod() {
     let mut fixture = Fixture::new(|_| {});
     fixture.worker.reports.minor_at_ms = Some(0);
     fixture.desired.send_modify(|desired| desired.is_deleted = true);
@@ -254,7 +254,7 @@ async fn of_a_pod_that_is_gone_nothing_is_told_or_waits_to_be() {
 }
 
 #[tokio::test]
-async fn what_probes_say_again_and_again_is_told_ever_less_often() {
+async fn events_for_repeated_probe_results_are_throttled() {
     let mut fixture = Fixture::new(|pod| pod.spec_mut().containers[0].readiness_probe = Some(Box::default()));
     let container = fixture.worker.pod.spec().containers[0].clone();
     let probes = Probes::of(&container, 0, 0, true).expect("a probe");
@@ -300,7 +300,7 @@ async fn a_clock_that_is_set_moves_no_deadline() {
 }
 
 #[tokio::test]
-async fn what_a_run_is_made_of_is_kept_before_it_begins() {
+async fn the_settings_of_a_run_are_saved_before_it_starts() {
     let mut fixture = Fixture::new(|pod| pod.spec_mut().containers[0].image = "a:1".to_owned());
     fixture.worker.observed.dir = true;
     let steps = vec![Planned { step: Step::StartContainer { name: "app".to_owned(), attempt: 0 }, why: "" }];
@@ -340,7 +340,7 @@ async fn a_change_of_resources_begins_once_however_often_it_is_tried() {
     };
     fixture.update_pod(|pod| set_pod_limit(pod, "1Mi"));
     for _ in 0..2 {
-        fixture.worker.follow_resize();
+        fixture.worker.update_resize_state();
         fixture.worker.handle_outcome(resize.clone(), Err(StepError::NoShim)).await;
     }
     assert_eq!(fixture.events().await, ["ResizeStarted", "ResizeError", "ResizeError"]);
@@ -353,7 +353,7 @@ async fn a_change_of_resources_begins_once_however_often_it_is_tried() {
     let runs = vec![("app".to_owned(), 0, fixture.worker.spec.containers[0].resources)];
     let done = StepOutput::Resized { pod: fixture.worker.spec.resources, runs };
     fixture.worker.handle_outcome(resize, Ok(done)).await;
-    fixture.worker.follow_resize();
+    fixture.worker.update_resize_state();
     assert_eq!(fixture.events().await, ["ResizeCompleted"]);
     assert_eq!(limit_in_force(&mut fixture.worker), "32Mi");
 }
@@ -371,13 +371,13 @@ async fn a_resize_that_waits_gives_one_event_for_each_reason() {
 }
 
 #[tokio::test]
-async fn a_resize_of_the_pod_alone_is_not_taken_for_a_change_of_its_helpers() {
+async fn a_pod_level_resize_is_not_mistaken_for_a_sidecar_change() {
     let mut fixture = running_with_pod_limit();
-    fixture.worker.observed.containers.entry("helper".to_owned()).or_default().helper = Some(Box::default());
+    fixture.worker.observed.containers.entry("helper".to_owned()).or_default().injected = Some(Box::default());
     fixture.update_pod(|pod| {
         pod.spec_mut().resources.get_or_insert_default().requests.insert("cpu".to_owned(), "1".to_owned());
     });
-    fixture.worker.follow_resize();
+    fixture.worker.update_resize_state();
     assert!(fixture.worker.observed.is_resizing);
 }
 
@@ -421,7 +421,7 @@ async fn each_end_of_a_container_and_each_start_with_a_user_namespace_counts_onc
 }
 
 #[tokio::test]
-async fn what_a_pod_ran_from_is_in_use_until_only_its_logs_are_left() {
+async fn a_pod_uses_its_images_until_only_its_logs_are_left() {
     let mut fixture = Fixture::with_supervisor();
     let worker = &mut fixture.worker;
     worker.observed.data = true;
@@ -437,7 +437,7 @@ async fn what_a_pod_ran_from_is_in_use_until_only_its_logs_are_left() {
 }
 
 #[tokio::test]
-async fn what_the_api_server_knows_of_runs_is_written_down_with_the_first_step() {
+async fn restart_counts_from_the_api_server_are_saved_with_the_first_step() {
     let mut fixture = Fixture::new(|pod| {
         let state = ContainerState { terminated: Some(ContainerStateTerminated::default()), ..Default::default() };
         let name = "app".to_owned();
@@ -452,7 +452,7 @@ async fn what_the_api_server_knows_of_runs_is_written_down_with_the_first_step()
 }
 
 #[tokio::test]
-async fn a_supervisor_that_says_nothing_holds_up_no_end() {
+async fn an_unresponsive_supervisor_does_not_block_termination() {
     for (is_deleted, expected) in [(false, ShimState::Up), (true, ShimState::Dead)] {
         let mut fixture = Fixture::with_supervisor();
         fixture.make_sandbox(1).await;
@@ -465,14 +465,14 @@ async fn a_supervisor_that_says_nothing_holds_up_no_end() {
         let lock = fixture.host.paths.pod(&fixture.worker.uid).run.join(minipod_podshim::protocol::files::LOCK);
         std::fs::write(lock, b"").expect("written");
         let kill = Step::KillContainer { name: "app".to_owned(), grace_ms: 2_000 };
-        let silent = ShimError::Silent { operation: "kill the container", patience: Duration::ZERO };
+        let silent = ShimError::Timeout { operation: "kill the container", time_limit: Duration::ZERO };
         fixture.worker.handle_outcome(kill, Err(StepError::Shim(silent))).await;
         assert_eq!(fixture.worker.observed.shim, expected, "deleted: {is_deleted}");
     }
 }
 
 #[tokio::test]
-async fn what_is_known_of_a_pod_that_is_done_is_not_told_again() {
+async fn the_stored_status_of_a_finished_pod_is_not_reported_again() {
     let mut fixture = Fixture::new(|_| {});
     let (reason, message) = Default::default();
     fixture.worker.observed.terminal = Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None });
@@ -504,15 +504,15 @@ async fn where_no_supervisor_is_left_no_container_runs() {
 }
 
 #[tokio::test]
-async fn a_helper_that_never_becomes_ready_keeps_its_pod_awake_only_for_a_while() {
+async fn a_sidecar_that_never_becomes_ready_keeps_its_pod_awake_only_for_a_while() {
     let mut fixture = Fixture::new(|pod| {
         let annotation = minipod_proto::sleep::PodSleep::default().to_annotation();
         pod.metadata.get_or_insert_default().annotations.insert(minipod_proto::sleep::OF_POD.into(), annotation);
-        let helper = PodHelper { run_name: "v1".into(), deadline_seconds: 10, ..PodHelper::default() };
-        pod.spec_mut().helpers.push(helper);
+        let injected = PodHelper { run_name: "v1".into(), deadline_seconds: 10, ..PodHelper::default() };
+        pod.spec_mut().helpers.push(injected);
         crate::manifest::helpers::use_run_names(pod);
     });
     fixture.update_pod(|_| {});
-    let held = [1_000, 50_999, 51_000].map(|now_ms| fixture.worker.held_by_helpers_until_ms(now_ms));
+    let held = [1_000, 50_999, 51_000].map(|now_ms| fixture.worker.awake_for_sidecars_until_ms(now_ms));
     assert_eq!(held, [Some(51_000), Some(51_000), None], "two deadlines and the grace period");
 }

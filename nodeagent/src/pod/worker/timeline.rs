@@ -17,7 +17,7 @@ use crate::pod::stages::{Progress, Stage, system_time};
 
 impl Worker {
     /// Adds the outcome of a step to the step's stage.
-    pub(super) fn note_outcome_in_stage(&mut self, step: &Step, outcome: &Result<StepOutput, StepError>) {
+    pub(super) fn record_outcome_in_stage(&mut self, step: &Step, outcome: &Result<StepOutput, StepError>) {
         let stages = &mut self.record.stages;
         let spec = &self.spec;
         match outcome {
@@ -35,20 +35,20 @@ impl Worker {
                     self.send_spans(&stage);
                 }
             }
-            Ok(_) | Err(StepError::GivenUp | StepError::Interrupted) => {}
+            Ok(_) | Err(StepError::Cancelled | StepError::Interrupted) => {}
             Err(error) => stages.step_failed(step, spec, &crate::report::chain(error)),
         }
     }
 
     /// Ends the stages whose goal the pod has reached.
-    pub(super) fn follow_stages(&mut self, plan: &Plan) {
+    pub(super) fn update_stages(&mut self, plan: &Plan) {
         if !self.record.stages.is_open() {
             return;
         }
         let mut conditions = self.reports.last.iter().flat_map(|status| &status.conditions);
         let is_ready = conditions.any(|condition| condition.r#type == "Ready" && condition.status == "True");
         let progress = Progress { spec: &self.spec, observed: &self.observed, view: &plan.view, is_ready };
-        let ended = self.record.stages.follow(progress, wall_us());
+        let ended = self.record.stages.update(progress, wall_us());
         ended.iter().for_each(|stage| self.send_spans(stage));
         self.has_unsaved_changes |= !ended.is_empty() || !self.record.stages.is_open();
     }

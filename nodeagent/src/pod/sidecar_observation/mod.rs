@@ -17,20 +17,20 @@ use serde::{Deserialize, Serialize};
 use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{ContainerSpecView, Kind, ObservedPod, PodSpecView, Run, Shim};
 use crate::pod::plan::view::apps_ran;
-use crate::pod::probe::{Probes, WATCHED_PERIOD_MS};
-pub use subject::Probed;
-use subject::{Excuse, LONGEST_SERIES_MS, Subject, recent_crash, start_allowance_ms};
+use crate::pod::probe::{OBSERVED_PERIOD_MS, Probes};
+pub use subject::ProbeSample;
+use subject::{LONGEST_SERIES_MS, PriorFailures, Subject, recent_crash, start_allowance_ms};
 
 /// The deadline of a version that names none.
 const DEFAULT_DEADLINE_MS: u64 = 120_000;
 /// The usual ends of a run that has failed its liveness probe: a clean exit, SIGKILL and SIGTERM.
 const EXIT_CODES_OF_KILL: [i32; 3] = [0, 137, 143];
 /// The API server allows a new app so many exits. The watch goes on, so that the pod does not sleep before its result.
-const RESTARTS_OF_A_START: u8 = 2;
+const TOLERATED_STARTUP_RESTARTS: u8 = 2;
 
 /// A pod at one moment.
 #[derive(Clone, Copy)]
-pub struct Moment<'a> {
+pub struct PodSnapshot<'a> {
     /// The pod, with run names.
     pub pod: &'a Pod,
     /// The planner's view of it.
@@ -48,16 +48,16 @@ pub struct Moment<'a> {
 /// The watches of one pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Watches {
+pub struct Observations {
     /// By the version's run name.
-    versions: BTreeMap<String, Box<Watch>>,
+    versions: BTreeMap<String, Box<Observation>>,
     /// The last run of each container whose crash was a helper's harm. It is no excuse for the next version.
     blamed_runs: BTreeMap<String, u32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Watch {
+struct Observation {
     stage: Stage,
     /// The version itself and the containers that were ready before it.
     subjects: BTreeMap<String, Subject>,
@@ -86,11 +86,11 @@ fn to_ms(seconds: i64) -> u64 {
 
 /// The time that a version has to become ready.
 #[must_use]
-pub fn deadline_ms(helper: &PodHelper) -> u64 {
-    if helper.deadline_seconds > 0 { to_ms(helper.deadline_seconds) } else { DEFAULT_DEADLINE_MS }
+pub fn deadline_ms(injected: &PodHelper) -> u64 {
+    if injected.deadline_seconds > 0 { to_ms(injected.deadline_seconds) } else { DEFAULT_DEADLINE_MS }
 }
 
-impl Watches {
+impl Observations {
     /// Whether there is nothing to save.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -98,51 +98,51 @@ impl Watches {
     }
 
     /// Begins, advances and ends the watches. Returns whether anything has changed.
-    pub fn follow(&mut self, moment: Moment<'_>) -> bool {
-        let asked = || moment.pod.spec().current_helpers().filter(|helper| helper.watch_seconds > 0);
+    pub fn update(&mut self, snapshot: PodSnapshot<'_>) -> bool {
+        let to_observe = || snapshot.pod.spec().current_helpers().filter(|injected| injected.watch_seconds > 0);
         let count = self.versions.len();
-        self.versions.retain(|name, _| asked().any(|helper| helper.run_name == *name));
-        self.blamed_runs.retain(|name, _| moment.spec.container(name).is_some());
+        self.versions.retain(|name, _| to_observe().any(|injected| injected.run_name == *name));
+        self.blamed_runs.retain(|name, _| snapshot.spec.container(name).is_some());
         let mut has_changed = count != self.versions.len();
 
-        for helper in asked() {
-            let known = self.versions.get(&helper.run_name);
+        for injected in to_observe() {
+            let known = self.versions.get(&injected.run_name);
             let mut watch = match known {
                 Some(watch) if watch.stage == Stage::Over => continue,
                 Some(watch) if watch.stage != Stage::Before => watch.clone(),
-                _ => Box::new(self.begin(helper, moment)),
+                _ => Box::new(self.begin(injected, snapshot)),
             };
-            watch.advance(helper, moment);
+            watch.advance(injected, snapshot);
             has_changed |= known != Some(&watch);
-            self.versions.insert(helper.run_name.clone(), watch);
+            self.versions.insert(injected.run_name.clone(), watch);
         }
 
         has_changed
     }
 
-    fn begin(&self, helper: &PodHelper, moment: Moment<'_>) -> Watch {
-        let Moment { pod, spec, observed, .. } = moment;
+    fn begin(&self, injected: &PodHelper, snapshot: PodSnapshot<'_>) -> Observation {
+        let PodSnapshot { pod, spec, observed, .. } = snapshot;
         // After a reboot, only the API server has the result.
-        let stored = pod.status().of_helper(helper).and_then(|status| status.watch.clone());
+        let stored = pod.status().of_helper(injected).and_then(|status| status.watch.clone());
         if let Some(report) = stored.filter(|report| report.passed || !report.harm.is_empty()) {
-            return Watch { stage: Stage::Over, report, ..Watch::default() };
+            return Observation { stage: Stage::Over, report, ..Observation::default() };
         }
 
-        let mut watch = Watch::default();
+        let mut watch = Observation::default();
         let is_new = observed.shim != Shim::Up || !apps_ran(spec, observed);
         watch.report.was_new = is_new;
         for container in spec.containers.iter().filter(|container| is_meant_to_run(container, observed)) {
             let name = &container.name;
-            let is_app = container.helper.is_none();
+            let is_app = container.injected.is_none();
             let is_on_trial = self.versions.get(name).is_some_and(|other| !other.report.passed);
-            let starts = *name == helper.run_name || (is_new && is_app);
+            let starts = *name == injected.run_name || (is_new && is_app);
             let state = observed.container(name);
 
             if starts || (state.is_ready(container.gates) && state.pending_kill.is_none() && !is_on_trial) {
                 let mut subject = Subject::new(container.public_name(), pod.spec().container(name), !starts);
                 if !starts {
-                    subject.excuse = self.excuse_of(name, moment);
-                    moment.probes.get(name).into_iter().for_each(|probes| subject.note_before(probes));
+                    subject.prior_failures = self.prior_failures_of(name, snapshot);
+                    snapshot.probes.get(name).into_iter().for_each(|probes| subject.record_baseline(probes));
                 }
                 watch.subjects.insert(name.clone(), subject);
             } else {
@@ -153,36 +153,36 @@ impl Watches {
         watch
     }
 
-    fn excuse_of(&self, name: &str, moment: Moment<'_>) -> Excuse {
-        let state = moment.observed.container(name);
+    fn prior_failures_of(&self, name: &str, snapshot: PodSnapshot<'_>) -> PriorFailures {
+        let state = snapshot.observed.container(name);
         let previous = state.run.as_ref().and_then(|run| run.attempt.checked_sub(1));
-        let was_harmed = self.blamed_runs.get(name).copied() == previous;
-        let crash = recent_crash(state, moment.now_wall_ms).filter(|_| !was_harmed);
+        let had_regressed = self.blamed_runs.get(name).copied() == previous;
+        let crash = recent_crash(state, snapshot.now_wall_ms).filter(|_| !had_regressed);
         let has_liveness =
-            moment.pod.spec().container(name).is_some_and(|container| container.liveness_probe.is_some());
+            snapshot.pod.spec().container(name).is_some_and(|container| container.liveness_probe.is_some());
 
         match crash {
-            _ if moment.probes.get(name).is_some_and(Probes::is_failing) => Excuse::Everything,
-            Some(crash) if has_liveness && EXIT_CODES_OF_KILL.contains(&crash.exit_code) => Excuse::Everything,
-            Some(_) => Excuse::Crashes,
-            None => Excuse::Nothing,
+            _ if snapshot.probes.get(name).is_some_and(Probes::is_failing) => PriorFailures::Everything,
+            Some(crash) if has_liveness && EXIT_CODES_OF_KILL.contains(&crash.exit_code) => PriorFailures::Everything,
+            Some(_) => PriorFailures::Crashes,
+            None => PriorFailures::Nothing,
         }
     }
 
     /// Takes the outcome of a container's probe. Returns whether a watch has counted it.
-    pub fn note_probe(&mut self, container: &str, probed: Probed<'_>) -> bool {
+    pub fn record_probe(&mut self, container: &str, probed: ProbeSample<'_>) -> bool {
         let mut has_counted = false;
         for (version, watch) in &mut self.versions {
             let counts = matches!(watch.stage, Stage::Alone { since_ms } if since_ms <= probed.began_ms)
-                && watch.subjects.get(version).is_some_and(|helper| helper.was_ready);
+                && watch.subjects.get(version).is_some_and(|injected| injected.was_ready);
             let Some(subject) = watch.subjects.get_mut(container).filter(|it| counts && it.was_ready) else { continue };
             has_counted = true;
             let Some(harm) = subject.count(probed) else { continue };
 
-            match subject.excuse {
-                Excuse::Everything if !subject.fails_since_change() => watch.drop_as_sick(container),
+            match subject.prior_failures {
+                PriorFailures::Everything if !subject.fails_since_change() => watch.exclude_as_unhealthy(container),
                 // If it hangs for its own reasons, the restart cures it.
-                Excuse::Everything if subject.hangs() => {}
+                PriorFailures::Everything if subject.hangs() => {}
                 _ => watch.end_with(harm),
             }
         }
@@ -191,23 +191,23 @@ impl Watches {
     }
 
     /// Takes the end of a container's run. `crash` says how it has ended, if that was its own fault.
-    pub fn note_end(&mut self, container: &str, attempt: u32, crash: Option<&str>) {
+    pub fn record_termination(&mut self, container: &str, attempt: u32, crash: Option<&str>) {
         for (version, watch) in self.versions.iter_mut().filter(|(_, watch)| watch.stage != Stage::Before) {
             let Some(subject) = watch.subjects.get_mut(container) else { continue };
             subject.start_again();
 
             // The version's own crash has a field of its own in the status.
             let Some(crash) = crash.filter(|_| version != container) else { continue };
-            if subject.excuse != Excuse::Nothing {
+            if subject.prior_failures != PriorFailures::Nothing {
                 if !subject.fails_since_change() {
-                    watch.drop_as_sick(container);
+                    watch.exclude_as_unhealthy(container);
                 }
                 continue;
             }
 
             let harm = format!("container {} has ended: {crash}", subject.name);
             watch.report.app_restarts = watch.report.app_restarts.saturating_add(1);
-            let is_starting = watch.report.was_new && watch.report.app_restarts <= RESTARTS_OF_A_START.into();
+            let is_starting = watch.report.was_new && watch.report.app_restarts <= TOLERATED_STARTUP_RESTARTS.into();
             if watch.stage != Stage::Over && !is_starting {
                 watch.end_with(harm);
             }
@@ -223,7 +223,7 @@ impl Watches {
         self.versions.get(run_name).map(|watch| watch.report.clone())
     }
 
-    fn counting(&self) -> impl Iterator<Item = &Watch> {
+    fn counting(&self) -> impl Iterator<Item = &Observation> {
         self.versions.values().map(Box::as_ref).filter(|watch| matches!(watch.stage, Stage::Alone { .. }))
     }
 
@@ -240,13 +240,13 @@ impl Watches {
     }
 }
 
-impl Watch {
-    fn advance(&mut self, helper: &PodHelper, Moment { pod, spec, observed, now_ms, .. }: Moment<'_>) {
-        let Some(version) = spec.container(&helper.run_name).and_then(|it| Version::of(it, spec, observed)) else {
+impl Observation {
+    fn advance(&mut self, injected: &PodHelper, PodSnapshot { pod, spec, observed, now_ms, .. }: PodSnapshot<'_>) {
+        let Some(version) = spec.container(&injected.run_name).and_then(|it| Version::of(it, spec, observed)) else {
             return;
         };
         let start_ms = if self.report.was_new { start_allowance_ms(pod.spec()) } else { 0 };
-        let give_up_ms = now_ms + start_ms + deadline_ms(helper) + WATCHED_PERIOD_MS + LONGEST_SERIES_MS;
+        let give_up_ms = now_ms + start_ms + deadline_ms(injected) + OBSERVED_PERIOD_MS + LONGEST_SERIES_MS;
         if self.stage == Stage::Before && version.has_begun() {
             self.stage = Stage::Changing;
         }
@@ -260,8 +260,9 @@ impl Watch {
         let mut unready = None;
         self.subjects.retain(|name, subject| {
             let Some(container) = spec.container(name).filter(|it| is_meant_to_run(it, observed)) else { return false };
-            let is_excused = subject.excuse == Excuse::Everything && !subject.fails_since_change();
-            if now_ms >= self.end_ms && is_excused && !subject.has_passed() {
+            let has_prior_failures =
+                subject.prior_failures == PriorFailures::Everything && !subject.fails_since_change();
+            if now_ms >= self.end_ms && has_prior_failures && !subject.has_passed() {
                 self.report.was_sick = true;
                 return false;
             }
@@ -277,7 +278,7 @@ impl Watch {
         let failing = self.subjects.values().find_map(Subject::failing);
         let has_passed = unready.is_none() && self.subjects.values().all(Subject::has_passed);
         if has_passed {
-            self.end_ms = *self.passed_ms.get_or_insert(now_ms) + to_ms(helper.watch_seconds);
+            self.end_ms = *self.passed_ms.get_or_insert(now_ms) + to_ms(injected.watch_seconds);
         } else if self.report.passed {
             self.end_ms = give_up_ms;
         }
@@ -289,7 +290,7 @@ impl Watch {
         }
     }
 
-    fn drop_as_sick(&mut self, container: &str) {
+    fn exclude_as_unhealthy(&mut self, container: &str) {
         self.subjects.remove(container);
         self.report.was_sick |= self.report.harm.is_empty();
     }
@@ -304,6 +305,6 @@ impl Watch {
 fn is_meant_to_run(container: &ContainerSpecView, observed: &ObservedPod) -> bool {
     let ended = observed.container(&container.name).run.as_ref().and_then(Run::ended);
     matches!(container.kind, Kind::App | Kind::Sidecar)
-        && container.helper.as_ref().is_none_or(|helper| helper.role == Role::Current)
+        && container.injected.as_ref().is_none_or(|injected| injected.role == Role::Current)
         && ended.is_none_or(|ended| container.restarts(ended))
 }

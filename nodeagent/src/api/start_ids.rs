@@ -15,14 +15,14 @@ const UUID_FILE: &str = "/proc/sys/kernel/random/uuid";
 
 /// The ids of this start and of the former ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Starts {
+pub struct StartIds {
     /// The id of this start. Empty if the kernel's random UUID cannot be read.
     pub current: String,
     /// The ids of former starts, the newest first.
     pub former: Vec<String>,
 }
 
-impl Starts {
+impl StartIds {
     /// Makes the id of this start, and saves it in `file` for the next start.
     #[must_use]
     pub fn begin(file: &Path) -> Self {
@@ -67,18 +67,18 @@ mod tests {
     fn each_start_knows_the_former_ones() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("starts");
-        let first = Starts::begin(&file);
+        let first = StartIds::begin(&file);
         assert!(!first.current.is_empty() && first.former.is_empty());
-        let second = Starts::begin(&file);
+        let second = StartIds::begin(&file);
         assert_eq!(second.former, [first.current]);
         for _ in 0..2 * MAX_FORMER_STARTS {
-            let _ = Starts::begin(&file);
+            let _ = StartIds::begin(&file);
         }
-        let last = Starts::begin(&file);
+        let last = StartIds::begin(&file);
         assert!(last.former.len() == MAX_FORMER_STARTS && !last.former.contains(&last.current));
 
         // The directory of this file does not exist, so the id cannot be saved.
         let nowhere = dir.path().join("no/such/directory");
-        assert!(!Starts::begin(&nowhere).current.is_empty());
+        assert!(!StartIds::begin(&nowhere).current.is_empty());
     }
 }

@@ -11,7 +11,7 @@ use minipod_proto::v1::{PinnedImage, PodHelper};
 use super::containers::prepare_run;
 use super::image::{ImageOrigin, obtain_image};
 use super::sandbox::{port_mappings, sandbox_netns};
-use super::{Job, StepError, StepOutput, blocking, container, prepare_volumes, set_mode, shim, unless_given_up};
+use super::{Job, StepError, StepOutput, blocking, container, prepare_volumes, set_mode, shim, unless_cancelled};
 use crate::image::{ImageRecord, Reference};
 use crate::node::gateway::check_host_port;
 use crate::pod::plan::model::Run;
@@ -25,7 +25,7 @@ const MIGRATE_REQUESTS: &str = "/proc/sys/net/ipv4/tcp_migrate_req";
 
 /// The findings of the preparation of a version.
 #[derive(Debug)]
-pub struct PreparedHelper {
+pub struct PreparedSidecar {
     /// `repository@digest` of the image; empty if it is not from a registry.
     pub pulled_as: String,
     /// The ids of the images that are its volumes, by volume.
@@ -35,15 +35,15 @@ pub struct PreparedHelper {
 }
 
 /// Provides the image, the volumes and the files of a version.
-pub(super) async fn prepare(job: &Job, helper: &PodHelper) -> Result<StepOutput, StepError> {
-    let name = helper.run_name.clone();
-    let (image, origin, pulled_as) = unless_given_up(job, obtain_pinned_image(job, helper)).await?;
+pub(super) async fn prepare(job: &Job, injected: &PodHelper) -> Result<StepOutput, StepError> {
+    let name = injected.run_name.clone();
+    let (image, origin, pulled_as) = unless_cancelled(job, obtain_pinned_image(job, injected)).await?;
     let mut volume_images = BTreeMap::new();
-    if !helper.volumes.is_empty() {
+    if !injected.volumes.is_empty() {
         volume_images = prepare_volumes(job.clone(), &name).await.map_err(|error| match error {
             // The status of the container shows this kind of error.
             StepError::Volume(_) | StepError::Token(_) => {
-                let names = helper.volume_run_names.iter();
+                let names = injected.volume_run_names.iter();
                 StepError::Config(names.fold(chain(&error), |text, (name, run_name)| text.replace(run_name, name)))
             }
             error => error,
@@ -52,12 +52,12 @@ pub(super) async fn prepare(job: &Job, helper: &PodHelper) -> Result<StepOutput,
 
     let job = Job { image: Some(image.clone()), ..job.clone() };
     let checked = tokio::task::spawn_blocking(move || {
-        let Some(helper) = job.pod.spec().helper_run_as(&name) else { return Ok(false) };
-        write_files(&job, helper)?;
-        rehearse_start(&job, helper)
+        let Some(injected) = job.pod.spec().helper_run_as(&name) else { return Ok(false) };
+        write_files(&job, injected)?;
+        dry_run_start(&job, injected)
     });
     let changes_user = checked.await.map_err(|_| StepError::Interrupted)??;
-    let prepared = PreparedHelper { pulled_as, volume_images, changes_user };
+    let prepared = PreparedSidecar { pulled_as, volume_images, changes_user };
     Ok(StepOutput::Image(image, origin, Some(Box::new(prepared))))
 }
 
@@ -65,16 +65,16 @@ pub(super) async fn prepare(job: &Job, helper: &PodHelper) -> Result<StepOutput,
 /// `repository@digest`.
 async fn obtain_pinned_image(
     job: &Job,
-    helper: &PodHelper,
+    injected: &PodHelper,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin, String), StepError> {
-    let container = container(job, &helper.run_name)?;
+    let container = container(job, &injected.run_name)?;
     let tag = &container.image;
     let policy = container.image_pull_policy.as_str();
     let cluster = &job.host.images.cluster;
 
     // A webhook may have given this pod another image than the others.
-    let pin = helper.pinned_image.clone().filter(|pin| pin.name == *tag);
-    let pin = pin.or_else(|| job.record.containers.get(&helper.run_name)?.helper_image());
+    let pin = injected.pinned_image.clone().filter(|pin| pin.name == *tag);
+    let pin = pin.or_else(|| job.record.containers.get(&injected.run_name)?.sidecar_image());
 
     // A digest in the spec counts more than the report of another node.
     let pin = pin.filter(|_| !tag.contains("sha256:"));
@@ -86,14 +86,14 @@ async fn obtain_pinned_image(
         (Some(pin), _) if cluster.id_of(&pin.id).is_some() => (pin.id.clone(), "Never"),
         _ => (tag.clone(), policy),
     };
-    let (image, origin) = obtain_image(job, &reference, policy, &helper.run_name).await?;
+    let (image, origin) = obtain_image(job, &reference, policy, &injected.run_name).await?;
 
     // On another architecture, the cluster gives the version that was loaded together with the pinned one.
     let is_other =
         |pin: &PinnedImage| pin.id != image.id.as_str() && cluster.id_of(&pin.id).as_ref() != Some(&image.id);
     if let Some(PinnedImage { id, .. }) = pin.filter(|pin| pin.digest.is_empty() && is_other(pin)) {
-        let revision = helper.revision;
-        let source = helper.source.to_lowercase();
+        let revision = injected.revision;
+        let source = injected.source.to_lowercase();
         return Err(StepError::Config(format!(
             "image {tag:?} is {} on this node, but revision {revision} has {id}; load that image, or release the new \
              one: minictl rollout restart {source}",
@@ -106,9 +106,9 @@ async fn obtain_pinned_image(
 }
 
 /// No run of the version is alive meanwhile, so nobody sees half a file.
-fn write_files(job: &Job, helper: &PodHelper) -> Result<(), StepError> {
-    let dir = job.paths().helper_files(&helper.run_name);
-    for (index, content) in helper.files.values().enumerate() {
+fn write_files(job: &Job, injected: &PodHelper) -> Result<(), StepError> {
+    let dir = job.paths().helper_files(&injected.run_name);
+    for (index, content) in injected.files.values().enumerate() {
         let file = dir.join(index.to_string());
         std::fs::create_dir_all(&dir)
             .and_then(|()| std::fs::write(&file, content))
@@ -120,31 +120,31 @@ fn write_files(job: &Job, helper: &PodHelper) -> Result<(), StepError> {
 
 /// Builds the spec of the next run while the predecessor still runs. So the predecessor does not end for a version that
 /// cannot start, for example for lack of a Secret. Returns whether the two have different users.
-fn rehearse_start(job: &Job, helper: &PodHelper) -> Result<bool, StepError> {
+fn dry_run_start(job: &Job, injected: &PodHelper) -> Result<bool, StepError> {
     let record_of = |version: &PodHelper| job.record.containers.get(&version.run_name);
-    let predecessor = job.pod.spec().helper_from(&helper.source, Role::Predecessor).and_then(record_of);
+    let predecessor = job.pod.spec().helper_from(&injected.source, Role::Predecessor).and_then(record_of);
     let Some(predecessor) = predecessor.filter(|it| it.run.as_ref().is_some_and(Run::is_running)) else {
         return Ok(false);
     };
-    let attempt = record_of(helper).and_then(|it| it.run.as_ref()).map_or(0, |run| run.attempt + 1);
-    let (_, process) = prepare_run(job, &helper.run_name, attempt, &crate::devices::Edits::default())?;
+    let attempt = record_of(injected).and_then(|it| it.run.as_ref()).map_or(0, |run| run.attempt + 1);
+    let (_, process) = prepare_run(job, &injected.run_name, attempt, &crate::devices::Edits::default())?;
     Ok(predecessor.process.as_ref().is_some_and(|old| old.uid != process.uid))
 }
 
 /// Prepares the pod's network for the start of a version.
-pub(super) async fn prepare_network(job: &Job, helper: &PodHelper) -> Result<(), StepError> {
+pub(super) async fn prepare_network(job: &Job, injected: &PodHelper) -> Result<(), StepError> {
     let spec = job.pod.spec();
-    if spec.host_network || helper.role() != Role::Current {
+    if spec.host_network || injected.role() != Role::Current {
         return Ok(());
     }
 
     let mut netns = None;
-    if helper.overlaps && spec.helper_from(&helper.source, Role::Predecessor).is_some() {
+    if injected.overlaps && spec.helper_from(&injected.source, Role::Predecessor).is_some() {
         netns = Some(sandbox_netns(job).await?);
     }
 
     let job = job.clone();
-    let name = helper.run_name.clone();
+    let name = injected.run_name.clone();
     let work = move || {
         let written = netns.map_or(Ok(()), |netns| netns.run(|| std::fs::write(MIGRATE_REQUESTS, "1"))?);
         if let Err(error) = written {
@@ -177,7 +177,7 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
     blocking(move || {
         let spec = job.pod.spec();
         let paths = job.paths();
-        let facts = job.record.containers.get(&name).and_then(|it| it.helper.clone()).unwrap_or_default();
+        let facts = job.record.containers.get(&name).and_then(|it| it.injected.clone()).unwrap_or_default();
         let volumes = facts.volumes.iter().filter(|volume| spec.volumes.iter().all(|it| it.name != **volume));
         let is_needed =
             |log: &String| spec.helpers.iter().any(|it| it.run_name == *log || it.previous_run_name == *log);

@@ -91,7 +91,7 @@ async fn error_of(shim: &Shim, feature: &str) -> ShimError {
 }
 
 #[tokio::test]
-async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
+async fn a_supervisor_only_gets_requests_that_its_feature_level_supports() {
     // Each request, and the first feature level that supports it. 0 stands for supervisors that report no level.
     const SINCE: [(&str, u32); 18] = [
         ("sandbox", 0),
@@ -167,10 +167,10 @@ fn a_pod_keeps_its_deadline_if_the_agent_dies_while_the_supervisor_starts() {
     let _alive = Flock::lock(lock(), FlockArg::LockExclusive).expect("locked");
     assert!(lacks_after(0), "a living supervisor without a state may be an old one");
     std::thread::scope(|scope| {
-        let verdict = scope.spawn(|| lacks_after(90));
+        let effect = scope.spawn(|| lacks_after(90));
         std::thread::sleep(Duration::from_millis(50));
         let state = State { version: super::DEADLINE_SINCE, ..State::default() };
         std::fs::write(dir.path().join(files::STATE), prost::Message::encode_to_vec(&state)).expect("written");
-        assert!(!verdict.join().expect("a verdict"), "the agent waits for a state that comes late");
+        assert!(!effect.join().expect("a verdict"), "the agent waits for a state that comes late");
     });
 }

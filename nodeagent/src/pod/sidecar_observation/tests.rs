@@ -4,9 +4,9 @@ use minipod_proto::v1::{Container, PodHelperStatus, Probe};
 
 use super::*;
 use crate::manifest::helpers::use_run_names;
-use crate::pod::plan::backoff::{note_ended, note_started};
+use crate::pod::plan::backoff::{record_exit, record_start};
 use crate::pod::plan::model::Ended;
-use crate::pod::probe::{self, Gate, Outcome, Verdict};
+use crate::pod::probe::{self, Gate, Outcome, ProbeEffect};
 use crate::pod::spec_view::pod_spec_view;
 
 /// Each row has the period and the threshold of the app's readiness probe, the events with their seconds, and each
@@ -58,7 +58,7 @@ struct Timeline {
     spec: Option<PodSpecView>,
     observed: ObservedPod,
     probes: BTreeMap<String, Probes>,
-    watches: Watches,
+    observations: Observations,
     now_ms: u64,
 }
 
@@ -96,7 +96,7 @@ impl Timeline {
     fn start(&mut self, name: &str) {
         let state = self.observed.containers.entry(name.into()).or_default();
         let attempt = state.run.as_ref().map_or(0, |run| run.attempt + 1);
-        note_started(state, attempt, 0, self.now_ms);
+        record_start(state, attempt, 0, self.now_ms);
         let probes = Probes::of(self.pod.spec().container(name).expect(name), attempt, self.now_ms, true);
         self.probes.extend(probes.map(|probes| (name.to_owned(), probes)));
     }
@@ -106,13 +106,13 @@ impl Timeline {
         let Run { attempt, started_wall_ms, .. } = state.run.clone().expect("a run");
         let ended =
             Ended { reason: "Error".into(), started_wall_ms, finished_wall_ms: self.now_ms, ..Ended::default() };
-        note_ended(state, (attempt, 0), ended, (self.now_ms, 300_000));
-        self.watches.note_end(name, attempt, crash);
+        record_exit(state, (attempt, 0), ended, (self.now_ms, 300_000));
+        self.observations.record_termination(name, attempt, crash);
     }
 
     fn probe(&mut self, behaviour: &str) {
         let Some(probes) = self.probes.get_mut("app") else { return };
-        probes.watch(self.watches.awaits("app"));
+        probes.watch(self.observations.awaits("app"));
         for kind in probes.due(Gate { post_started: true, ending: false }, self.now_ms) {
             if behaviour == "unknown" {
                 return probes.skip(kind);
@@ -123,24 +123,25 @@ impl Timeline {
             let fails = behaviour == "fails"
                 || (behaviour == "unready" && kind == probe::Kind::Readiness)
                 || (behaviour == "flaps" && self.now_ms % 20_000 >= 10_000);
-            self.watches.note_probe("app", Probed { kind, began_ms: self.now_ms, failure: fails.then_some(&*text) });
+            self.observations
+                .record_probe("app", ProbeSample { kind, began_ms: self.now_ms, failure: fails.then_some(&*text) });
 
             let outcome = if fails { Outcome::Failure(text) } else { Outcome::Success(text) };
-            if let (Some(Verdict::Ready(ready)), _) = probes.take(kind, &outcome) {
+            if let (Some(ProbeEffect::Ready(ready)), _) = probes.take(kind, &outcome) {
                 self.observed.containers.get_mut("app").expect("the app").health.ready = ready;
             }
         }
     }
 
-    fn follow(&mut self) {
-        let Self { pod, spec: Some(spec), observed, probes, watches, now_ms: now_ms @ 100_000.. } = self else {
+    fn update(&mut self) {
+        let Self { pod, spec: Some(spec), observed, probes, observations, now_ms: now_ms @ 100_000.. } = self else {
             return;
         };
-        watches.follow(Moment { pod, spec, observed, probes, now_ms: *now_ms, now_wall_ms: *now_ms });
+        observations.update(PodSnapshot { pod, spec, observed, probes, now_ms: *now_ms, now_wall_ms: *now_ms });
     }
 
     fn reboot(&mut self) {
-        let watch = std::mem::take(&mut self.watches).report("v2");
+        let watch = std::mem::take(&mut self.observations).report("v2");
         self.pod.status_mut().helpers = vec![PodHelperStatus { run_name: "v2".into(), watch, ..Default::default() }];
     }
 }
@@ -177,23 +178,23 @@ fn reports_of(probe: &str, events: &str) -> String {
                     timeline.end("app", (event == "crash").then_some("exit code 1"));
                     timeline.start("app");
                 }
-                "again" => timeline.watches.versions.clear(),
+                "again" => timeline.observations.versions.clear(),
                 "reboot" => timeline.reboot(),
                 _ => behaviour = event,
             }
         }
 
-        timeline.follow();
+        timeline.update();
         timeline.probe(behaviour);
-        timeline.follow();
+        timeline.update();
         if second % 7 == 0 {
             // The agent restarts.
-            let saved = serde_json::to_vec(&timeline.watches).expect("JSON");
-            timeline.watches = serde_json::from_slice(&saved).expect("the watches");
+            let saved = serde_json::to_vec(&timeline.observations).expect("JSON");
+            timeline.observations = serde_json::from_slice(&saved).expect("the watches");
         }
 
-        let report = timeline.watches.report("v2").unwrap_or_default();
-        let is_over = timeline.watches.end_ms().is_none() && (second >= 105 || !report.harm.is_empty());
+        let report = timeline.observations.report("v2").unwrap_or_default();
+        let is_over = timeline.observations.end_ms().is_none() && (second >= 105 || !report.harm.is_empty());
         let now = (report, is_over);
         if now != last {
             reports.push(describe(second, &now));
@@ -205,7 +206,7 @@ fn reports_of(probe: &str, events: &str) -> String {
 }
 
 #[test]
-fn a_watch_reports_only_harm_that_begins_with_the_change_and_always_ends() {
+fn an_observation_reports_only_new_regressions_and_always_finishes() {
     let wrong = CASES.trim().lines().filter_map(|case| {
         let [probe, events, wanted] = case.split('|').map(str::trim).collect::<Vec<_>>()[..] else { panic!("{case}") };
         let found = reports_of(probe, events);

@@ -15,14 +15,14 @@ use crate::volumes::external;
 
 /// The agent's [`PodVolumeHooks`].
 #[derive(Debug, Default)]
-pub struct VolumeCare {
+pub struct AgentVolumeHooks {
     /// The node's pods.
     pub states: Arc<PodStates>,
     /// Takes the events.
     pub outbox: Arc<Outbox>,
 }
 
-impl VolumeCare {
+impl AgentVolumeHooks {
     fn event(&self, name: &PodVolumeName, reason: &str, message: String) {
         let uid = Uid(name.uid.clone());
         if let Some(state) = self.states.get(&uid) {
@@ -31,7 +31,7 @@ impl VolumeCare {
     }
 }
 
-impl PodVolumeHooks for VolumeCare {
+impl PodVolumeHooks for AgentVolumeHooks {
     fn warn(&self, name: &PodVolumeName, error: &MountError) {
         let message = format!("MountVolume.SetUp failed for volume {:?}: {}", name.volume, chain(error));
         self.event(name, "FailedMount", message);

@@ -8,10 +8,10 @@ use super::desired::{DRAIN_CHECK_MS, drain_ms};
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::helpers::volumes_of;
-use crate::pod::execute::PreparedHelper;
-use crate::pod::helper_watch::Moment;
+use crate::pod::execute::PreparedSidecar;
 use crate::pod::plan::handover::Version;
-use crate::pod::plan::model::{Ended, ObservedContainer, ObservedHelper, PendingKill, REPLACED};
+use crate::pod::plan::model::{Ended, ObservedContainer, ObservedSidecar, PendingKill, REPLACED};
+use crate::pod::sidecar_observation::PodSnapshot;
 
 /// The longest text of a program that goes into the status of a helper.
 const MAX_QUOTE_BYTES: usize = 300;
@@ -23,7 +23,7 @@ pub(super) fn quote(text: &str) -> &str {
 /// How a run has ended, if that was its own fault.
 pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<String> {
     let Ended { exit_code, reason, message, .. } = ended;
-    let probe_failure = observed.helper.as_ref().map_or("", |helper| &helper.probe_failure);
+    let probe_failure = observed.injected.as_ref().map_or("", |injected| &injected.probe_failure);
     let crash = match (&observed.pending_kill, reason.as_str()) {
         (Some(kill), _) if kill.why == REPLACED => return None,
         (Some(_), _) => format!("it has failed a probe or its postStart hook. {probe_failure}"),
@@ -38,9 +38,9 @@ pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<St
 }
 
 /// Notes why the run of a helper has ended. Returns whether it has made way for another version.
-pub(super) fn note_end(observed: &mut ObservedContainer, ended: &mut Ended) -> bool {
-    if let (Some(crash), Some(helper)) = (crash_of(observed, ended), &mut observed.helper) {
-        helper.crash = crash;
+pub(super) fn record_termination(observed: &mut ObservedContainer, ended: &mut Ended) -> bool {
+    if let (Some(crash), Some(injected)) = (crash_of(observed, ended), &mut observed.injected) {
+        injected.crash = crash;
     }
     let is_replaced = observed.pending_kill.as_ref().is_some_and(|kill| kill.why == REPLACED);
     if is_replaced {
@@ -66,18 +66,18 @@ fn moved_ports(spec: &PodSpec, run_name: &str) -> Vec<u32> {
 }
 
 impl Worker {
-    fn helper_mut(&mut self, name: &str) -> Option<&mut ObservedHelper> {
-        self.observed.containers.get_mut(name)?.helper.as_deref_mut()
+    fn sidecar_mut(&mut self, name: &str) -> Option<&mut ObservedSidecar> {
+        self.observed.containers.get_mut(name)?.injected.as_deref_mut()
     }
 
     /// Notes for each version what has to be removed with it.
-    pub(super) fn note_helpers(&mut self) {
+    pub(super) fn record_sidecar_files(&mut self) {
         let spec = self.pod.spec();
-        for helper in &spec.helpers {
+        for injected in &spec.helpers {
             let facts =
-                self.observed.containers.entry(helper.run_name.clone()).or_default().helper.get_or_insert_default();
-            facts.volumes = volumes_of(spec, Some(helper)).map(|volume| volume.name.clone()).collect();
-            facts.earlier_logs.extend(Some(helper.previous_run_name.clone()).filter(|name| !name.is_empty()));
+                self.observed.containers.entry(injected.run_name.clone()).or_default().injected.get_or_insert_default();
+            facts.volumes = volumes_of(spec, Some(injected)).map(|volume| volume.name.clone()).collect();
+            facts.earlier_logs.extend(Some(injected.previous_run_name.clone()).filter(|name| !name.is_empty()));
         }
 
         if !spec.helpers.is_empty() {
@@ -86,23 +86,23 @@ impl Worker {
     }
 
     /// Ends old versions and watches new ones. Returns when this is due again.
-    pub(super) fn follow_helpers(&mut self, now_ms: u64) -> Option<u64> {
+    pub(super) fn sync_sidecars(&mut self, now_ms: u64) -> Option<u64> {
         if self.is_stopping() {
             return None;
         }
 
-        self.follow_drains(now_ms);
-        self.end_relieved_helpers(now_ms);
+        self.update_drains(now_ms);
+        self.stop_superseded_sidecars(now_ms);
         let Self { pod, spec, observed, probes, record, .. } = self;
-        let moment = Moment { pod, spec, observed, probes: &probes.containers, now_ms, now_wall_ms: wall_ms() };
-        if record.watches.follow(moment) {
+        let snapshot = PodSnapshot { pod, spec, observed, probes: &probes.containers, now_ms, now_wall_ms: wall_ms() };
+        if record.observations.update(snapshot) {
             self.save();
         }
 
-        self.drains.first().map(|_| now_ms + DRAIN_CHECK_MS).into_iter().chain(self.record.watches.end_ms()).min()
+        self.drains.first().map(|_| now_ms + DRAIN_CHECK_MS).into_iter().chain(self.record.observations.end_ms()).min()
     }
 
-    fn follow_drains(&mut self, now_ms: u64) {
+    fn update_drains(&mut self, now_ms: u64) {
         let known = std::mem::take(&mut self.drains);
         for old in Version::all(&self.spec, &self.observed).filter(|it| it.serves_beside_successor()) {
             let run_name = old.container.name.clone();
@@ -122,11 +122,11 @@ impl Worker {
     }
 
     /// Ends the versions that are no longer needed.
-    fn end_relieved_helpers(&mut self, now_ms: u64) {
+    fn stop_superseded_sidecars(&mut self, now_ms: u64) {
         let drains =
             |name: &str| self.drains.iter().any(|it| it.run_name == name && now_ms < it.since_ms + it.length_ms);
         let versions = Version::all(&self.spec, &self.observed).filter(|it| !drains(&it.container.name));
-        let due: Vec<_> = versions.filter_map(|it| Some((it.container.name.clone(), it.end_within_ms()?))).collect();
+        let due: Vec<_> = versions.filter_map(|it| Some((it.container.name.clone(), it.stop_within_ms()?))).collect();
         for (name, grace_ms) in due {
             let message = format!("Stopping container {name}, because its Sidecar has changed");
             self.container_event(&name, Severity::Normal, "Killing", message);
@@ -137,10 +137,10 @@ impl Worker {
         }
     }
 
-    pub(super) fn record_prepared_helper(&mut self, name: &str, prepared: PreparedHelper) {
+    pub(super) fn record_prepared_sidecar(&mut self, name: &str, prepared: PreparedSidecar) {
         self.record.volume_images.extend(prepared.volume_images);
         self.record.containers.entry(name.to_owned()).or_default().image_pulled_as = prepared.pulled_as;
-        if let Some(facts) = self.helper_mut(name) {
+        if let Some(facts) = self.sidecar_mut(name) {
             facts.changes_user = prepared.changes_user;
         }
     }
@@ -152,14 +152,14 @@ impl Worker {
         }
     }
 
-    pub(super) fn note_probe_failure(&mut self, name: &str, message: &str) {
-        if let Some(facts) = self.helper_mut(name) {
+    pub(super) fn record_probe_failure(&mut self, name: &str, message: &str) {
+        if let Some(facts) = self.sidecar_mut(name) {
             quote(message).clone_into(&mut facts.probe_failure);
         }
     }
 
     /// Drops all that the worker knows of a version whose files are removed.
-    pub(super) fn forget_helper(&mut self, name: &str) {
+    pub(super) fn forget_sidecar(&mut self, name: &str) {
         self.observed.containers.remove(name);
         self.observed.blocked.retain(|step, _| step.container() != Some(name));
         self.record.containers.remove(name);

@@ -5,18 +5,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time since the API server's last message.
-pub(super) struct Silence {
-    patience: Duration,
+pub(super) struct IdleTimeout {
+    time_limit: Duration,
     since: Instant,
     unanswered: u32,
 }
 
-impl Silence {
+impl IdleTimeout {
     /// Time alone proves nothing, because an agent that stood still has asked for no answer.
     const MIN_UNANSWERED: u32 = 2;
 
     pub(super) fn new(period: Duration, now: Instant) -> Self {
-        Self { patience: (period * 3).max(Duration::from_secs(3)), since: now, unanswered: 0 }
+        Self { time_limit: (period * 3).max(Duration::from_secs(3)), since: now, unanswered: 0 }
     }
 
     /// Records a message of the API server.
@@ -27,7 +27,7 @@ impl Silence {
     /// Counts a heartbeat that is due. Returns the length of the silence if the session should end instead.
     pub(super) fn count_heartbeat(&mut self, now: Instant) -> Option<Duration> {
         let length = now - self.since;
-        let is_too_long = length > self.patience && self.unanswered >= Self::MIN_UNANSWERED;
+        let is_too_long = length > self.time_limit && self.unanswered >= Self::MIN_UNANSWERED;
         self.unanswered += 1;
         is_too_long.then_some(length)
     }
@@ -41,16 +41,20 @@ mod tests {
     fn a_silent_server_is_left_after_three_periods_but_not_for_a_stall_of_the_agent() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let verdicts = |silence: &mut Silence, ticks: [u64; 3]| {
-            ticks.map(|tick| silence.count_heartbeat(at(tick)).map(|length| length.as_secs()))
+        let verdicts = |idle_timeout: &mut IdleTimeout, ticks: [u64; 3]| {
+            ticks.map(|tick| idle_timeout.count_heartbeat(at(tick)).map(|length| length.as_secs()))
         };
 
-        let mut silence = Silence::new(Duration::from_secs(5), start);
-        assert_eq!(verdicts(&mut silence, [5, 10, 16]), [None, None, Some(16)]);
-        silence.end(at(20));
-        assert_eq!(verdicts(&mut silence, [80, 85, 90]), [None, None, Some(70)], "the agent stood still for a minute");
+        let mut idle_timeout = IdleTimeout::new(Duration::from_secs(5), start);
+        assert_eq!(verdicts(&mut idle_timeout, [5, 10, 16]), [None, None, Some(16)]);
+        idle_timeout.end(at(20));
+        assert_eq!(
+            verdicts(&mut idle_timeout, [80, 85, 90]),
+            [None, None, Some(70)],
+            "the agent stood still for a minute"
+        );
 
-        silence.end(at(100));
-        assert_eq!(verdicts(&mut silence, [105, 110, 115]), [None; 3], "three periods are still in time");
+        idle_timeout.end(at(100));
+        assert_eq!(verdicts(&mut idle_timeout, [105, 110, 115]), [None; 3], "three periods are still in time");
     }
 }

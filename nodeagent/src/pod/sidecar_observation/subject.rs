@@ -9,14 +9,14 @@ use crate::pod::probe::{Kind, Probes, failure_threshold};
 /// A series of equal outcomes that lasts this long is complete, however high the probe's threshold is.
 pub(super) const LONGEST_SERIES_MS: u64 = 60_000;
 /// Shorter failures are no harm: a helper without a probe is ready before it listens, and the app has to connect again.
-const SHORTEST_HARM_MS: u64 = 10_000;
+const MIN_REGRESSION_MS: u64 = 10_000;
 /// The bounds of the time after a crash in which the next one is expected.
 const MIN_RELAPSE_MS: u64 = 60_000;
 const MAX_RELAPSE_MS: u64 = 600_000;
 
 /// The outcome of one probe.
 #[derive(Debug, Clone, Copy)]
-pub struct Probed<'a> {
+pub struct ProbeSample<'a> {
     /// Which of the container's probes it was.
     pub kind: Kind,
     /// When it began, on the boot clock.
@@ -27,7 +27,7 @@ pub struct Probed<'a> {
 
 /// The failures that a ready container has had shortly before the change. If they come again, it was sick.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Excuse {
+pub(super) enum PriorFailures {
     #[default]
     Nothing,
     Crashes,
@@ -42,7 +42,7 @@ pub(super) struct Subject {
     pub name: String,
     /// Whether the present run has been ready. The probes of a container that starts may fail.
     pub was_ready: bool,
-    pub excuse: Excuse,
+    pub prior_failures: PriorFailures,
     readiness: Option<Series>,
     liveness: Option<Series>,
 }
@@ -68,11 +68,11 @@ impl Subject {
             |kind: Kind| Some(Series { threshold: failure_threshold(kind.of(container?)?), ..Series::default() });
         let readiness = series(Kind::Readiness);
         let liveness = series(Kind::Liveness);
-        Self { name: name.to_owned(), was_ready, excuse: Excuse::Nothing, readiness, liveness }
+        Self { name: name.to_owned(), was_ready, prior_failures: PriorFailures::Nothing, readiness, liveness }
     }
 
     /// Notes the outcomes right before the change.
-    pub fn note_before(&mut self, probes: &Probes) {
+    pub fn record_baseline(&mut self, probes: &Probes) {
         for (kind, series) in [(Kind::Readiness, &mut self.readiness), (Kind::Liveness, &mut self.liveness)] {
             if let Some(series) = series {
                 series.worked_only_before = probes.is_passing(kind) && !probes.is_failing();
@@ -91,7 +91,7 @@ impl Subject {
     }
 
     /// Returns the harm, if the probe has now failed for good.
-    pub fn count(&mut self, Probed { kind, began_ms, failure }: Probed<'_>) -> Option<String> {
+    pub fn count(&mut self, ProbeSample { kind, began_ms, failure }: ProbeSample<'_>) -> Option<String> {
         let series = match kind {
             Kind::Readiness => self.readiness.as_mut()?,
             Kind::Liveness => self.liveness.as_mut()?,
@@ -112,7 +112,7 @@ impl Subject {
 
         let text = format!("container {} fails its {} probe: {}", self.name, kind.as_str().to_lowercase(), failure?);
         series.failing.get_or_insert_with(|| text.clone());
-        (is_complete && lasted_ms >= SHORTEST_HARM_MS).then_some(text)
+        (is_complete && lasted_ms >= MIN_REGRESSION_MS).then_some(text)
     }
 
     /// Forgets the probes of a run that has ended.

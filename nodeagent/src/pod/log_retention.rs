@@ -27,13 +27,13 @@ pub fn save_checkpoint(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
 }
 
 /// Keeps the ends of a pod's logs. Call this before they are removed. Blocks.
-pub fn keep_logs(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
+pub fn retain_logs(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
     let now_ms = wall_ms();
     host.kept_logs.keep(&host.paths.logs_of(pod, uid), Some(describe(pod, record, now_ms)), now_ms.cast_signed());
 }
 
 /// Writes the notes of the pods that have started under an agent or an API server of an earlier release. Blocks.
-pub fn add_missing_notes(host: &PodHost, pods: &Pods) {
+pub fn add_missing_checkpoints(host: &PodHost, pods: &Pods) {
     for uid in pods.uids() {
         if let Some(pod) = pods.get(&uid).filter(|pod| !pod.is_terminating())
             && host.kept_logs.needs_checkpoint(&host.paths.logs_of(&pod, &uid), &uid.0)
@@ -50,15 +50,16 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
     let own = spec.all_containers().map(|container| (&container.name, true));
     let mut containers: Vec<GoneContainer> = Vec::new();
     for (run_name, can_fail) in own.chain(spec.ephemeral_containers.iter().map(|debug| (&debug.name, false))) {
-        let helper = spec.helper_run_as(run_name);
-        let helper = helper.map(|version| spec.helper_from(&version.source, Role::Current).unwrap_or(version));
-        let (name, run_name) = helper.map_or((run_name.as_str(), run_name), |helper| (helper.name(), &helper.run_name));
+        let injected = spec.helper_run_as(run_name);
+        let injected = injected.map(|version| spec.helper_from(&version.source, Role::Current).unwrap_or(version));
+        let (name, run_name) =
+            injected.map_or((run_name.as_str(), run_name), |injected| (injected.name(), &injected.run_name));
         if containers.iter().any(|container| container.name == name) {
             continue;
         }
 
         let (mut last, previous) = runs_of(record, run_name, now_ms);
-        let earlier_version = helper.map(|helper| &helper.previous_run_name).filter(|name| !name.is_empty());
+        let earlier_version = injected.map(|injected| &injected.previous_run_name).filter(|name| !name.is_empty());
         let mut previous = previous.or_else(|| Some(runs_of(record, earlier_version?, now_ms).0));
 
         // The exit codes of sidecars say nothing about a pod that has done its work. A hung container that answers TERM
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_versions_of_a_helper_are_one_container_with_the_name_that_users_know() {
+    fn the_versions_of_an_injected_sidecar_are_one_container_with_its_public_name() {
         let version = |run_name: &str, role: &str, previous_run_name: &str| PodHelper {
             source: "Sidecar/logs".into(),
             run_name: run_name.into(),
@@ -285,8 +286,8 @@ mod tests {
         pod.spec_mut().helpers = vec![version("log-1", "Predecessor", ""), version("log-2", "Current", "log-1")];
         pod.spec_mut().init_containers = vec![container("log-1"), container("log-2")];
         let containers = describe(&pod, &Record::default(), NOW_MS).containers;
-        let [helper] = &containers[..] else { panic!("{containers:?}") };
-        let run_names = [false, true].map(|previous| helper.run(previous).map(|run| run.run_name.as_str()));
-        assert_eq!((helper.name.as_str(), run_names), ("log", [Some("log-2"), Some("log-1")]));
+        let [injected] = &containers[..] else { panic!("{containers:?}") };
+        let run_names = [false, true].map(|previous| injected.run(previous).map(|run| run.run_name.as_str()));
+        assert_eq!((injected.name.as_str(), run_names), ("log", [Some("log-2"), Some("log-1")]));
     }
 }

@@ -14,18 +14,18 @@ use crate::image::{Digest, ImageRecord};
 /// Evictions wait for the answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A disk may stay nearly full for months. The agent then asks only once in so many rounds of the collection.
-const ROUNDS_PER_QUESTION: u32 = 6;
+const ROUNDS_PER_QUERY: u32 = 6;
 
 /// The API server's last answer to the garbage collection.
 #[derive(Debug)]
 pub struct NamedImages {
     max_age: Duration,
-    kept: KeptImages,
+    kept: ProtectedImages,
     answered_at: Instant,
 }
 
 #[derive(Debug, Default)]
-struct KeptImages {
+struct ProtectedImages {
     /// The loaded images that a workload names. Neither a registry nor the cluster could give them back.
     loaded: HashSet<Digest>,
     /// See [`needed_references`].
@@ -36,8 +36,8 @@ impl NamedImages {
     /// `interval` is the time between two rounds of the collection.
     #[must_use]
     pub fn new(interval: Duration) -> Self {
-        let max_age = interval.saturating_mul(ROUNDS_PER_QUESTION);
-        Self { max_age, kept: KeptImages::default(), answered_at: Instant::now() }
+        let max_age = interval.saturating_mul(ROUNDS_PER_QUERY);
+        Self { max_age, kept: ProtectedImages::default(), answered_at: Instant::now() }
     }
 
     /// Lets `plan` choose among the images that may go. Asks anew before any image goes. Blocks.
@@ -49,7 +49,7 @@ impl NamedImages {
         plan: impl Fn(&[GcCandidate]) -> Vec<Digest>,
     ) -> Vec<Digest> {
         if self.answered_at.elapsed() > self.max_age {
-            self.kept = KeptImages::default();
+            self.kept = ProtectedImages::default();
         }
         if self.kept.choose(all, has_disk_pressure, &plan).is_empty() {
             return Vec::new();
@@ -57,24 +57,24 @@ impl NamedImages {
 
         let present = images.store.list();
         let loaded: Vec<ImageRecord> = present.iter().filter(|image| images.may_be_last_copy(image)).cloned().collect();
-        match tokio::runtime::Handle::current().block_on(ask(images, &loaded, &present)) {
+        match tokio::runtime::Handle::current().block_on(query(images, &loaded, &present)) {
             Ok(v1::NamedImages { references, needed }) => {
                 let named = references.into_iter().chain(needed.iter().cloned()).collect();
                 let needed = ids_with(&present, &needed.into_iter().collect());
-                self.kept = KeptImages { loaded: ids_with(&loaded, &named), needed };
+                self.kept = ProtectedImages { loaded: ids_with(&loaded, &named), needed };
                 self.answered_at = Instant::now();
                 self.kept.choose(all, has_disk_pressure, &plan)
             }
             Err(status) => {
                 tracing::info!(reason = status.message(), "the images stay, because a workload may need them");
                 let [loaded, needed] = [loaded, present].map(|list| list.into_iter().map(|image| image.id).collect());
-                KeptImages { loaded, needed }.choose(all, has_disk_pressure, &plan)
+                ProtectedImages { loaded, needed }.choose(all, has_disk_pressure, &plan)
             }
         }
     }
 }
 
-impl KeptImages {
+impl ProtectedImages {
     /// A node with disk pressure evicts pods, and wakes none. So there a pulled image goes if no other one can.
     fn choose(
         &self,
@@ -93,7 +93,7 @@ impl KeptImages {
 /// # Errors
 /// When no API server answers.
 pub async fn needed_references(images: &Images) -> Result<HashSet<String>, Status> {
-    match ask(images, &[], &images.store.list()).await {
+    match query(images, &[], &images.store.list()).await {
         Ok(answer) => Ok(answer.needed.into_iter().collect()),
         // The API server is of an earlier release.
         Err(status) if status.code() == Code::Unimplemented => Ok(HashSet::new()),
@@ -114,7 +114,7 @@ pub(crate) fn without(all: &[GcCandidate], kept: &HashSet<Digest>) -> Vec<GcCand
     all.iter().filter(|image| !kept.contains(&image.id)).cloned().collect()
 }
 
-async fn ask(images: &Images, loaded: &[ImageRecord], present: &[ImageRecord]) -> Result<v1::NamedImages, Status> {
+async fn query(images: &Images, loaded: &[ImageRecord], present: &[ImageRecord]) -> Result<v1::NamedImages, Status> {
     let silent = || Status::unavailable("no API server of this node's cluster answers");
     let channel = images.session.borrow().clone().filter(|_| !images.node.is_connected_to_other_cluster());
     let mut client = NodeImagesClient::new(channel.ok_or_else(silent)?);
@@ -134,7 +134,7 @@ mod tests {
         let ids = [1, 2, 3].map(|number| Digest::from_hash(&[number; 32]));
         let all = ids.clone().map(|id| GcCandidate { id, bytes: 1, last_used_ms: 0, in_use: false, named: true });
         let [loaded, pulled, unused] = ids;
-        let kept = KeptImages { loaded: [loaded.clone()].into(), needed: [loaded, pulled.clone()].into() };
+        let kept = ProtectedImages { loaded: [loaded.clone()].into(), needed: [loaded, pulled.clone()].into() };
         let plan = |images: &[GcCandidate]| gc::prune(images, true);
         assert_eq!(kept.choose(&all, true, &plan), [unused]);
         assert!(kept.choose(&all[..2], false, &plan).is_empty());
