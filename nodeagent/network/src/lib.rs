@@ -70,7 +70,7 @@ pub use policies::{Isolation, KnownPolicies, PolicyPlan, PolicyRules};
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};
-pub use services::{Reserved, ServiceChanges, ServiceHealth, ServiceRules, WaitingPort, WaitingPorts};
+pub use services::{ServiceChanges, ServiceExclusions, ServiceHealth, ServiceRules, WaitingPort, WaitingPorts};
 pub use uplink::source_without_vpn;
 
 #[cfg(test)]

@@ -696,7 +696,7 @@ fn node_ports_get_through_the_machines_own_rules_to_other_nodes() {
             ..ServiceRoute::default()
         };
         let changes = [(service.key.clone(), Some(std::sync::Arc::new(service)))].into();
-        ServiceRules::new(BRIDGE, "a").apply(&network, changes, &Reserved::default()).expect("rules");
+        ServiceRules::new(BRIDGE, "a").apply(&network, changes, &ServiceExclusions::default()).expect("rules");
 
         let listener = backend.run(|| TcpListener::bind("10.99.1.2:8080")).expect("enter").expect("listen");
         let connect = |address: &str, patience_ms| {
@@ -743,7 +743,7 @@ fn a_load_balancer_accepts_only_its_source_ranges() {
                     source_ranges: ranges.iter().map(|range| (*range).to_owned()).collect(),
                     is_on_nodes: true,
                     addresses: vec!["203.0.113.7".into()],
-                    virtual_ip_address: String::new(),
+                    moving_address: String::new(),
                 }),
                 ..ServiceRoute::default()
             };
@@ -766,7 +766,7 @@ fn a_load_balancer_accepts_only_its_source_ranges() {
             if is_restarted {
                 rules = ServiceRules::new(BRIDGE, "a");
             }
-            rules.apply(&network, with_ranges(ranges), &Reserved::default()).expect("rules");
+            rules.apply(&network, with_ranges(ranges), &ServiceExclusions::default()).expect("rules");
             for (client, is_accepted) in [&friend, &stranger].into_iter().zip(want) {
                 expect(client, "192.168.77.1:80", is_accepted);
                 expect(client, "203.0.113.7:80", is_accepted);
@@ -777,7 +777,7 @@ fn a_load_balancer_accepts_only_its_source_ranges() {
         // A firewall service deletes the table, and the agent brings it back with its gates.
         nft("delete table ip minipod_mptest0_services");
         rules.check().expect("checked");
-        rules.apply(&network, ServiceChanges::new(), &Reserved::default()).expect("rules");
+        rules.apply(&network, ServiceChanges::new(), &ServiceExclusions::default()).expect("rules");
         expect(&friend, "192.168.77.1:30080", true);
         expect(&friend, "192.168.77.1:80", false);
     });

@@ -20,7 +20,7 @@ use super::network::NodeNetwork;
 use super::problems::Part;
 use super::server_addresses::ServerAddresses;
 use super::sleep::NodeSleep;
-use crate::net::{Cidr, NAMESERVER, Network, Reserved, ServiceChanges, ServiceRules};
+use crate::net::{Cidr, NAMESERVER, Network, ServiceChanges, ServiceExclusions, ServiceRules};
 use crate::report::chain;
 
 /// How often the agent checks that the DNS server runs, and on which ports programs of the machine listen.
@@ -314,7 +314,7 @@ impl NodeServices {
         // This address is known even if no nameserver answers.
         servers.extend(self.network.api().map(|api| api.server));
         let of_nodes = reserved.of_nodes.iter().filter_map(|ip| ip.parse().ok()).collect();
-        let reserved = Reserved { services: reserved.service_cidr.parse().ok(), servers, of_nodes };
+        let reserved = ServiceExclusions { services: reserved.service_cidr.parse().ok(), servers, of_nodes };
         self.sleep.begin_change();
         followers.rules.apply(network, changes, &reserved).map_err(|error| chain(&error))?;
         self.sleep.end_change(followers.rules.waiting_ports());

@@ -383,7 +383,7 @@ mod tests {
         let asleep = ServiceRoute { wake_timeout_seconds: 30, ..service("s 80 balancer", 1) };
 
         // A frontend with `!` keeps a stranger out.
-        for (route, virtual_ip_address, want) in [
+        for (route, moving_address, want) in [
             (route("s 80 balancer 30001 3.0.0.1"), "", "tcp/*:80! tcp/*:30001 tcp/3.0.0.1:80 tcp/10.43.0.1:80"),
             (route("s 30001 balancer 30001"), "", "tcp/*:30001! tcp/10.43.0.1:30001"),
             (route("s 80 balancer 192.0.2.9"), "", "tcp/*:80! tcp/10.43.0.1:80 tcp/192.0.2.9:80!"),
@@ -392,7 +392,7 @@ mod tests {
             (asleep, "", "tcp/*:80! tcp/10.43.0.1:80"),
         ] {
             let mut routing = Routing::new("a");
-            routing.change(changes([limited(route, virtual_ip_address, "198.51.100.0/24")]), Some(machine("")));
+            routing.change(changes([limited(route, moving_address, "198.51.100.0/24")]), Some(machine("")));
             let found = routing.frontends().targets.iter().map(|(frontend, target)| {
                 assert!(target.accepts([198, 51, 100, 7].into()));
                 shown(*frontend) + if target.accepts([198, 51, 101, 7].into()) { "" } else { "!" }
@@ -418,7 +418,7 @@ mod tests {
     fn services_that_share_an_address_have_their_own_source_ranges() {
         let route =
             |words, number| ServiceRoute { endpoints: vec![endpoint("2.0.0.2", "b")], ..service(words, number) };
-        let open = ServiceRoute { virtual_ip_address: "3.0.0.2".into(), ..route("open 81 3.0.0.2", 2) };
+        let open = ServiceRoute { moving_address: "3.0.0.2".into(), ..route("open 81 3.0.0.2", 2) };
         let mut routing = Routing::new("a");
         routing.change(changes([limited(route("closed 80", 1), "3.0.0.2", ""), open]), Some(machine("")));
         let at = |port| Frontend { address: Some([3, 0, 0, 2].into()), protocol: Protocol::Tcp, port };

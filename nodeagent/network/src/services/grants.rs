@@ -51,8 +51,7 @@ impl PortRequest {
     pub fn all(service: &ServiceRoute) -> Vec<PortRequest> {
         let since = |times: &[i64], index: usize| times.get(index).copied().unwrap_or(0);
         let limited = service.limited_balancer.as_ref();
-        let virtual_ip_address =
-            limited.map_or(&service.virtual_ip_address, |balancer| &balancer.virtual_ip_address).parse().ok();
+        let moving_address = limited.map_or(&service.moving_address, |balancer| &balancer.moving_address).parse().ok();
         let mut all = Vec::new();
         for (index, port) in service.ports.iter().enumerate() {
             if let Some(frontend) = Frontend::new(None, &port.protocol, port.node_port) {
@@ -64,7 +63,7 @@ impl PortRequest {
                 frontend: frontend.at(address),
                 index,
                 is_node_port: false,
-                is_virtual_ip: address.is_some() && address == virtual_ip_address,
+                is_virtual_ip: address.is_some() && address == moving_address,
                 since_ms: since_ms.max(since(&service.ports_since_ms, index)),
             };
             if service.is_load_balancer || limited.is_some_and(|balancer| balancer.is_on_nodes) {

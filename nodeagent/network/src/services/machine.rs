@@ -10,7 +10,7 @@ use crate::{Cidr, NetError, Network, Protocol, links};
 
 /// The addresses of the cluster that no Service may take.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reserved {
+pub struct ServiceExclusions {
     /// The range of the cluster IPs. API servers of version 0.1.1 do not tell it.
     pub services: Option<Cidr>,
     /// The TCP ports of the API servers and of the store.
@@ -41,7 +41,7 @@ pub(super) struct HeldPort {
 /// All that the decision about ports needs to know of the machine and the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Machine {
-    pub reserved: Reserved,
+    pub reserved: ServiceExclusions,
     /// The ranges of pods: the node's, and the cluster's if it is known.
     pub pods: Vec<Cidr>,
     /// The machine's addresses, without loopback addresses.
@@ -55,7 +55,7 @@ impl Machine {
         self.addresses.contains(&ip) || self.reserved.of_nodes.contains(&ip)
     }
 
-    pub fn read(network: &Network, reserved: &Reserved) -> Result<Machine, NetError> {
+    pub fn read(network: &Network, reserved: &ServiceExclusions) -> Result<Machine, NetError> {
         let answers = Netlink::open().and_then(|mut netlink| netlink.dump(links::all_addresses()));
         let answers = answers.map_err(|error| netlink_error("list", "addresses", error))?;
         let addresses = answers.iter().filter_map(links::own_address).map(|(ip, _)| ip);

@@ -35,7 +35,7 @@ use std::time::{Duration, Instant};
 use frontends::{Frontend, Routing};
 pub use frontends::{ServiceChanges, WaitingPort, WaitingPorts};
 use machine::Machine;
-pub use machine::Reserved;
+pub use machine::ServiceExclusions;
 use minipod_proto::v1::RefusedPort;
 use table::Table;
 pub use targets::ServiceHealth;
@@ -56,7 +56,7 @@ pub struct ServiceRules {
     /// The changes that `routing` does not have yet.
     pending: ServiceChanges,
     /// The last look at the machine, and the addresses that were reserved then.
-    last_scan: Option<(Instant, Reserved)>,
+    last_scan: Option<(Instant, ServiceExclusions)>,
     /// `None`: the kernel's table is not known, and has to be replaced.
     table: Option<Table>,
     /// The frontends whose senders may have to move, as soon as the kernel has the new rules.
@@ -101,7 +101,12 @@ impl ServiceRules {
     ///
     /// # Errors
     /// An error of nft or netlink. The old rules stay, and the next call makes up for these changes.
-    pub fn apply(&mut self, network: &Network, changes: ServiceChanges, reserved: &Reserved) -> Result<(), NetError> {
+    pub fn apply(
+        &mut self,
+        network: &Network,
+        changes: ServiceChanges,
+        reserved: &ServiceExclusions,
+    ) -> Result<(), NetError> {
         network.set_service_cidr(reserved.services);
         let (pods, cluster) = network.ranges();
         let layout = NetworkLayout { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods) };

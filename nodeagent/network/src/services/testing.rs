@@ -7,7 +7,7 @@ use minipod_proto::v1::ServiceRoute;
 use minipod_proto::v1::service_route::{Endpoint, LimitedBalancer, Port};
 
 use super::frontends::{Frontend, ServiceChanges};
-use super::machine::{Machine, PortHolder, Reserved};
+use super::machine::{Machine, PortHolder, ServiceExclusions};
 use crate::Protocol;
 
 /// A Service from words: its key, its TCP port, and then `balancer`, a node port or external IPs. `number` is the time
@@ -28,13 +28,13 @@ pub fn service(words: &str, number: u8) -> ServiceRoute {
     ServiceRoute { ports: vec![port], ports_since_ms: vec![number.into()], ..route }
 }
 
-/// The Service as a LoadBalancer that accepts only the clients of these ranges. `virtual_ip_address` may be empty.
-pub fn limited(route: ServiceRoute, virtual_ip_address: &str, ranges: &str) -> ServiceRoute {
+/// The Service as a LoadBalancer that accepts only the clients of these ranges. `moving_address` may be empty.
+pub fn limited(route: ServiceRoute, moving_address: &str, ranges: &str) -> ServiceRoute {
     let balancer = LimitedBalancer {
         source_ranges: ranges.split_whitespace().map(str::to_owned).collect(),
         is_on_nodes: route.is_load_balancer,
-        addresses: virtual_ip_address.split_whitespace().map(str::to_owned).collect(),
-        virtual_ip_address: virtual_ip_address.to_owned(),
+        addresses: moving_address.split_whitespace().map(str::to_owned).collect(),
+        moving_address: moving_address.to_owned(),
     };
     ServiceRoute { limited_balancer: Some(balancer), is_load_balancer: false, ..route }
 }
@@ -50,7 +50,7 @@ pub fn changes(routes: impl IntoIterator<Item = ServiceRoute>) -> ServiceChanges
 
 /// A node whose programs have these ports, in the form of [`shown`].
 pub fn machine(programs: &str) -> Machine {
-    let reserved = Reserved {
+    let reserved = ServiceExclusions {
         services: "10.43.0.0/16".parse().ok(),
         servers: ["192.0.2.100:6443".parse().expect("an address")].into(),
         of_nodes: [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2)].into(),

@@ -119,17 +119,17 @@ impl SleepRules {
     /// An error of nft or netlink.
     pub fn look(&self, after: &BTreeMap<Ipv4Addr, Duration>) -> io::Result<BTreeMap<Ipv4Addr, PodActivity>> {
         let used = last_uses(&self.name)?;
-        let mut looks = BTreeMap::new();
+        let mut activities = BTreeMap::new();
         for pod in after.keys() {
             let unused = used.get(pod).copied().unwrap_or(ACTIVITY_TTL);
-            looks.insert(*pod, PodActivity { unused, has_ignored_connection: false });
+            activities.insert(*pod, PodActivity { unused, has_ignored_connection: false });
         }
 
         let quiet: BTreeSet<Ipv4Addr> =
-            after.iter().filter(|(it, after)| looks[*it].unused >= **after).map(|(it, _)| *it).collect();
+            after.iter().filter(|(it, after)| activities[*it].unused >= **after).map(|(it, _)| *it).collect();
         if !quiet.is_empty() {
             for_connections_of_clients(|from, to| {
-                let Some(look) = looks.get_mut(to.ip()).filter(|_| quiet.contains(to.ip())) else { return };
+                let Some(look) = activities.get_mut(to.ip()).filter(|_| quiet.contains(to.ip())) else { return };
                 if self.applied.as_ref().is_some_and(|applied| applied.ignored.has(from, to)) {
                     look.has_ignored_connection = true;
                 } else {
@@ -138,7 +138,7 @@ impl SleepRules {
             })?;
         }
 
-        Ok(looks)
+        Ok(activities)
     }
 
     /// Ends the refusal of ignored connections, for pods that run without an agent.

@@ -60,7 +60,7 @@ impl VipElector {
         &self.socket
     }
 
-    /// Reads the waiting heartbeats. Returns whether [`VipElector::act`] must follow at once.
+    /// Reads the waiting heartbeats. Returns whether [`VipElector::run_round`] must follow at once.
     pub fn listen(&mut self, freshness: Freshness, now_ms: u64) -> bool {
         let mut packet = [0; heartbeat::MAX_BYTES];
         let mut has_lost = false;
@@ -78,7 +78,12 @@ impl VipElector {
     ///
     /// # Errors
     /// When the machine's addresses cannot be read. The addresses that this node holds then run out.
-    pub fn act(&mut self, served: &BTreeMap<Ipv4Addr, Penalty>, freshness: Freshness, now_ms: u64) -> io::Result<()> {
+    pub fn run_round(
+        &mut self,
+        served: &BTreeMap<Ipv4Addr, Penalty>,
+        freshness: Freshness,
+        now_ms: u64,
+    ) -> io::Result<()> {
         let links = Links::read_with(&mut self.netlink)?;
         let mut is_up = BTreeMap::new();
         let mut candidates = served.clone();
@@ -151,7 +156,7 @@ mod tests {
         ] {
             ip(change);
             for now_ms in times_ms.by_ref().take(2) {
-                node.run(|| elector.act(&served, Freshness::Current, now_ms)).expect("entered").expect("a round");
+                node.run(|| elector.run_round(&served, Freshness::Current, now_ms)).expect("entered").expect("a round");
             }
 
             let listed = ip("-o address show to 192.0.2.4");

@@ -60,7 +60,7 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     }
 
     // A successor goes on with the addresses.
-    if plan::read(dir).is_some() { Ok(()) } else { voter.act(&BTreeMap::new(), Freshness::Outdated, boot_ms()) }
+    if plan::read(dir).is_some() { Ok(()) } else { voter.run_round(&BTreeMap::new(), Freshness::Outdated, boot_ms()) }
 }
 
 /// Returns when the plan is gone, or has the key of another cluster.
@@ -86,7 +86,7 @@ async fn vote(
         if voter.listen(standing, boot_ms()) || is_due {
             let Some(newest) = plan::read(dir).filter(|newest| newest.key == plan.borrow().key) else { return Ok(()) };
             // After an error the node sends no heartbeat, so another one takes its addresses.
-            let _ = voter.act(&served(&newest), standing, boot_ms());
+            let _ = voter.run_round(&served(&newest), standing, boot_ms());
             plan.send_replace(newest);
         }
     }

@@ -21,7 +21,7 @@ use nix::sys::time::TimeVal;
 use super::testing::{Internet, Machine, Uplink, ip, nft};
 use super::{NodeKey, Peer, Stage, VIEW_FILE};
 use crate::tests::{BRIDGE, netns, wait_until};
-use crate::{Cidr, NetConfig, Netns, Network, OtherNode, Reachability, Reserved, ServiceRules};
+use crate::{Cidr, NetConfig, Netns, Network, OtherNode, Reachability, ServiceExclusions, ServiceRules};
 
 /// Only ends a hang.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -139,7 +139,7 @@ impl Node {
             (service.key.clone(), Some(Arc::new(service)))
         });
         let changes = services.collect();
-        let reserved = Reserved { services: Some(range("10.43.0.0/16")), ..Reserved::default() };
+        let reserved = ServiceExclusions { services: Some(range("10.43.0.0/16")), ..ServiceExclusions::default() };
         let mut rules = ServiceRules::new(BRIDGE, "n");
         self.machine.run(|| rules.apply(&self.network, changes, &reserved)).expect("the rules of Services");
         rules
