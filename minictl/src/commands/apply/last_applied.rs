@@ -38,6 +38,7 @@ pub fn value<'a>(manifest_json: &Value, others: impl IntoIterator<Item = (&'a St
     if LAST_APPLIED.len() + whole.len() + used_bytes <= MAX_ANNOTATION_BYTES {
         return whole;
     }
+
     format!("{}\n", shortened(manifest_json))
 }
 
@@ -58,20 +59,21 @@ pub fn is_made_from(last: &Value, manifest_json: &Value) -> bool {
 fn shortened(manifest_json: &Value) -> Value {
     match manifest_json {
         Value::Object(fields) => {
-            let field = |(name, value): (&String, &Value)| {
-                let value = match value {
-                    Value::Object(data) if DATA.contains(&name.as_str()) => {
-                        Value::Object(data.keys().map(|key| (key.clone(), Value::from(""))).collect())
-                    }
-                    value => shortened(value),
-                };
-                (name.clone(), value)
-            };
-            Value::Object(fields.iter().map(field).collect())
+            Value::Object(fields.iter().map(|(name, value)| (name.clone(), shortened_field(name, value))).collect())
         }
         Value::Array(elements) => elements.iter().map(shortened).collect(),
         Value::String(text) if text.len() > NAME_BYTES => Value::from(""),
         other => other.clone(),
+    }
+}
+
+/// Shortens the value of one field. A data map keeps only its keys.
+fn shortened_field(name: &str, value: &Value) -> Value {
+    match value {
+        Value::Object(data) if DATA.contains(&name) => {
+            Value::Object(data.keys().map(|key| (key.clone(), Value::from(""))).collect())
+        }
+        value => shortened(value),
     }
 }
 

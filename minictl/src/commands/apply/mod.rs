@@ -1,8 +1,13 @@
-//! `apply`: creates or updates objects, so that they match their manifests.
+//! `minictl apply`: creates or updates objects so that they match their manifests.
 //!
-//! As in kubectl, [`prepared`] makes a patch from the manifest, the object on the server and the manifest of the last
-//! `apply`, which the annotation of [`last_applied`] keeps. [`transport`] sends it. With `--server-side`, the server
-//! merges instead: see [`server_side`].
+//! By default this is kubectl's client-side apply. For each object:
+//!
+//! 1. [`transport`] reads the live object from the API server, or creates it if it does not exist.
+//! 2. [`prepared`] computes a three-way patch from the manifest, the live object and the previously applied manifest,
+//!    which is recorded in an annotation (see [`last_applied`]).
+//! 3. [`transport`] sends the patch. A conflict with another client restarts from step 1.
+//!
+//! With `--server-side`, the API server does the merge instead: see [`server_side`].
 
 mod last_applied;
 mod prepared;
@@ -53,11 +58,11 @@ pub struct ApplyArgs {
     #[arg(long, value_name = "NAME", default_value = FIELD_MANAGER)]
     pub field_manager: String,
     /// Print the objects as they are afterwards: json, yaml, name or jsonpath=TEMPLATE [default: one line each].
-    #[arg(short, long, value_name = "FORMAT", value_parser = format)]
+    #[arg(short, long, value_name = "FORMAT", value_parser = parse_output_format)]
     pub output: Option<Format>,
 }
 
-fn format(text: &str) -> Result<Format, String> {
+fn parse_output_format(text: &str) -> Result<Format, String> {
     match text.parse() {
         Err(problem) if text.starts_with("jsonpath=") => Err(problem),
         Err(_) | Ok(Format::Simple(SimpleFormat::Wide) | Format::Columns(_)) => {
@@ -70,14 +75,14 @@ fn format(text: &str) -> Result<Format, String> {
 /// The result for one object.
 pub struct Applied {
     /// `created`, `configured` or `unchanged`.
-    pub word: &'static str,
+    pub outcome: &'static str,
     /// The object as the server has it now, or would have it after a dry run.
     pub object: Object,
 }
 
 impl Applied {
     pub fn has_changed(&self) -> bool {
-        self.word != "unchanged"
+        self.outcome != "unchanged"
     }
 }
 
@@ -94,37 +99,41 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     let connection = &connection.with_field_manager(&options.field_manager)?;
     let objects = manifests::read_for_apply(connection, &options.files, options.recursive).await?;
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).map(without_helpers).collect();
-    let all = objects.len();
+    let total = objects.len();
 
-    // A dry run stores no service account. So the server refuses a pod whose service account is new in the same
+    // A dry run does not persist ServiceAccounts, so the server rejects a pod whose ServiceAccount is new in the same
     // manifests. The loop below reports such a pod as created.
-    let is_unstored = |object: &&Object| options.dry_run && object.kind_of() == Some(Kind::ServiceAccount);
-    let unstored_accounts: HashSet<String> = objects.iter().filter(is_unstored).map(Object::key).collect();
+    let dry_run_accounts = if options.dry_run { service_account_keys(&objects) } else { HashSet::new() };
+
     let mut errors = Vec::new();
     let mut catalog = Catalog::default();
     let mut results = Vec::new();
 
     for group in manifests::creation_groups(objects) {
-        // Several new pods are created in one call. A dry run cannot use this shortcut, because its creation may
-        // succeed for a pod that exists already. `apply_one` then reads each object to find out whether it exists.
-        // Nor can `-o`, because that call returns only names.
-        let created = match options.dry_run || options.output.is_some() {
-            false if group.len() > 1 && !options.server_side => create_missing(connection, &group).await,
-            _ => vec![false; group.len()],
+        let created = if can_create_in_batch(&group, options) {
+            create_missing(connection, &group).await
+        } else {
+            vec![false; group.len()]
         };
 
-        for (object, created) in group.into_iter().zip(created) {
+        for (object, was_created) in group.into_iter().zip(created) {
             let name = objects::name(&object);
+
+            // Open kinds (those without a Rust type) and custom resources go through the Kubernetes HTTP API.
             let is_http = options.server_side || object.kind_of().is_none_or(Kind::is_open);
 
             // A very large CustomResourceDefinition does not fit into the annotation.
             let is_server_side = options.server_side || (is_http && last_applied::has_too_many_names(&object));
-            let done = match created {
-                true => Ok(Applied { word: "created", object: object.clone() }),
-                false if is_server_side => server_side::apply(connection, &mut catalog, &object, options).await,
-                false => apply_one(connection, &mut catalog, &object, options).await,
+
+            let result = if was_created {
+                Ok(Applied { outcome: "created", object: object.clone() })
+            } else if is_server_side {
+                server_side::apply(connection, &mut catalog, &object, options).await
+            } else {
+                apply_one(connection, &mut catalog, &object, options).await
             };
-            let applied = match done {
+
+            let applied = match result {
                 Ok(applied) => {
                     // Kubernetes' HTTP API sends the warnings about a manifest itself.
                     if applied.has_changed() && !is_http {
@@ -132,25 +141,42 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
                     }
                     applied
                 }
-                Err(error) if missing_account(&object, &error).is_some_and(|key| unstored_accounts.contains(&key)) => {
-                    Applied { word: "created", object }
+                Err(error) if missing_account(&object, &error).is_some_and(|key| dry_run_accounts.contains(&key)) => {
+                    Applied { outcome: "created", object }
                 }
                 Err(error) => {
                     errors.push(if is_http { error } else { explain(connection, &object, error).await });
                     continue;
                 }
             };
-            match options.output {
-                Some(_) => results.push(applied.object),
-                None => print(&format!("{name} {}{}\n", applied.word, dry_run_note(options.dry_run)))?,
+
+            if options.output.is_some() {
+                results.push(applied.object);
+            } else {
+                print(&format!("{name} {}{}\n", applied.outcome, dry_run_note(options.dry_run)))?;
             }
         }
     }
 
     if let Some(format) = &options.output {
-        console::print_objects(format, &results, all == 1)?;
+        console::print_objects(format, &results, total == 1)?;
     }
-    console::report_all(errors, all)
+
+    console::report_all(errors, total)
+}
+
+/// The `namespace/name` of each ServiceAccount among `objects`.
+fn service_account_keys(objects: &[Object]) -> HashSet<String> {
+    objects.iter().filter(|object| object.kind_of() == Some(Kind::ServiceAccount)).map(Object::key).collect()
+}
+
+/// Whether the new pods of a creation group can be created in a single request. Only pods form groups of several
+/// objects.
+///
+/// A dry run cannot use this shortcut, because a dry-run create may succeed for a pod that already exists. Neither can
+/// `-o`, because the batch request returns only names.
+fn can_create_in_batch(group: &[Object], options: &ApplyArgs) -> bool {
+    group.len() > 1 && !options.dry_run && options.output.is_none() && !options.server_side
 }
 
 /// Removes the helpers from an exported pod. Otherwise `apply` would merge an old version of a helper with the present
@@ -164,7 +190,11 @@ fn without_helpers(mut object: Object) -> Object {
 
 /// `namespace/name` of a pod's service account, if the error says that this account does not exist.
 fn missing_account(object: &Object, error: &CliError) -> Option<String> {
-    let pod = object.as_pod().filter(|_| error.to_string().contains("has no ServiceAccount"))?;
+    let pod = object.as_pod()?;
+    if !error.to_string().contains("has no ServiceAccount") {
+        return None;
+    }
+
     Some(format!("{}/{}", object.meta().namespace, pod.spec().service_account_name))
 }
 
@@ -175,8 +205,10 @@ async fn create_missing(connection: &Connection, pods: &[Object]) -> Vec<bool> {
     if pods.iter().any(|pod| pod.meta().name.is_empty()) {
         return vec![false; pods.len()];
     }
+
     let annotated = pods.iter().map(|pod| PreparedManifest::new(pod).annotated()).collect();
-    connection.client.create_many(annotated, false).await.iter().map(Result::is_ok).collect()
+    let results = connection.client.create_many(annotated, false).await;
+    results.iter().map(Result::is_ok).collect()
 }
 
 /// Applies one object.
@@ -187,58 +219,78 @@ async fn apply_one(
     options: &ApplyArgs,
 ) -> Result<Applied, CliError> {
     check_name(object)?;
+
     let (resource, namespace) = catalog.place(connection, object).await?;
     let mut object = object.clone();
-    if let Some(meta) = object.meta_mut().filter(|_| resource.is_namespaced) {
+    if let Some(meta) = object.meta_mut()
+        && resource.is_namespaced
+    {
         meta.namespace.clone_from(&namespace);
     }
 
-    let api = object.kind_of().filter(|kind| !kind.is_open()).map_or(Api::Http(resource), Api::Grpc);
-    let field_manager = options.field_manager.as_str();
-    let dry_run = options.dry_run;
-    let name = &object.meta().name;
-    merge(&Transport { connection, field_manager, dry_run, api, namespace: &namespace, name }, &object, false).await
+    let api = match object.kind_of() {
+        Some(kind) if !kind.is_open() => Api::Grpc(kind),
+        _ => Api::Http(resource),
+    };
+    let transport = Transport {
+        connection,
+        field_manager: &options.field_manager,
+        dry_run: options.dry_run,
+        api,
+        namespace: &namespace,
+        name: &object.meta().name,
+    };
+
+    let keeps_replicas = false;
+    merge(&transport, &object, keeps_replicas).await
 }
 
 /// Applies a complete object of a built-in kind that another command has made.
-pub async fn built_in(connection: &Connection, object: &Object, how: BuiltInApply) -> Result<Applied, CliError> {
-    let api = Api::Grpc(object.kind_of().unwrap_or(Kind::Custom));
+pub async fn built_in(connection: &Connection, object: &Object, options: BuiltInApply) -> Result<Applied, CliError> {
     let meta = object.meta();
-    let field_manager = FIELD_MANAGER;
-    let dry_run = how.dry_run;
-    let transport = Transport { connection, field_manager, dry_run, api, namespace: &meta.namespace, name: &meta.name };
-    merge(&transport, object, how.keeps_replicas).await
+    let transport = Transport {
+        connection,
+        field_manager: FIELD_MANAGER,
+        dry_run: options.dry_run,
+        api: Api::Grpc(object.kind_of().unwrap_or(Kind::Custom)),
+        namespace: &meta.namespace,
+        name: &meta.name,
+    };
+
+    merge(&transport, object, options.keeps_replicas).await
 }
 
 /// Creates the object, or patches the stored one.
 async fn merge(transport: &Transport<'_>, object: &Object, keeps_replicas: bool) -> Result<Applied, CliError> {
     let manifest = PreparedManifest::new(object);
-    let mut retries = 0;
+
+    let mut attempt = 0;
     loop {
-        let may_retry = retries < CONFLICT_RETRIES;
-        retries += 1;
+        attempt += 1;
+        let may_retry = attempt <= CONFLICT_RETRIES;
+
         let Some(live) = transport.get().await? else {
             match transport.create(&manifest).await {
                 // Another client has created the object in between.
                 Err(CliError::Client(error)) if error.is_already_exists() && may_retry => continue,
-                created => return Ok(Applied { word: "created", object: created?.object }),
+                created => return Ok(Applied { outcome: "created", object: created?.object }),
             }
         };
 
-        if live.object.meta().deletion_timestamp.is_some() && retries == 1 {
+        if live.object.meta().deletion_timestamp.is_some() && attempt == 1 {
             let name = objects::name(&live.object);
             print_warning!("{name} is being deleted, and nothing will make it anew: apply it again when it is gone");
         }
 
         let Some(mut patch) = manifest.patch(&live.json, transport.field_manager) else {
-            return Ok(Applied { word: "unchanged", object: live.object });
+            return Ok(Applied { outcome: "unchanged", object: live.object });
         };
         if keeps_replicas {
             objects::remove_field(&mut patch, &["spec", "replicas"]);
         }
 
         match transport.patch(&manifest, &live, patch).await {
-            Ok(patched) => return Ok(Applied { word: outcome(live.json, patched.json), object: patched.object }),
+            Ok(patched) => return Ok(Applied { outcome: outcome(live.json, patched.json), object: patched.object }),
             Err(CliError::Client(error)) if (error.is_conflict() || error.is_not_found()) && may_retry => {}
             Err(error) => return Err(error),
         }
@@ -253,6 +305,7 @@ fn outcome(mut before: Value, mut after: Value) -> &'static str {
         objects::remove_field(&mut before, path);
         objects::remove_field(&mut after, path);
     }
+
     if before == after { "unchanged" } else { "configured" }
 }
 
@@ -281,11 +334,11 @@ async fn explain(connection: &Connection, object: &Object, error: CliError) -> C
             if operation.to_string().starts_with("patch") && could_be_new(connection, object).await =>
         {
             let namespace = &object.meta().namespace;
-            let flag = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
+            let namespace_flag = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
             let message = format!("{name} cannot become what the manifest says:\n  {}", problems.join("\n  "));
             let hint = match object.as_pod() {
                 Some(_) => format!(
-                    "replace it: minictl delete {name}{flag}, then apply again; files outside of its persistent volumes are lost"
+                    "replace it: minictl delete {name}{namespace_flag}, then apply again; files outside of its persistent volumes are lost"
                 ),
                 None => "give the object in the manifest another name: the present one keeps its data".to_owned(),
             };

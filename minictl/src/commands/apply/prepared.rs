@@ -10,6 +10,17 @@ use serde_json::{Value, json};
 use super::last_applied::{self, LAST_APPLIED};
 use crate::objects::{self, remove_field};
 
+/// The fields of `metadata` that only the API server sets.
+const SERVER_METADATA_FIELDS: [&str; 7] = [
+    "uid",
+    "resourceVersion",
+    "generation",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "deletionGracePeriodSeconds",
+    "managedFields",
+];
+
 /// A manifest, prepared for the comparison with the object on the server.
 pub struct PreparedManifest {
     object: Object,
@@ -47,17 +58,21 @@ impl PreparedManifest {
         let annotations: BTreeMap<String, String> =
             serde_json::from_value(live["metadata"]["annotations"].clone()).unwrap_or_default();
         let annotation = annotations.get(LAST_APPLIED);
-        let last = match annotation {
+
+        let recorded = match annotation {
             Some(text) => serde_json::from_str(text).ok(),
             None => self.applied_server_side(live, field_manager),
         };
-        let mut last = user_fields(last.unwrap_or_default(), self.message);
-        let mut manifest = self.with_annotation(match annotation {
+        let mut last = user_fields(recorded.unwrap_or_default(), self.message);
+
+        // An annotation that already describes this manifest is kept verbatim, so that it causes no patch.
+        let new_annotation = match annotation {
             Some(text) if last_applied::is_made_from(&last, &self.written) || self.means_the_same(&last) => {
                 text.clone()
             }
             _ => last_applied::value(&self.written, annotations.iter().chain(&self.object.meta().annotations)),
-        });
+        };
+        let mut manifest = self.with_annotation(new_annotation);
 
         // No patch changes the namespace, and a manifest may name one for a kind that has none.
         for json in [&mut last, &mut manifest] {
@@ -65,7 +80,7 @@ impl PreparedManifest {
         }
 
         let patch = three_way::patch(self.message, MergeInputs { last_applied: &last, manifest: &manifest, live });
-        (!patch.is_empty()).then(|| patch.into())
+        if patch.is_empty() { None } else { Some(patch.into()) }
     }
 
     /// Whether kubectl has applied the same manifest. It keeps empty values such as `args: []`, which minictl's types
@@ -104,16 +119,8 @@ fn user_fields(mut json: Value, message: Option<&Message>) -> Value {
         remove_field(&mut json, &["status"]);
     }
 
-    for owned_by_server in [
-        "uid",
-        "resourceVersion",
-        "generation",
-        "creationTimestamp",
-        "deletionTimestamp",
-        "deletionGracePeriodSeconds",
-        "managedFields",
-    ] {
-        remove_field(&mut json, &["metadata", owned_by_server]);
+    for field in SERVER_METADATA_FIELDS {
+        remove_field(&mut json, &["metadata", field]);
     }
 
     json.sort_all_objects();

@@ -18,11 +18,13 @@ pub(super) async fn apply(
     options: &ApplyArgs,
 ) -> Result<Applied, CliError> {
     super::check_name(object)?;
-    let ((resource, namespace), name) = (catalog.place(connection, object).await?, &object.meta().name);
+
+    let (resource, namespace) = catalog.place(connection, object).await?;
+    let name = &object.meta().name;
     let before = if_found(resource.get(connection, &namespace, name).await)?;
-    let mut manifest = objects::json(object);
 
     // An object that was exported from another cluster has the uid that it had there.
+    let mut manifest = objects::json(object);
     remove_field(&mut manifest, &["metadata", "uid"]);
 
     // For a manifest that is too large for the annotation, the apply is forced: it overrides other clients.
@@ -35,13 +37,24 @@ pub(super) async fn apply(
     let path = resource.path(&namespace, name, &parameters);
     let body = manifest.to_string();
     let request = HttpRequest { method: "PATCH", path, media_type: "application/apply-patch+yaml", body };
-    let after = resource.send(connection, "apply", name, &request).await.map_err(|error| match &error {
+
+    let after = resource.send(connection, "apply", name, &request).await.map_err(with_conflict_hint)?;
+
+    let object = resources::object(&after)?;
+    let outcome = match before {
+        Some(before) => super::outcome(before, after),
+        None => "created",
+    };
+    Ok(Applied { outcome, object })
+}
+
+/// Adds a hint to the error if it reports a conflict with another field manager.
+fn with_conflict_hint(error: ClientError) -> CliError {
+    match &error {
         ClientError::Refused { message, .. } if message.starts_with("Apply failed") => CliError::usage(
             error.to_string(),
             "remove these fields from the manifest, or take them over with --force-conflicts",
         ),
         _ => error.into(),
-    })?;
-    let object = resources::object(&after)?;
-    Ok(Applied { word: before.map_or("created", |before| super::outcome(before, after)), object })
+    }
 }

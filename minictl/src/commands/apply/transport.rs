@@ -97,31 +97,32 @@ impl Transport<'_> {
             None => "application/merge-patch+json",
         };
         let path = self.write_path(resource, self.name);
-        self.send(resource, "patch", &HttpRequest { method: "PATCH", path, media_type, body: patch.to_string() }).await
+        let request = HttpRequest { method: "PATCH", path, media_type, body: patch.to_string() };
+
+        self.send(resource, "patch", &request).await
     }
 
     /// gRPC takes only JSON merge patches. So minictl applies the strategic patch itself, and sends the difference.
     async fn patch_by_grpc(&self, kind: Kind, live: &Live, patch: Value) -> Result<Live, ClientError> {
-        let invalid = |problems| ClientError::Invalid {
-            operation: Operation::new("patch", objects::name(&live.object)),
-            problems,
-        };
-        let patched = objects::strategic_patch(kind, live.json.clone(), patch).map_err(|why| invalid(vec![why]))?;
+        let patched = objects::strategic_patch(kind, live.json.clone(), patch)
+            .map_err(|problem| invalid_patch(live, vec![problem]))?;
         let object = manifest::from_request(kind, patched.clone())
-            .map_err(|problems| invalid(problems.list.iter().map(ToString::to_string).collect()))?;
+            .map_err(|problems| invalid_patch(live, problems.list.iter().map(ToString::to_string).collect()))?;
+
         if with_defaults(&object) == with_defaults(&live.object) {
             return Ok(live.clone());
         }
 
         let client = &self.connection.client;
         // A server before version 0.1.2 ignores the dry run of a patch, but not that of an update.
-        let answer = if self.dry_run {
+        let updated = if self.dry_run {
             client.update_object(object, true).await?
         } else {
             let difference = objects::merge_patch(&live.json, &patched).unwrap_or_else(|| json!({})).to_string();
             client.patch_object(kind, self.namespace, self.name, &difference).await?
         };
-        Ok(Live::of_object(answer))
+
+        Ok(Live::of_object(updated))
     }
 
     fn write_path(&self, resource: &HttpResource, name: &str) -> String {
@@ -136,6 +137,11 @@ impl Transport<'_> {
     async fn send(&self, resource: &HttpResource, verb: &'static str, request: &HttpRequest) -> Result<Live, CliError> {
         Live::of_json(resource.send(self.connection, verb, self.name, request).await?)
     }
+}
+
+/// The error for a patch that minictl itself finds invalid.
+fn invalid_patch(live: &Live, problems: Vec<String>) -> ClientError {
+    ClientError::Invalid { operation: Operation::new("patch", objects::name(&live.object)), problems }
 }
 
 fn with_defaults(object: &Object) -> Value {

@@ -60,7 +60,7 @@ impl ProjectWriter<'_> {
         }
         let applied = apply::built_in(self.connection, object, self.how_to_apply(object, false)).await?;
         if applied.has_changed() {
-            print_progress!("{} {}", objects::name(object), applied.word);
+            print_progress!("{} {}", objects::name(object), applied.outcome);
         }
         Ok(applied)
     }
