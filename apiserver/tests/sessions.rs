@@ -879,6 +879,7 @@ async fn a_session_elsewhere_counts_and_is_reached() {
         );
         tokio::time::sleep(grace / 10).await;
     }
+
     // A user requests the log from the first server, and the agent answers through the second one.
     let logs = LogsRequest { namespace: "default".into(), pod: "p".into(), ..LogsRequest::default() };
     let mut access = PodAccessClient::new(first.channel().await);
@@ -894,31 +895,7 @@ async fn a_session_elsewhere_counts_and_is_reached() {
     assert_eq!((ended.code(), ended.message()), (Grpc::FailedPrecondition, "the container has not started"));
     assert_eq!(inbound.message().await.expect("ended in order"), None);
 
-    // Data must flow in both directions, and the agent must see when the user disconnects.
-    let (input, frames) = mpsc::channel(4);
-    let start = ExecStart {
-        namespace: "default".into(),
-        pod: "p".into(),
-        command: vec!["cat".into()],
-        stdin: true,
-        ..ExecStart::default()
-    };
-    input.send(ExecFrame { frame: Some(exec_frame::Frame::Start(start)) }).await.expect("room");
-    let mut user = access.clone();
-    let running = tokio::spawn(async move { user.exec(ReceiverStream::new(frames)).await.expect("exec").into_inner() });
-    let (id, _, _) = next_tunnel_request(&mut agent).await;
-    let (send, mut inbound) = answer(&second, id).await;
-    let mut output = running.await.expect("the user goes on");
-    input.send(ExecFrame { frame: Some(exec_frame::Frame::Stdin("hi".into())) }).await.expect("room");
-    let got = inbound.message().await.expect("open").expect("a frame").frame;
-    assert_eq!(got, Some(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin("hi".into())) })));
-    put(&send, Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdout("hi".into())) })).await;
-    let got = output.message().await.expect("open").expect("a frame").frame;
-    assert_eq!(got, Some(exec_frame::Frame::Stdout("hi".into())));
-    drop((output, input));
-    let left = async { while let Ok(Some(_)) = inbound.message().await {} };
-    tokio::time::timeout(PATIENCE, left).await.expect("the agent sees that the user is gone");
-
+    exec_is_relayed(&access, &second, &mut agent).await;
     relays_are_for_servers_alone(&second).await;
 
     // The agent opens a new session at the first server. The server must ignore later reports from the old session.
@@ -974,6 +951,40 @@ async fn a_session_elsewhere_counts_and_is_reached() {
         }
     })
     .await;
+}
+
+/// Checks that the data of a relayed `exec` flows in both directions, and that the agent sees the user disconnect.
+async fn exec_is_relayed(
+    access: &PodAccessClient<tonic::transport::Channel>,
+    session_server: &Server,
+    agent: &mut Agent,
+) {
+    let (input, frames) = mpsc::channel(4);
+    let start = ExecStart {
+        namespace: "default".into(),
+        pod: "p".into(),
+        command: vec!["cat".into()],
+        stdin: true,
+        ..ExecStart::default()
+    };
+    input.send(ExecFrame { frame: Some(exec_frame::Frame::Start(start)) }).await.expect("room");
+
+    let mut user = access.clone();
+    let running = tokio::spawn(async move { user.exec(ReceiverStream::new(frames)).await.expect("exec").into_inner() });
+    let (id, _, _) = next_tunnel_request(agent).await;
+    let (send, mut inbound) = answer(session_server, id).await;
+    let mut output = running.await.expect("the user goes on");
+
+    input.send(ExecFrame { frame: Some(exec_frame::Frame::Stdin("hi".into())) }).await.expect("room");
+    let got = inbound.message().await.expect("open").expect("a frame").frame;
+    assert_eq!(got, Some(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin("hi".into())) })));
+    put(&send, Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdout("hi".into())) })).await;
+    let got = output.message().await.expect("open").expect("a frame").frame;
+    assert_eq!(got, Some(exec_frame::Frame::Stdout("hi".into())));
+
+    drop((output, input));
+    let left = async { while let Ok(Some(_)) = inbound.message().await {} };
+    tokio::time::timeout(PATIENCE, left).await.expect("the agent sees that the user is gone");
 }
 
 /// Checks that the server refuses a relayed request that does not name this server, or that lacks its start frame.

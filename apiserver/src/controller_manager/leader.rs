@@ -23,7 +23,8 @@ use minipod_apiserver_write::registry::Registry;
 use tokio::sync::Mutex;
 
 /// The minimum and maximum of the term: the time after a renewal during which no other server takes over.
-const TERM: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
+const MIN_TERM: Duration = Duration::from_secs(2);
+const MAX_TERM: Duration = Duration::from_secs(10);
 
 pub(crate) struct Leader {
     registry: Arc<Registry>,
@@ -39,7 +40,7 @@ pub(crate) struct Leader {
 impl Leader {
     pub fn new(registry: Arc<Registry>, server: &Identity, node_grace: Duration) -> Leader {
         let name = format!("{} {}", server.id, server.relay);
-        let term = (node_grace * 2 / 3).clamp(TERM.0, TERM.1);
+        let term = (node_grace * 2 / 3).clamp(MIN_TERM, MAX_TERM);
         Leader { registry, name, term, found: OnceLock::new(), renewed: Mutex::default() }
     }
 

@@ -14,7 +14,8 @@ use std::{
 use super::queue_metrics::QueueMetrics;
 
 /// The pause after a task's first failure, and the maximum pause. The pause doubles with each failure in a row.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(20));
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(20);
 /// The pause before an outdated plan is made again. It gives the cache time to catch up with the store.
 const REPLAN: Duration = Duration::from_millis(5);
 
@@ -134,13 +135,15 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
             TaskOutcome::Done { again_at } => (old.refusal.map(|_| now).or(again_at), 0, None),
             TaskOutcome::Waiting => (None, 0, None),
             TaskOutcome::Outdated => (Some(now + REPLAN), old.failures, old.refusal),
-            TaskOutcome::Failed { refusal } => {
-                (Some(now + (RETRY.0 * (1 << old.failures.min(10))).min(RETRY.1)), old.failures + 1, refusal)
-            }
+            TaskOutcome::Failed { refusal } => (
+                Some(now + (INITIAL_BACKOFF * (1 << old.failures.min(10))).min(MAX_BACKOFF)),
+                old.failures + 1,
+                refusal,
+            ),
         };
 
         // A failed task may have triggered itself by its own writes. The pause keeps it from running in a busy loop.
-        let changed_at = old.due.map(|due| if failures > 0 { now + RETRY.0 } else { due });
+        let changed_at = old.due.map(|due| if failures > 0 { now + INITIAL_BACKOFF } else { due });
         if let Some(due) = changed_at.into_iter().chain(again_at).min() {
             self.states.insert(task.clone(), TaskState { failures, refusal, ..TaskState::default() });
             self.push_at(task, due);

@@ -28,7 +28,8 @@ use tokio::sync::Notify;
 use super::{Controllers, queue::TaskOutcome};
 
 /// The pause after a round lasts [`PAUSE_FACTOR`] times as long as the round, within these limits.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
+const MIN_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_INTERVAL: Duration = Duration::from_secs(10);
 const PAUSE_FACTOR: u32 = 200;
 /// A webhook may change its answer although no object changes. So the check calls it again after these times.
 const ADMITTED_FOR: Duration = Duration::from_secs(600);
@@ -104,7 +105,7 @@ impl Controllers {
 
     /// Runs the rounds. It has no timer while no workload is stopped.
     pub(super) async fn check_stopped(&self) {
-        let mut pause = PAUSE.0;
+        let mut pause = MIN_INTERVAL;
         loop {
             if lock(&self.wake_checks.watched).is_empty() {
                 self.wake_checks.added.notified().await;
@@ -124,7 +125,7 @@ impl Controllers {
                 self.check_in_round(key, rules)
             };
             stream::iter(keys).for_each_concurrent(CHECKS_AT_ONCE, check).await;
-            pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, PAUSE.1);
+            pause = (began.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
     }
 

@@ -153,6 +153,16 @@ struct Parts {
     claim_data: Arc<claim_data::Cluster>,
 }
 
+/// The components of a server that does not serve yet, and the values that each go to a single task.
+struct Assembly {
+    parts: Parts,
+    embedded_store: Option<Store>,
+    /// The Kubernetes events that are waiting to be written.
+    event_queue: Queue,
+    /// The names of the nodes whose agents have just connected.
+    new_sessions: mpsc::Receiver<String>,
+}
+
 /// Starts a server. It serves at once, but answers UNAVAILABLE until it has reached the store.
 ///
 /// # Errors
@@ -166,6 +176,38 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
     let ports = Ports::bind(&config)?;
     let audit = AuditLog::open(&config.audit)?;
+    let Assembly { parts, embedded_store, event_queue, new_sessions } = assemble(&config, &ports, &shutdown).await?;
+
+    let metrics_address = match config.metrics_listen {
+        Some(wanted) => {
+            let bound = http::serve_checks(wanted, Arc::clone(&parts.metrics), parts.checks(), shutdown.clone()).await;
+            Some(bound.map_err(|source| StartError::Listen { address: wanted, source })?)
+        }
+        None => None,
+    };
+
+    let reporter = HealthReporter::new();
+    let session_context = parts.start_loops(&config, event_queue, reporter.clone(), &shutdown);
+    let plain = ports.plain_address;
+    let secure = ports.secure_address;
+    parts.start_leading(&config, &shutdown);
+    parts.start_controllers(secure, new_sessions, &shutdown);
+    let services = grpc::services(&parts, &config, session_context, reporter)?;
+    parts.start_pki(&config, &shutdown);
+
+    let connections = ports.open(parts.pki.clone(), &shutdown);
+    let is_open_to_all = matches!(config.listen, Some((_, PlaintextAccess::Everybody)));
+    let open_port = if is_open_to_all { plain } else { None };
+    let auth = AuthLayer::new(Arc::clone(&parts.chain.access), audit, open_port, Arc::clone(&parts.metrics));
+    let ended = tokio::spawn(serve(connections, services, auth, embedded_store, shutdown));
+
+    // The fallback is never used, because `Ports::bind` refuses a configuration without any port.
+    let address = plain.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
+    Ok(Running { address, secure, pki: parts.pki, metrics_address, ended })
+}
+
+/// Opens the datastore and connects the components of the server to each other.
+async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result<Assembly, StartError> {
     let provider = Provider::new(&config.oidc)?;
     let metrics = Arc::new(Metrics::default());
     let cache = Cache::new(config.limits, &metrics);
@@ -173,15 +215,16 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
 
     // The server reaches nodes through its own sessions, and through relays to other API servers.
     let slot = PkiSlot::default();
-    let (identity, tls) = advertise::identity(&config, ports.plain_address, ports.secure_address)?;
+    let (identity, tls) = advertise::identity(config, ports.plain_address, ports.secure_address)?;
     let sessions = Sessions::new(identity, Arc::clone(&cache), &metrics);
     let dialer = Dialer { tls, pki: slot.clone() };
     let tunnels = Tunnels::new(Arc::clone(&sessions), Arc::clone(&cache), dialer.clone());
 
-    let store = ports.prepare_during(store::open(&config, dialer.clone(), &tunnels, &metrics)).await?;
+    let store = ports.prepare_during(store::open(config, dialer.clone(), &tunnels, &metrics)).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
-    tasks::spawn(moved::watch(&config, sessions.identity()), &shutdown);
+    tasks::spawn(moved::watch(config, sessions.identity()), shutdown);
+
     let access = AccessControl::new(Arc::clone(&cache), slot.clone(), provider);
     let storage = store.storage.with_keys(slot.keys.clone());
     let keeper = Arc::new(Keeper {
@@ -195,13 +238,16 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
         settings: config.pki.clone(),
         grace: config.node_grace,
     });
+
     // Load the keys for Secrets before the cache first reads the store, so that the cache can decrypt Secrets. If
     // loading fails, the task `pki` tries again and logs the reason.
     let _ = keeper.load();
+
     let mut registry = Registry::new(storage, cache, &metrics);
     registry.settings = SettingsSlot::new(config.settings.values);
     let registry = Arc::new(registry);
-    let (recorder, queue) = Recorder::new(&metrics);
+
+    let (recorder, event_queue) = Recorder::new(&metrics);
     let outbound = Arc::new(Outbound::new(Arc::clone(&registry), Arc::clone(&tunnels), slot.clone()));
     let extensions =
         Extensions::new(Arc::clone(&registry), outbound.clone(), Arc::clone(&access), Arc::clone(&metrics));
@@ -213,9 +259,11 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
         access,
         extensions: Arc::new(extensions),
     });
+
     let image_keepers = ImageKeepers::new(&registry, &tunnels);
     let claim_data = claim_data::Cluster::new(&chain, &image_keepers, &sessions, &keeper, config.node_grace);
     let (begun_sessions, new_sessions) = mpsc::channel(BEGUN_SESSIONS);
+
     let data_facts = watch::Sender::default();
     let scheduler_link = watch::Sender::default();
     let problems = ProblemFinder::new(ProblemSources {
@@ -227,6 +275,7 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
         patience: config.problem_patience,
     });
     register_metric(&metrics, Arc::clone(&problems));
+
     let replica = store.embedded.as_ref().map(|store| store.replica().clone());
     let parts = Parts {
         snapshots: config.snapshots.clone().map(|schedule| Snapshotter::new(schedule, Arc::clone(&keeper), replica)),
@@ -250,34 +299,14 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
         claim_data,
     };
 
-    let metrics_address = match config.metrics_listen {
-        Some(wanted) => {
-            let bound = http::serve_checks(wanted, Arc::clone(&parts.metrics), parts.checks(), shutdown.clone()).await;
-            Some(bound.map_err(|source| StartError::Listen { address: wanted, source })?)
-        }
-        None => None,
-    };
-    let reporter = HealthReporter::new();
-    let of_sessions = parts.start_loops(&config, queue, reporter.clone(), &shutdown);
-    let plain = ports.plain_address;
-    let secure = ports.secure_address;
-    parts.start_leading(&config, &shutdown);
-    parts.start_controllers(secure, new_sessions, &shutdown);
-    let services = grpc::services(&parts, &config, of_sessions, reporter)?;
-    parts.start_pki(&config, &shutdown);
-    let connections = ports.open(parts.pki.clone(), &shutdown);
-    let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlaintextAccess::Everybody))));
-    let guard = AuthLayer::new(Arc::clone(&parts.chain.access), audit, open_port, Arc::clone(&parts.metrics));
-    let ended = tokio::spawn(serve(connections, (services, guard), store.embedded, shutdown));
-    // The fallback is never used, because `Ports::bind` refuses a configuration without any port.
-    let address = plain.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
-    Ok(Running { address, secure, pki: parts.pki, metrics_address, ended })
+    Ok(Assembly { parts, embedded_store: store.embedded, event_queue, new_sessions })
 }
 
 /// Serves the API until the shutdown, or until the embedded store ends.
 async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
-    (services, guard): (grpc::Services, AuthLayer),
+    services: grpc::Services,
+    auth: AuthLayer,
     embedded: Option<Store>,
     shutdown: Shutdown,
 ) -> Result<(), ServeError> {
@@ -288,9 +317,9 @@ async fn serve(
 
     // Watches never end by themselves. They are dropped after the drain time.
     let outcome = tokio::select! {
-        served = grpc::serve(connections, services, guard, shutdown.clone()) => served.map_err(ServeError::from),
+        served = grpc::serve(connections, services, auth, shutdown.clone()) => served.map_err(ServeError::from),
         () = drained => Ok(()),
-        how = store::ended(embedded.as_ref()) => Err(ServeError::Store(how)),
+        reason = store::ended(embedded.as_ref()) => Err(ServeError::Store(reason)),
     };
 
     if let Some(store) = embedded {
@@ -325,6 +354,7 @@ impl Parts {
         let cache = Arc::clone(&self.registry.cache);
         let leader = Arc::clone(&controllers.leader);
         self.start_controller(ImageController { upkeep, cache, leader }, shutdown);
+
         let chain = Arc::clone(&self.chain);
         let started = self.registry.now();
         let setup = SetupController { chain, started, is_done: Arc::default() };
@@ -338,6 +368,7 @@ impl Parts {
         let pki = || self.pki.clone();
         let registry = || Arc::clone(&self.registry);
         let tunnels = || Arc::clone(&self.tunnels);
+
         self.start_controller(RoleController { chain: chain(), has_defaults: Default::default() }, shutdown);
         self.start_controller(AccountController { chain: chain(), pki: pki() }, shutdown);
         self.start_controller(CredentialController::new(chain(), pki()), shutdown);
@@ -353,6 +384,7 @@ impl Parts {
         let outbound = Arc::clone(&self.outbound);
         let metrics = Arc::clone(&self.metrics);
         self.start_controller(ApiServiceController { chain: chain(), outbound, pki: pki(), metrics }, shutdown);
+
         let sessions = Arc::clone(&self.sessions);
         let begun_sessions = Mutex::new(Some(new_sessions));
         self.start_controller(
@@ -364,6 +396,7 @@ impl Parts {
         let lists = self.addresses.clone();
         let told = Mutex::default();
         self.start_controller(AddressController { chain: chain(), pki: pki(), api_port, lists, told }, shutdown);
+
         if secure.is_some() {
             let sessions = Arc::clone(&self.sessions);
             self.start_controller(ApiEndpointController { chain: chain(), sessions }, shutdown);
@@ -428,13 +461,13 @@ impl Parts {
         let storage = || self.registry.storage.clone();
         let sessions = || Arc::clone(&self.sessions);
         let recorder = || self.chain.recorder.clone();
-        let (table, routes) = watch::channel(None);
 
         if let Some(snapshots) = self.snapshots.clone() {
             tasks::spawn(snapshots.run(recorder(), Arc::clone(&self.own_failures)), shutdown);
         }
         tokio::spawn(reflector::sync_with_store(cache(), storage(), shutdown.clone()));
         tasks::spawn(tasks::settings::run(registry(), sessions(), recorder(), config.settings.clone()), shutdown);
+
         let members = self.members.clone();
         let grace = config.node_grace;
         let own_failures = Arc::clone(&self.own_failures);
@@ -447,29 +480,37 @@ impl Parts {
             grace,
         };
         tokio::spawn(contact.run(shutdown.clone()));
+
         tasks::spawn(tasks::space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
         tasks::spawn(self.data_facts_task(config).run(grace), shutdown);
         tasks::spawn(tasks::namespaces::prepare(chain()), shutdown);
         tasks::spawn(tasks::refused_nodes::run(registry(), Arc::clone(&self.chain.access)), shutdown);
         tasks::spawn(registry().keep_storage_index(), shutdown);
-        tasks::spawn(tasks::routes::run(registry(), self.addresses.subscribe(), table), shutdown);
-        let (tables, rules) = watch::channel(None);
-        tasks::spawn(tasks::network::run(registry(), self.members.clone(), tables), shutdown);
+
+        // The tables that the sessions push to the node agents.
+        let (routes_sender, routes) = watch::channel(None);
+        tasks::spawn(tasks::routes::run(registry(), self.addresses.subscribe(), routes_sender), shutdown);
+        let (rules_sender, rules) = watch::channel(None);
+        tasks::spawn(tasks::network::run(registry(), self.members.clone(), rules_sender), shutdown);
         let policies = tasks::policies::start(registry(), shutdown);
         tasks::spawn(tasks::gateway::run(chain(), self.gateway.clone()), shutdown);
+
         tasks::spawn(tasks::events::run(chain(), queue), shutdown);
         tasks::spawn(tasks::health::run(reporter, cache()), shutdown);
         tasks::spawn(Arc::clone(&self.problems).run(), shutdown);
+
         let tunnels = Arc::clone(&self.tunnels);
         let problems = Arc::clone(&self.problems);
         let identity = sessions().identity().clone();
         let dir = config.pki.dir.clone();
         let alarms = AlarmsTask { registry: registry(), tunnels, problems, identity, grace, dir };
         tasks::spawn(Arc::new(alarms).run(), shutdown);
+
         tasks::spawn(tasks::memory::run(cache()), shutdown);
         if let Some(keep) = config.keep_history {
             tasks::spawn(tasks::compaction::run(storage(), cache(), keep), shutdown);
         }
+
         Shared {
             registry: registry(),
             sessions: sessions(),

@@ -33,9 +33,11 @@ use tokio_stream::wrappers::WatchStream;
 
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-const SERVICE_NAME: (&str, &str) = ("kubernetes.io/service-name", "kubernetes");
-const MANAGED_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "apiserver.minipod.dev");
-const SKIP_MIRROR: (&str, &str) = ("endpointslice.kubernetes.io/skip-mirror", "true");
+const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
+const SERVICE_NAME: &str = "kubernetes";
+const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
+const MANAGER: &str = "apiserver.minipod.dev";
+const SKIP_MIRROR_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// Time limit for finding the addresses of one API server's name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -125,7 +127,7 @@ async fn write_endpoints(chain: &WriteChain, addresses: &Addresses) -> Result<()
         }
     }
 
-    let own = Filter::parse(Kind::EndpointSlice, "default", &format!("{}={}", MANAGED_BY.0, MANAGED_BY.1), "")?;
+    let own = Filter::parse(Kind::EndpointSlice, "default", &format!("{MANAGED_BY_LABEL}={MANAGER}"), "")?;
     for slice in cache.list(Kind::EndpointSlice, &own).0 {
         if wanted.iter().all(|(_, document)| document.meta().name != slice.object.meta().name) {
             chain.delete_entry(WriteRequest::by_server(Operation::Delete, Kind::EndpointSlice), slice).await?;
@@ -141,11 +143,16 @@ fn objects(addresses: &Addresses) -> Vec<(Kind, Document)> {
     let mut objects = Vec::new();
     let mut subsets = Vec::new();
     for (port, ips) in addresses {
-        let name = if objects.is_empty() { SERVICE_NAME.1.to_owned() } else { format!("{}-{port}", SERVICE_NAME.1) };
-        objects.push(document(&name, &[SERVICE_NAME, MANAGED_BY], &slice(i64::from(*port), ips)));
+        let name = if objects.is_empty() { SERVICE_NAME.to_owned() } else { format!("{SERVICE_NAME}-{port}") };
+        let labels = [(SERVICE_NAME_LABEL, SERVICE_NAME), (MANAGED_BY_LABEL, MANAGER)];
+        objects.push(document(&name, &labels, &slice(i64::from(*port), ips)));
         subsets.push(subset(i64::from(*port), ips));
     }
-    objects.push(document(SERVICE_NAME.1, &[SKIP_MIRROR], &Endpoints { subsets, ..Endpoints::default() }));
+    objects.push(document(
+        SERVICE_NAME,
+        &[(SKIP_MIRROR_LABEL, "true")],
+        &Endpoints { subsets, ..Endpoints::default() },
+    ));
     objects
 }
 

@@ -36,7 +36,8 @@ const PAUSE_WHILE_DOWN: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The namespace and the name of the ConfigMap with the CAs. Kubernetes' library for API servers reads it.
-const SETTINGS: (&str, &str) = ("kube-system", "extension-apiserver-authentication");
+const AUTH_NAMESPACE: &str = "kube-system";
+const AUTH_CONFIG_MAP: &str = "extension-apiserver-authentication";
 
 /// Checks each APIService again and again. A cluster without any costs nothing after its start.
 pub(crate) struct ApiServiceController {
@@ -148,9 +149,10 @@ impl ApiServiceController {
     }
 }
 
-/// Writes the ConfigMap [`SETTINGS`]. A server needs it to start, which may be before its APIService exists.
+/// Writes the ConfigMap [`AUTH_CONFIG_MAP`]. A server needs it to start, which may be before its APIService exists.
 async fn publish_authorities(chain: &WriteChain, cluster: &CertificateAuthority) -> Result<(), ApiError> {
-    let (namespace, name) = SETTINGS;
+    let namespace = AUTH_NAMESPACE;
+    let name = AUTH_CONFIG_MAP;
     let proxy = front_proxy::authority(cluster).map_err(|error| ApiError::Unavailable(error.to_string()))?;
     let list = |text: &str| json!([text]).to_string();
     let data = [
@@ -167,10 +169,11 @@ async fn publish_authorities(chain: &WriteChain, cluster: &CertificateAuthority)
     chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await
 }
 
-/// Creates the Role for reading [`SETTINGS`], which charts bind to their service accounts. If a stored binding names
+/// Creates the Role for reading [`AUTH_CONFIG_MAP`], which charts bind to their service accounts. If a stored binding names
 /// the missing Role, the Role waits for the first APIService with a server, so that an upgrade grants nothing.
 async fn create_reader(chain: &WriteChain) -> Result<(), ApiError> {
-    let (namespace, map) = SETTINGS;
+    let namespace = AUTH_NAMESPACE;
+    let map = AUTH_CONFIG_MAP;
     let name = format!("{map}-reader");
     let cache = &chain.registry.cache;
     if cache.has(Kind::Role, &format!("{namespace}/{name}")) {

@@ -18,7 +18,8 @@ use super::saved::Saved;
 pub(super) const SLOTS: u8 = 100;
 /// First and last user id on this machine for pods in user namespaces, the same as the agent's default. Each cluster
 /// gets an equal part of this range.
-const POD_USER_IDS: (u32, u32) = (0x7000_0000, 0x7ffd_ffff);
+const FIRST_POD_USER_ID: u32 = 0x7000_0000;
+const LAST_POD_USER_ID: u32 = 0x7ffd_ffff;
 /// Number of user ids for each pod in a user namespace.
 const IDS_PER_POD: u32 = 65_536;
 /// The file in a cluster's run directory with the addresses of the cluster's API servers. The file exists only if the
@@ -268,8 +269,7 @@ pub fn kept() -> Vec<KnownCluster> {
 /// The number of user id ranges that a cluster has. One range has the `IDS_PER_POD` ids of one pod. Each node needs at
 /// least one range, so a cluster cannot have more nodes than this.
 fn ranges_per_cluster() -> u32 {
-    let (first, last) = POD_USER_IDS;
-    (last - first + 1) / IDS_PER_POD / u32::from(SLOTS)
+    (LAST_POD_USER_ID - FIRST_POD_USER_ID + 1) / IDS_PER_POD / u32::from(SLOTS)
 }
 
 /// First and last user id for the pods of a node. `None` if the cluster has too few ids for this number of nodes.
@@ -278,7 +278,7 @@ fn pod_user_ids(cluster: u8, index: usize, nodes: usize) -> Option<(u32, u32)> {
     let nodes = u32::try_from(nodes).ok()?;
     let ranges = ranges_per_cluster().checked_div(nodes).filter(|ranges| *ranges > 0 && index < nodes)?;
     let number = u32::from(cluster) * ranges_per_cluster() + index * ranges;
-    let first = POD_USER_IDS.0 + number * IDS_PER_POD;
+    let first = FIRST_POD_USER_ID + number * IDS_PER_POD;
     Some((first, first + (ranges * IDS_PER_POD - 1)))
 }
 
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn no_two_nodes_of_a_machine_have_a_user_id_in_common() {
-        let mut next = POD_USER_IDS.0;
+        let mut next = FIRST_POD_USER_ID;
         let mut all = 0;
         for cluster in 0..SLOTS {
             // The clusters have different numbers of nodes.
@@ -305,9 +305,9 @@ mod tests {
             for index in 0..nodes {
                 let (first, last) = pod_user_ids(cluster, index, nodes).expect("enough for each");
                 let what = format!("node {index} of {nodes} of cluster {cluster}: {first}-{last}");
-                assert!(next <= first && first < last && last <= POD_USER_IDS.1, "{what}, {next} is free");
+                assert!(next <= first && first < last && last <= LAST_POD_USER_ID, "{what}, {next} is free");
                 assert_eq!(
-                    ((first - POD_USER_IDS.0) % IDS_PER_POD, (last - first + 1) % IDS_PER_POD),
+                    ((first - FIRST_POD_USER_ID) % IDS_PER_POD, (last - first + 1) % IDS_PER_POD),
                     (0, 0),
                     "{what}"
                 );

@@ -21,17 +21,24 @@ use crate::objects;
 /// directory.
 const MAX_FILES: usize = 10_000;
 
+/// The contents of a manifest file, before parsing.
+struct ManifestText {
+    /// The path, or `standard input`, for error messages.
+    name: String,
+    text: String,
+}
+
 /// Reads the objects of all files, in order. A file can also be a directory, or `-` for standard input. `recursive`
 /// includes subdirectories. Objects without a namespace get the connection's namespace. A custom resource is an error.
 pub fn read(connection: &Connection, files: &[String], recursive: bool) -> Result<Vec<Object>, CliError> {
     let objects = read_with_custom(connection, files, recursive)?;
-    match objects.iter().find(|object| object.kind_of().is_none()) {
-        Some(custom) => {
-            let message = format!("{} is a custom resource, which this command does not take", objects::name(custom));
-            Err(CliError::usage(message, "use apply, create or delete"))
-        }
-        None => Ok(objects),
+
+    if let Some(custom) = objects.iter().find(|object| object.kind_of().is_none()) {
+        let message = format!("{} is a custom resource, which this command does not take", objects::name(custom));
+        return Err(CliError::usage(message, "use apply, create or delete"));
     }
+
+    Ok(objects)
 }
 
 /// Same as [`read`], and also reads custom resources. minictl does not know their kinds, so this function gives them no
@@ -48,7 +55,8 @@ pub fn read_in_namespace(
     namespace: &str,
     is_fixed: bool,
 ) -> Result<Vec<Object>, CliError> {
-    parse_texts(&read_texts(files, recursive)?, files, namespace, is_fixed, check_basics)
+    let texts = read_texts(files, recursive)?;
+    parse_texts(&texts, files, namespace, is_fixed, check_basics)
 }
 
 /// Same as [`read_with_custom`], but the manifest of an existing object need not be valid by itself. It may have only a
@@ -60,17 +68,22 @@ pub async fn read_for_apply(
 ) -> Result<Vec<Object>, CliError> {
     let texts = read_texts(files, recursive)?;
     let parse = |check| parse_texts(&texts, files, &connection.namespace, connection.has_namespace_flag, check);
-    let refusal = match parse(check_fields) {
+
+    let validation_error = match parse(check_fields) {
         Ok(objects) => return Ok(objects),
-        Err(refusal) => refusal,
+        Err(error) => error,
     };
-    let Ok(objects) = parse(check_names_and_types) else { return Err(refusal) };
+
+    // Full validation failed. Accept partial manifests, but only for objects that already exist.
+    let Ok(objects) = parse(check_names_and_types) else { return Err(validation_error) };
 
     for object in &objects {
-        if let Some(kind) = object.kind_of().filter(|kind| kind.is_open() && !check_fields(object).is_empty())
+        if let Some(kind) = object.kind_of()
+            && kind.is_open()
+            && !check_fields(object).is_empty()
             && connection.client.get_object(kind, &object.meta().namespace, &object.meta().name).await.is_err()
         {
-            return Err(refusal);
+            return Err(validation_error);
         }
     }
 
@@ -78,30 +91,31 @@ pub async fn read_for_apply(
 }
 
 /// The name and the text of each manifest.
-fn read_texts(files: &[String], recursive: bool) -> Result<Vec<(String, String)>, CliError> {
+fn read_texts(files: &[String], recursive: bool) -> Result<Vec<ManifestText>, CliError> {
     let mut all = Vec::new();
     for file in files {
-        all.extend(texts(file, recursive)?);
+        all.extend(read_source(file, recursive)?);
     }
     Ok(all)
 }
 
 fn parse_texts(
-    texts: &[(String, String)],
+    texts: &[ManifestText],
     files: &[String],
     namespace: &str,
     is_fixed: bool,
     check: fn(&Object) -> Vec<Problem>,
 ) -> Result<Vec<Object>, CliError> {
     let mut objects = Vec::new();
-    for (name, text) in texts {
+    for ManifestText { name, text } in texts {
         if is_compose_file(text) {
             let message = format!("{name} is a compose file, and has no objects");
             return Err(CliError::failed(message, "run it with: minictl compose up -f FILE"));
         }
-        let wrong = |problems| CliError::Manifest { source_name: name.clone(), problems };
-        for mut object in manifest::parse_all(text, check).map_err(wrong)? {
-            set_namespace(&mut object, namespace, is_fixed).map_err(|problem| wrong(problem.into()))?;
+
+        let manifest_error = |problems| CliError::Manifest { source_name: name.clone(), problems };
+        for mut object in manifest::parse_all(text, check).map_err(manifest_error)? {
+            set_namespace(&mut object, namespace, is_fixed).map_err(|problem| manifest_error(problem.into()))?;
             objects.push(object);
         }
     }
@@ -120,32 +134,34 @@ fn is_compose_file(text: &str) -> bool {
 
 /// Checks an object of one of Kubernetes' kinds against the official schema.
 fn check_fields(object: &Object) -> Vec<Problem> {
-    as_checked(object).map(|document| rules::problems(None, &document)).unwrap_or_default()
+    prepare_for_validation(object).map(|document| rules::problems(None, &document)).unwrap_or_default()
 }
 
 /// The part of [`check_fields`] that also holds for the manifest of a stored object, which may be older than a rule.
 fn check_basics(object: &Object) -> Vec<Problem> {
-    as_checked(object).map(|document| rules::basic_problems(None, &document)).unwrap_or_default()
+    prepare_for_validation(object).map(|document| rules::basic_problems(None, &document)).unwrap_or_default()
 }
 
 /// The part of [`check_fields`] that holds for a manifest with only some of an object's fields.
 fn check_names_and_types(object: &Object) -> Vec<Problem> {
-    let (Some(document), Some(schema)) = (as_checked(object), object.kind_of().and_then(Message::of)) else {
-        return Vec::new();
-    };
+    let Some(document) = prepare_for_validation(object) else { return Vec::new() };
+    let Some(schema) = object.kind_of().and_then(Message::of) else { return Vec::new() };
+
     let mut problems = check::problems(schema, &document.to_json());
     problems.retain(|problem| problem.message != check::MISSING);
     problems
 }
 
 /// A document with its defaults, and without its status.
-fn as_checked(object: &Object) -> Option<Document> {
+fn prepare_for_validation(object: &Object) -> Option<Document> {
     let mut document = object.as_document()?.clone();
+
     // The status is not checked, because the server ignores the status in a manifest. An export from a newer cluster
     // may have status fields that the schema lacks.
     let mut json = document.to_json();
     objects::remove_field(&mut json, &["status"]);
     document.set_content(json);
+
     minipod_kube_schema::defaults::apply(&mut document);
     Some(document)
 }
@@ -162,7 +178,11 @@ pub fn creation_groups(objects: Vec<Object>) -> Vec<Vec<Object>> {
 fn set_namespace(object: &mut Object, namespace: &str, is_fixed: bool) -> Result<(), Problem> {
     let Some(kind) = object.kind_of() else { return Ok(()) };
     let key = object.key();
-    let Some(meta) = object.meta_mut().filter(|_| kind.namespaced()) else { return Ok(()) };
+    let Some(meta) = object.meta_mut() else { return Ok(()) };
+    if !kind.namespaced() {
+        return Ok(());
+    }
+
     if meta.namespace.is_empty() {
         namespace.clone_into(&mut meta.namespace);
     } else if is_fixed && meta.namespace != namespace {
@@ -174,11 +194,11 @@ fn set_namespace(object: &mut Object, namespace: &str, is_fixed: bool) -> Result
 }
 
 /// The name and text of each file that `source` stands for. `source` is a file, a directory, or `-` for standard input.
-fn texts(source: &str, recursive: bool) -> Result<Vec<(String, String)>, CliError> {
+fn read_source(source: &str, recursive: bool) -> Result<Vec<ManifestText>, CliError> {
     if source == "-" {
         let name = "standard input".to_owned();
-        let text = text(&name, Path::new("-"), std::io::stdin().lock())?;
-        return Ok(vec![(name, text)]);
+        let text = read_text(&name, Path::new("-"), std::io::stdin().lock())?;
+        return Ok(vec![ManifestText { name, text }]);
     }
 
     if ["http://", "https://"].iter().any(|scheme| source.starts_with(scheme)) {
@@ -187,19 +207,24 @@ fn texts(source: &str, recursive: bool) -> Result<Vec<(String, String)>, CliErro
     }
 
     let path = Path::new(source);
-    let files = if path.is_dir() { directory(path, recursive)? } else { vec![path.to_owned()] };
-    files
-        .into_iter()
-        .map(|file| {
-            let opened = std::fs::File::open(&file).map_err(CliError::file("read", &file))?;
-            let name = file.display().to_string();
-            Ok((name.clone(), text(&name, &file, opened)?))
-        })
-        .collect()
+    let files = if path.is_dir() { list_manifests(path, recursive)? } else { vec![path.to_owned()] };
+    files.iter().map(PathBuf::as_path).map(read_file).collect()
+}
+
+fn read_file(path: &Path) -> Result<ManifestText, CliError> {
+    let file = std::fs::File::open(path).map_err(CliError::file("read", path))?;
+    let name = path.display().to_string();
+    let text = read_text(&name, path, file)?;
+
+    Ok(ManifestText { name, text })
+}
+
+fn has_manifest_extension(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| ["yaml", "yml", "json"].iter().any(|known| extension == *known))
 }
 
 /// The manifests in a directory, sorted by path.
-fn directory(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
+fn list_manifests(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
     let mut files = Vec::new();
     let mut directories = vec![path.to_owned()];
     while let Some(directory) = directories.pop() {
@@ -213,10 +238,7 @@ fn directory(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
                 continue;
             }
 
-            let manifest = file
-                .extension()
-                .is_some_and(|extension| ["yaml", "yml", "json"].iter().any(|known| extension == *known));
-            if manifest && file.is_file() {
+            if has_manifest_extension(&file) && file.is_file() {
                 files.push(file);
             }
             if files.len() > MAX_FILES {
@@ -236,11 +258,12 @@ fn directory(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
 }
 
 /// Reads the text of one file. `name` and `path` are for errors.
-fn text(name: &str, path: &Path, input: impl Read) -> Result<String, CliError> {
+fn read_text(name: &str, path: &Path, input: impl Read) -> Result<String, CliError> {
     // Reads only as much as the parser needs to notice a text above its limit. That is a little more than
     // twice the limit, because UTF-16 can take twice the bytes of UTF-8.
     let mut bytes = Vec::new();
     input.take(2 * MAX_FILE_BYTES as u64 + 4).read_to_end(&mut bytes).map_err(CliError::file("read", path))?;
+
     match encoding::decode_named(name, &bytes) {
         // The file is larger than the part that was read, which may end in the middle of a character. The parser will
         // report that the file is too large.

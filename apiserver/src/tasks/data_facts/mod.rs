@@ -21,9 +21,11 @@ use tokio::{sync::watch, time::sleep};
 pub use self::servers::OwnFailures;
 
 /// The shortest and the longest pause between two looks at the feed and at the summaries.
-const TICK: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+const MIN_TICK: Duration = Duration::from_millis(200);
+const MAX_TICK: Duration = Duration::from_secs(5);
 /// The ticks between two questions to the store, and between two looks at the certificates.
 const STORE_TICKS: u32 = 2;
+/// How often to check the certificates, in ticks.
 const CERTIFICATE_TICKS: u32 = 6;
 
 /// The sources of the facts, and their place.
@@ -42,82 +44,109 @@ pub(crate) struct DataFactsTask {
 impl DataFactsTask {
     /// Runs for ever. A member of the store that hangs delays only the facts about the members and the space.
     pub async fn run(self, node_grace: Duration) {
-        let tick = (node_grace / 3).clamp(TICK.0, TICK.1);
+        let tick = (node_grace / 3).clamp(MIN_TICK, MAX_TICK);
         tokio::join!(
-            self.follow_servers(tick),
-            self.follow_store(tick * STORE_TICKS),
-            self.follow_certificates(tick * CERTIFICATE_TICKS)
+            self.poll_servers(tick),
+            self.poll_store(tick * STORE_TICKS),
+            self.poll_certificates(tick * CERTIFICATE_TICKS)
         );
     }
 
-    async fn follow_servers(&self, pause: Duration) {
+    async fn poll_servers(&self, interval: Duration) {
         let cache = &self.registry.cache;
         let own = self.sessions.identity();
         loop {
             let now = self.registry.now();
             let others = others_running(own, cache);
-            let unreachable =
-                |before: &Option<_>| OngoingFailure::after(Option::as_ref(before), cache.unhealthy_reason(), now);
-            self.update(|facts| &mut facts.store.unreachable, unreachable);
+
+            self.update(
+                |facts| &mut facts.store.unreachable,
+                |before| OngoingFailure::after(before.as_ref(), cache.unhealthy_reason(), now),
+            );
             self.update(
                 |facts| &mut facts.servers,
                 |before| servers::all(own, &self.own_failures, &others, before, now),
             );
-            sleep(pause).await;
+
+            sleep(interval).await;
         }
     }
 
-    async fn follow_store(&self, pause: Duration) {
+    async fn poll_store(&self, interval: Duration) {
         loop {
-            sleep(pause).await;
-            let cache = &self.registry.cache;
-            let own = self.sessions.identity();
-
-            // Each member of an embedded store is an API server, and one that can write its summary works.
-            let count = self.members.own_count().await;
-            let is_complete = cache.unhealthy_reason().is_none() && count == Some(others_running(own, cache).len() + 1);
-
-            // The feed's state says that no member answers.
-            let report = if is_complete { Vec::new() } else { self.members.report().await.unwrap_or_default() };
-            let statuses = self.members.statuses().await;
-            let now = self.registry.now();
-            let statuses = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
-            let used_percent =
-                statuses.map(|status| (status.used_bytes * 100).checked_div(status.quota_bytes).unwrap_or(0));
-            let used_percent = used_percent.max();
-            self.update(
-                |facts| &mut facts.store,
-                |before| {
-                    let mut store = before.clone();
-                    store.members = members::facts(&report, &before.members, now);
-                    if let Some(used_percent) = used_percent {
-                        store.note_space(used_percent, self.registry.space.unhealthy_reason(), now);
-                    }
-                    store
-                },
-            );
+            sleep(interval).await;
+            self.check_store().await;
         }
     }
 
-    async fn follow_certificates(&self, pause: Duration) {
+    /// Updates the health of the datastore's members and its quota usage.
+    async fn check_store(&self) {
+        let member_reports = if self.are_all_members_healthy().await {
+            Vec::new()
+        } else {
+            // If no member responds, `poll_servers` reports the datastore as unreachable.
+            self.members.report().await.unwrap_or_default()
+        };
+        let used_percent = self.highest_quota_usage().await;
+
+        let now = self.registry.now();
+        self.update(
+            |facts| &mut facts.store,
+            |before| {
+                let mut store = before.clone();
+                store.members = members::facts(&member_reports, &before.members, now);
+                if let Some(used_percent) = used_percent {
+                    store.note_space(used_percent, self.registry.space.unhealthy_reason(), now);
+                }
+                store
+            },
+        );
+    }
+
+    /// Whether all members are known to be healthy without contacting them. Each member of an embedded datastore is an
+    /// API server, and a server that can write its summary is healthy.
+    async fn are_all_members_healthy(&self) -> bool {
+        let cache = &self.registry.cache;
+        let own = self.sessions.identity();
+        let member_count = self.members.own_count().await;
+
+        cache.unhealthy_reason().is_none() && member_count == Some(others_running(own, cache).len() + 1)
+    }
+
+    /// How much of its quota the fullest member uses, in percent. `None` if no member responds.
+    async fn highest_quota_usage(&self) -> Option<u64> {
+        let statuses = self.members.statuses().await;
+
+        statuses
+            .iter()
+            .filter_map(|(_, status)| status.as_ref().ok())
+            .map(|status| (status.used_bytes * 100).checked_div(status.quota_bytes).unwrap_or(0))
+            .max()
+    }
+
+    async fn poll_certificates(&self, interval: Duration) {
         let mut reader = certificates::SecretReader::default();
         loop {
-            sleep(pause).await;
+            sleep(interval).await;
+
             let mut all = certificates::of_server(self.pki.get().as_deref(), self.member_certificate.as_deref());
             let table = self.gateway.borrow().clone();
             if let Some(table) = table {
                 all.extend(reader.of_gateway(&table, &self.registry.cache, self.registry.now()));
             }
+
             self.update(|facts| &mut facts.certificates, |_| all);
         }
     }
 
     /// Replaces a part of the facts. The receivers wake only if it has changed.
-    fn update<T: PartialEq>(&self, part: impl FnOnce(&mut DataFacts) -> &mut T, next: impl FnOnce(&T) -> T) {
+    fn update<T: PartialEq>(&self, select: impl FnOnce(&mut DataFacts) -> &mut T, compute: impl FnOnce(&T) -> T) {
         self.facts.send_if_modified(|facts| {
-            let part = part(Arc::make_mut(facts));
-            let next = next(part);
-            std::mem::replace(part, next) != *part
+            let field = select(Arc::make_mut(facts));
+            let updated = compute(field);
+            let previous = std::mem::replace(field, updated);
+
+            previous != *field
         });
     }
 }
