@@ -20,7 +20,9 @@ fn value(node: &Node, uid: &str, v1: (&str, &str), v2: &str) -> String {
     std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display())).trim().to_owned()
 }
 
-const MEMORY: ((&str, &str), &str) = (("memory", "memory.limit_in_bytes"), "memory.max");
+fn memory_limit_of_all_pods(node: &Node) -> String {
+    value(node, "", ("memory", "memory.limit_in_bytes"), "memory.max")
+}
 
 #[test]
 fn all_pods_together_stay_within_the_nodes_allocatable_and_each_within_its_processes() {
@@ -44,7 +46,7 @@ fn all_pods_together_stay_within_the_nodes_allocatable_and_each_within_its_proce
         // (`memory.oom.group`) would make it kill everything in the pod's cgroup.
         assert_eq!(after_oom.phase, "Running", "{after_oom:#?}");
         node.wait_log("uid-eats", "beside", "still").await;
-        assert_eq!(value(&node, "", MEMORY.0, MEMORY.1), (96 << 20).to_string());
+        assert_eq!(memory_limit_of_all_pods(&node), (96 << 20).to_string());
         assert_eq!(value(&node, "uid-forks", ("pids", "pids.max"), "pids.max"), "40");
         let refused = node.data_dir().join("pods/uid-forks/volumes/v/refused");
         let fork_error = || std::fs::read_to_string(&refused).ok().filter(|text| text.contains("fork"));
@@ -55,7 +57,7 @@ fn all_pods_together_stay_within_the_nodes_allocatable_and_each_within_its_proce
         node.flags.push("--enforce-node-allocatable=none".to_owned());
         node.start(&[]);
         let limit_removed = || {
-            let limit = value(&node, "", MEMORY.0, MEMORY.1);
+            let limit = memory_limit_of_all_pods(&node);
             (limit == "max" || limit.parse::<u64>().is_ok_and(|bytes| bytes > 1 << 50)).then_some(())
         };
         node.api.wait_for("no ceiling", limit_removed, || node.agent_log()).await;

@@ -91,6 +91,59 @@ fn content(parts: &[Part]) -> Vec<u8> {
         .collect()
 }
 
+/// Checks the paths and entries that the agent must reject.
+async fn check_rejected_copies(node: &Node, uid: &str) {
+    for (path, part) in [
+        ("", "it is empty"),
+        ("relative", "No such file"),
+        ("/none", "No such file"),
+        ("/proc/1/environ", "of the kernel's"),
+        ("/dev/null", "neither a file"),
+    ] {
+        let (_, end) = copy_out(node, uid, "app", path).await;
+        assert!(end.contains(part), "{path}: {end}");
+    }
+    for (what, parts, part) in [
+        ("up", vec![entry("", Kind::Directory, ""), entry("../x", Kind::File, ""), Part::Complete(true)], "leads out"),
+        (
+            "a link on the way",
+            vec![
+                entry("", Kind::Directory, ""),
+                entry("l", Kind::Symlink, "/etc"),
+                entry("l/x", Kind::File, ""),
+                Part::Complete(true),
+            ],
+            "lies on its way",
+        ),
+        ("no tree", vec![data("x"), Part::Complete(true)], "content without a file"),
+    ] {
+        let end = copy_in(node, uid, ("app", "/volume", "refused"), parts).await;
+        assert!(end.contains(part), "{what}: {end}");
+    }
+
+    let file = vec![entry("", Kind::File, ""), data("x"), Part::Complete(true)];
+    assert!(copy_in(node, uid, ("app", "/proc/sys/kernel", "x"), file).await.contains("of the kernel's"));
+}
+
+/// If the user disconnects in the middle of an upload, the copying thread must exit.
+async fn check_interrupted_upload(node: &Node, uid: &str) {
+    let start = CopyStart {
+        container: "app".into(),
+        path: "/volume".into(),
+        name: "half".into(),
+        upload: true,
+        ..CopyStart::default()
+    };
+    let tunnel = node.api.open(uid, Request::Copy(start)).await;
+    tunnel.send(part(entry("", Kind::File, ""))).await;
+    drop(tunnel);
+    let copying = || {
+        let agent = std::path::PathBuf::from(format!("/proc/{}/task", node.agent_pid()));
+        entries(&agent).iter().any(|task| std::fs::read_to_string(task.join("comm")).is_ok_and(|name| name == "copy\n"))
+    };
+    node.api.wait_for("the end of the thread", || (!copying()).then_some(()), || node.agent_log()).await;
+}
+
 #[test]
 fn files_go_into_containers_and_out_of_them() {
     on_a_node(|| async {
@@ -173,58 +226,9 @@ fn files_go_into_containers_and_out_of_them() {
             "its owner could not be given away, and its mode is as it was sent"
         );
 
-        // Paths and entries that the agent must refuse.
-        for (path, part) in [
-            ("", "it is empty"),
-            ("relative", "No such file"),
-            ("/none", "No such file"),
-            ("/proc/1/environ", "of the kernel's"),
-            ("/dev/null", "neither a file"),
-        ] {
-            let (_, end) = copy_out(&node, uid, "app", path).await;
-            assert!(end.contains(part), "{path}: {end}");
-        }
-        for (what, parts, part) in [
-            (
-                "up",
-                vec![entry("", Kind::Directory, ""), entry("../x", Kind::File, ""), Part::Complete(true)],
-                "leads out",
-            ),
-            (
-                "a link on the way",
-                vec![
-                    entry("", Kind::Directory, ""),
-                    entry("l", Kind::Symlink, "/etc"),
-                    entry("l/x", Kind::File, ""),
-                    Part::Complete(true),
-                ],
-                "lies on its way",
-            ),
-            ("no tree", vec![data("x"), Part::Complete(true)], "content without a file"),
-        ] {
-            let end = copy_in(&node, uid, ("app", "/volume", "refused"), parts).await;
-            assert!(end.contains(part), "{what}: {end}");
-        }
-        assert!(copy_in(&node, uid, ("app", "/proc/sys/kernel", "x"), file()).await.contains("of the kernel's"));
+        check_rejected_copies(&node, uid).await;
+        check_interrupted_upload(&node, uid).await;
 
-        // If the user disconnects in the middle, no partial file may remain.
-        let start = CopyStart {
-            container: "app".into(),
-            path: "/volume".into(),
-            name: "half".into(),
-            upload: true,
-            ..CopyStart::default()
-        };
-        let tunnel = node.api.open(uid, Request::Copy(start)).await;
-        tunnel.send(part(entry("", Kind::File, ""))).await;
-        drop(tunnel);
-        let copying = || {
-            let agent = std::path::PathBuf::from(format!("/proc/{}/task", node.agent_pid()));
-            entries(&agent)
-                .iter()
-                .any(|task| std::fs::read_to_string(task.join("comm")).is_ok_and(|name| name == "copy\n"))
-        };
-        node.api.wait_for("the end of the thread", || (!copying()).then_some(()), || node.agent_log()).await;
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;

@@ -107,7 +107,9 @@ fn an_agent_that_dies_in_a_hand_over_starts_each_version_once() {
 
 #[test]
 fn apps_and_helpers_have_the_limits_of_their_pod_and_the_ids_of_their_logs() {
-    const OF_POD: (u64, u64) = (90_000, 100 << 20);
+    const POD_CPU_QUOTA_US: u64 = 90_000;
+    const POD_MEMORY_BYTES: u64 = 100 << 20;
+    const POD_LIMITS: (u64, u64) = (POD_CPU_QUOTA_US, POD_MEMORY_BYTES);
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-pod-limits";
@@ -119,9 +121,9 @@ fn apps_and_helpers_have_the_limits_of_their_pod_and_the_ids_of_their_logs() {
         helpers::edit(&mut pod, |list| list.push(first));
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
-        assert_eq!(node.log(uid, "init", 0).trim(), OF_POD.1.to_string());
+        assert_eq!(node.log(uid, "init", 0).trim(), POD_MEMORY_BYTES.to_string());
         let limits = |name| limits_of(node.pid(uid, name));
-        assert_eq!(["app", "helper-0", "own"].map(limits), [OF_POD, OF_POD, (50_000, 32 << 20)]);
+        assert_eq!(["app", "helper-0", "own"].map(limits), [POD_LIMITS, POD_LIMITS, (50_000, 32 << 20)]);
         let app = node.pid(uid, "app");
 
         let requests = [("cpu".to_owned(), "100m".to_owned())].into();
@@ -134,7 +136,7 @@ fn apps_and_helpers_have_the_limits_of_their_pod_and_the_ids_of_their_logs() {
         node.api.put(pod.clone()).await;
         let is_done = |status: &PodStatus| in_force(status, "app") == wanted && status.helpers.iter().any(|it| it.gone);
         pod.status = Some(node.wait(uid, "the resize and the hand-over", is_done).await);
-        assert_eq!((["app", "helper-1"].map(limits), node.pid(uid, "app")), ([OF_POD; 2], app));
+        assert_eq!((["app", "helper-1"].map(limits), node.pid(uid, "app")), ([POD_LIMITS; 2], app));
 
         for (name, run_name) in [("init", "init"), ("app", "app"), ("helper", "helper-1")] {
             let status = container(pod.status(), name);

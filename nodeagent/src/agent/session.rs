@@ -121,14 +121,14 @@ impl SessionHandler for Agent {
             Some(Message::PodStatusAck(ack)) => self.handle_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
             Some(Message::NetworkRules(mut rules)) => {
-                self.host.policies.take(&mut rules);
+                self.host.policies.update(&mut rules);
                 self.host.sleep.set_groups(self.host.policies.named_groups());
                 if rules == minipod_proto::v1::NetworkRules::default() {
                     return;
                 }
 
                 let is_first = rules.is_complete;
-                self.host.services.take(rules);
+                self.host.services.update(rules);
 
                 // Apply the session's first rules at once. That starts the DNS server, which the pods of the snapshot
                 // need.
@@ -137,8 +137,8 @@ impl SessionHandler for Agent {
                 }
             }
             Some(Message::ApiServers(servers)) => self.use_servers(server, &servers).await,
-            Some(Message::Gateway(changes)) => self.gateway.take(changes),
-            Some(Message::MovingAddresses(list)) => self.addresses.take(list),
+            Some(Message::Gateway(changes)) => self.gateway.update(changes),
+            Some(Message::MovingAddresses(list)) => self.addresses.update(list),
             Some(Message::PodOrigins(origins)) => self.update_origins(origins),
             Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),
             Some(Message::ClusterImages(changes)) => self.host.images.apply_table(server, &changes),
@@ -155,8 +155,8 @@ impl SessionHandler for Agent {
 
     async fn node_removed(&self) {
         tracing::warn!(node = self.host.node.name, "this machine's Node object was deleted: the agent ends its pods");
-        self.gateway.take(minipod_proto::v1::GatewayChanges { is_complete: true, ..Default::default() });
-        self.addresses.take(Default::default());
+        self.gateway.update(minipod_proto::v1::GatewayChanges { is_complete: true, ..Default::default() });
+        self.addresses.update(Default::default());
         self.apply_snapshot(Vec::new()).await;
     }
 

@@ -60,7 +60,7 @@ impl Known {
         })
     }
 
-    fn take(&mut self, message: NetworkRules) {
+    fn update(&mut self, message: NetworkRules) {
         let mut removed = message.removed_services;
         if message.is_complete {
             let present: BTreeSet<&String> = message.services.iter().map(|service| &service.key).collect();
@@ -160,15 +160,15 @@ impl NodeServices {
             changed: Notify::new(),
         };
         for message in copy {
-            services.take(message);
+            services.update(message);
         }
 
         services
     }
 
     /// Takes a message of the API server. [`NodeServices::keep`] acts on it.
-    pub fn take(&self, message: NetworkRules) {
-        lock(&self.known).get_or_insert_default().take(message);
+    pub fn update(&self, message: NetworkRules) {
+        lock(&self.known).get_or_insert_default().update(message);
         self.changed.notify_one();
     }
 
@@ -378,9 +378,9 @@ mod tests {
         };
 
         let mut known = Known::default();
-        known.take(complete(&[("same", "1"), ("changed", "2"), ("gone", "3")]));
+        known.update(complete(&[("same", "1"), ("changed", "2"), ("gone", "3")]));
         known.changes.clear();
-        known.take(complete(&[("same", "1"), ("changed", "4"), ("new", "5")]));
+        known.update(complete(&[("same", "1"), ("changed", "4"), ("new", "5")]));
         let changes: Vec<_> = known.changes.iter().map(|(key, now)| (key.as_str(), now.is_some())).collect();
         assert_eq!(changes, [("changed", true), ("gone", false), ("new", true)]);
         assert_eq!(known.services.keys().collect::<Vec<_>>(), ["changed", "new", "same"]);
@@ -397,7 +397,7 @@ mod tests {
                 (endpoint.ip, endpoint.is_ending) = ("10.0.0.1".into(), is_ending);
             }
 
-            known.take(NetworkRules { services: vec![service], ..Default::default() });
+            known.update(NetworkRules { services: vec![service], ..Default::default() });
             let before = known.is_endpoint("10.0.0.1", false);
             let changes = std::mem::take(&mut known.changes);
             known.note_loaded(changes);
@@ -412,8 +412,8 @@ mod tests {
         let facts = NetworkRules { zone: Some("east".into()), ..Default::default() };
         RulesWriter::new(path.clone()).replace(std::iter::empty(), &facts).expect("written");
         let mut known = Known::default();
-        RulesReader::new(path).read_updates().into_iter().for_each(|message| known.take(message));
-        known.take(NetworkRules { is_complete: true, ..Default::default() });
+        RulesReader::new(path).read_updates().into_iter().for_each(|message| known.update(message));
+        known.update(NetworkRules { is_complete: true, ..Default::default() });
         assert_eq!(known.zone, "east");
     }
 }

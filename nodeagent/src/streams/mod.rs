@@ -110,8 +110,8 @@ impl Streams {
     async fn serve(&self, server: &str, open: OpenStream) -> Result<(), Status> {
         let dial = tokio::time::timeout(OPEN_TIMEOUT, Tunnel::dial(&self.dialer, server, open.stream_id)).await;
         let mut tunnel = dial.map_err(|_| Status::deadline_exceeded("the API server did not take the tunnel"))??;
-        let party = party_of(&open.party, open.request.as_ref());
-        let outcome = match self.limits.take(Kind::of(open.request.as_ref()), &party) {
+        let tenant = party_of(&open.party, open.request.as_ref());
+        let outcome = match self.limits.take(Kind::of(open.request.as_ref()), &tenant) {
             Ok(_permit) => self.handle(&mut tunnel, &open.pod_uid, open.request).await,
             Err(busy) => Err(busy),
         };
@@ -120,7 +120,7 @@ impl Streams {
             Err(status) => (status.code(), status.message().to_owned()),
         };
 
-        let permit = self.limits.take(Kind::Closing, &party);
+        let permit = self.limits.take(Kind::Closing, &tenant);
         let patience = if permit.is_ok() { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
         let closed = tokio::time::timeout(patience, tunnel.close(TunnelEnd { code: code as i32, message })).await;
         closed.map_err(|_| Status::deadline_exceeded("its user does not read the last frames"))??;

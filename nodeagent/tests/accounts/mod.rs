@@ -12,12 +12,10 @@ use minipod_proto::v1::{CreateTokenRequest, PodTokenRequest, ReviewTokenRequest}
 use nix::sys::signal::Signal;
 use tonic::Code;
 
-/// A volume with a token for another service, and its mount.
-const VAULT: (&str, &str) = (
-    "volumes: [{name: v, projected: {sources: [{serviceAccountToken: {path: token, audience: vault, \
-     expirationSeconds: 600}}, {configMap: {name: kube-root-ca.crt}}]}}]",
-    "volumeMounts: [{name: v, mountPath: /vault}]",
-);
+/// A volume with a token for another service.
+const VAULT_VOLUME: &str = "volumes: [{name: v, projected: {sources: [{serviceAccountToken: {path: token, audience: vault, \
+     expirationSeconds: 600}}, {configMap: {name: kube-root-ca.crt}}]}}]";
+const VAULT_MOUNT: &str = "volumeMounts: [{name: v, mountPath: /vault}]";
 
 /// Lets the API server check a token. Returns the token's user, or the reason why the token is invalid.
 async fn review(cluster: &Cluster, token: &str, audiences: &[&str]) -> String {
@@ -65,7 +63,7 @@ fn a_token_is_for_one_audience_one_pod_and_one_node() {
     on_a_node(|| async {
         let mut cluster = Cluster::new(&[]).await;
         cluster.join();
-        let pod = cluster.run("p", VAULT.0, VAULT.1);
+        let pod = cluster.run("p", VAULT_VOLUME, VAULT_MOUNT);
         let token = cluster.ok("minictl exec p -- cat /vault/token");
         cluster.ok(&format!("minictl exec p -- cmp /vault/ca.crt {TOKEN_PATH}/ca.crt"));
         assert_eq!(review(&cluster, &token, &["vault"]).await, "system:serviceaccount:default:default");
@@ -106,8 +104,11 @@ fn tokens_are_renewed_in_memory_and_stay_without_the_api_server() {
         cluster.node.run = cluster.dir.path().join("run");
         cluster.node.flags.push("--max-token-age-ms=200".to_owned());
         cluster.join();
-        let pod =
-            cluster.run("p", &format!("hostUsers: false, securityContext: {{runAsUser: 7}}, {}", VAULT.0), VAULT.1);
+        let pod = cluster.run(
+            "p",
+            &format!("hostUsers: false, securityContext: {{runAsUser: 7}}, {VAULT_VOLUME}"),
+            VAULT_MOUNT,
+        );
         let is_renewed = |cluster: &Cluster| {
             for dir in [TOKEN_PATH, "/vault"] {
                 let old = cluster.until(&format!("minictl exec p -- cat {dir}/token"));
@@ -157,9 +158,9 @@ fn the_account_and_the_mounts_decide_whether_a_container_gets_a_token() {
             ("run", volume, &on("/run"), true),
             ("above", volume, &on("/var/run/secrets"), true),
             ("closed", volume, &on("/var/run/secrets, readOnly: true"), false),
-            ("file", VAULT.0, &on("/run/secrets, subPath: ca.crt"), false),
+            ("file", VAULT_VOLUME, &on("/run/secrets, subPath: ca.crt"), false),
             ("instead", volume, &on(TOKEN_PATH), false),
-            ("own", VAULT.0, &on(TOKEN_PATH), true),
+            ("own", VAULT_VOLUME, &on(TOKEN_PATH), true),
         ] {
             let name = &format!("pod-{name}");
             let created = cluster.run(name, spec, container);
@@ -176,7 +177,7 @@ fn the_account_and_the_mounts_decide_whether_a_container_gets_a_token() {
 
         let create = |spec: &str| format!("echo '{}' | minictl create -f -", manifest("p", spec, ""));
         cluster.refused(&create("serviceAccountName: nope"), "serviceaccount \"nope\" not found");
-        cluster.refused(&create(&VAULT.0.replace("600", "599")), "want 600 to");
+        cluster.refused(&create(&VAULT_VOLUME.replace("600", "599")), "want 600 to");
         cluster.ok(&format!("minictl create namespace new; minictl delete sa --all -n new; {} -n new", create("")));
         assert_eq!(cluster.until(&format!("minictl exec -n new p -- cat {TOKEN_PATH}/namespace")), "new");
         cluster.ok(&format!("minictl exec -n new p -- test -s {TOKEN_PATH}/token"));

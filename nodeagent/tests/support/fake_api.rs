@@ -250,13 +250,13 @@ impl FakeApi {
     }
 
     /// As [`Self::open`], with the party whose share of the node's streams the request uses.
-    pub async fn open_for(&self, party: &str, pod_uid: &str, request: open_stream::Request) -> Tunnel {
+    pub async fn open_for(&self, tenant: &str, pod_uid: &str, request: open_stream::Request) -> Tunnel {
         let (sender, receiver) = oneshot::channel();
         let open = {
             let mut state = self.state.lock().expect("lock");
             state.next_stream += 1;
             let stream_id = format!("stream-{}", state.next_stream);
-            let open = OpenStream { stream_id, pod_uid: pod_uid.into(), request: Some(request), party: party.into() };
+            let open = OpenStream { stream_id, pod_uid: pod_uid.into(), request: Some(request), party: tenant.into() };
             state.tunnels.insert(open.stream_id.clone(), (open.clone(), sender));
             open
         };

@@ -107,31 +107,16 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
     let request = String::from_utf8_lossy(&request).into_owned();
     let path_and_query = request.split(' ').nth(1)?;
     let path = path_and_query.split('?').next()?;
-    let header = |wanted: &str| {
-        request.lines().find_map(|line| {
-            let (name, value) = line.split_once(':')?;
-            name.eq_ignore_ascii_case(wanted).then(|| value.trim().to_owned())
-        })
-    };
-    let authorization = header("authorization");
 
     // Some registries follow the `Accept` header strictly. They refuse a request for a layer that accepts only
     // manifests.
-    if path.contains("/blobs/") && !header("accept").is_some_and(|types| types.contains("*/*")) {
+    if path.contains("/blobs/") && !header(&request, "accept").is_some_and(|types| types.contains("*/*")) {
         let refusal = b"HTTP/1.1 406 Not Acceptable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
         return stream.write_all(refusal).ok();
     }
 
-    let mut form = vec![0; header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0)];
+    let mut form = vec![0; header(&request, "content-length").and_then(|length| length.parse().ok()).unwrap_or(0)];
     stream.read_exact(&mut form).ok()?;
-    let mut send = |bytes: &[u8]| stream.write_all(bytes).ok();
-    let head = |status: &str, more: &str| format!("HTTP/1.1 {status}\r\n{more}\r\nConnection: close\r\n\r\n");
-    let ok_head =
-        |kind: &str, length: usize| head("200 OK", &format!("Content-Type: {kind}\r\nContent-Length: {length}"));
-    let unauthorized = |challenge: &str| {
-        let challenge = challenge.replace("HOST", own_host);
-        head("401 Unauthorized", &format!("WWW-Authenticate: {challenge}\r\nContent-Length: 0"))
-    };
 
     // Prefer an answer for the whole path with its query: a mirror uses the query to choose the registry.
     let mut answer = answers.get(path_and_query).or_else(|| answers.get(path));
@@ -150,6 +135,40 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
         };
     }
 
+    send_response(&mut stream, answer, &request, &form, own_host)
+}
+
+fn header(request: &str, wanted: &str) -> Option<String> {
+    request.lines().find_map(|line| {
+        let (name, value) = line.split_once(':')?;
+        name.eq_ignore_ascii_case(wanted).then(|| value.trim().to_owned())
+    })
+}
+
+fn head(status: &str, headers: &str) -> String {
+    format!("HTTP/1.1 {status}\r\n{headers}\r\nConnection: close\r\n\r\n")
+}
+
+fn ok_head(content_type: &str, length: usize) -> String {
+    head("200 OK", &format!("Content-Type: {content_type}\r\nContent-Length: {length}"))
+}
+
+fn unauthorized_head(challenge: &str, own_host: &str) -> String {
+    let challenge = challenge.replace("HOST", own_host);
+    head("401 Unauthorized", &format!("WWW-Authenticate: {challenge}\r\nContent-Length: 0"))
+}
+
+/// Sends a scripted response, or 404 without one. `request` is the request head, and `form` is the request body.
+fn send_response(
+    stream: &mut TcpStream,
+    answer: Option<&Answer>,
+    request: &str,
+    form: &[u8],
+    own_host: &str,
+) -> Option<()> {
+    let authorization = header(request, "authorization");
+    let mut send = |bytes: &[u8]| stream.write_all(bytes).ok();
+
     match answer {
         Some(Answer::Body(kind, body)) => {
             send(ok_head(kind, body.len()).as_bytes())?;
@@ -167,7 +186,7 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
             send(body)
         }
         Some(Answer::BreaksOff(body, max_bytes)) => {
-            let range = header("range");
+            let range = header(request, "range");
             let from = range.and_then(|range| range.strip_prefix("bytes=")?.strip_suffix('-')?.parse::<usize>().ok());
             let status = if from.is_some() { "206 Partial Content" } else { "200 OK" };
             let rest = &body[from.unwrap_or(0)..];
@@ -185,7 +204,7 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
             send(body)
         }
         Some(Answer::Secret(_, challenge, _) | Answer::Unauthorized(challenge)) => {
-            send(unauthorized(challenge).as_bytes())
+            send(unauthorized_head(challenge, own_host).as_bytes())
         }
         Some(Answer::Endless(status)) => {
             send(head(status, "Transfer-Encoding: chunked").as_bytes())?;
@@ -225,7 +244,7 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
             send(body)?;
             send(b"\r\n")
         }
-        Some(Answer::Form(parts, body)) if parts.iter().all(|part| String::from_utf8_lossy(&form).contains(part)) => {
+        Some(Answer::Form(parts, body)) if parts.iter().all(|part| String::from_utf8_lossy(form).contains(part)) => {
             send(ok_head("application/json", body.len()).as_bytes())?;
             send(body)
         }

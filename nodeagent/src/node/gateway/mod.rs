@@ -66,8 +66,8 @@ impl NodeGateway {
     }
 
     /// Takes a message of the API server. [`NodeGateway::keep`] acts on it.
-    pub fn take(&self, message: GatewayChanges) {
-        if lock(&self.table).take(message) {
+    pub fn update(&self, message: GatewayChanges) {
+        if lock(&self.table).update(message) {
             self.changed.notify_one();
             self.wants_log.notify_one();
         }

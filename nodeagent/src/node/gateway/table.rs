@@ -62,7 +62,7 @@ impl Table {
     }
 
     /// Takes a message. Returns whether a change is complete.
-    pub fn take(&mut self, message: GatewayChanges) -> bool {
+    pub fn update(&mut self, message: GatewayChanges) -> bool {
         // Each session begins with the whole table. The last one may have ended within a change.
         if message.is_complete {
             self.waiting.clear();
@@ -128,12 +128,12 @@ mod tests {
     #[test]
     fn a_change_counts_only_when_it_is_whole_and_the_next_agent_has_it() {
         let mut table = Table::default();
-        assert!(table.take(GatewayChanges { is_complete: true, ..rows(&["a", "b"]) }));
-        assert!(!table.take(GatewayChanges { has_more: true, ..rows(&["of-a-broken-session"]) }));
-        assert!(!table.take(GatewayChanges { is_complete: true, has_more: true, ..rows(&["b", "c"]) }));
+        assert!(table.update(GatewayChanges { is_complete: true, ..rows(&["a", "b"]) }));
+        assert!(!table.update(GatewayChanges { has_more: true, ..rows(&["of-a-broken-session"]) }));
+        assert!(!table.update(GatewayChanges { is_complete: true, has_more: true, ..rows(&["b", "c"]) }));
         assert_eq!(keys(&table), ["a", "b"]);
-        assert!(table.take(rows(&["d"])));
-        assert!(table.take(GatewayChanges { removed_rows: vec!["c".into()], ..rows(&[]) }));
+        assert!(table.update(rows(&["d"])));
+        assert!(table.update(GatewayChanges { removed_rows: vec!["c".into()], ..rows(&[]) }));
         assert_eq!(keys(&table), ["b", "d"]);
 
         let dir = tempfile::tempdir().expect("a directory");

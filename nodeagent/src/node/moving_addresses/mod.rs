@@ -63,7 +63,7 @@ impl NodeAddresses {
     }
 
     /// Takes the list of an API server. With an empty list, the node gives up all addresses.
-    pub fn take(&self, list: MovingAddresses) {
+    pub fn update(&self, list: MovingAddresses) {
         *lock(&self.list) = Some(list);
         self.changed.notify_one();
     }
@@ -71,7 +71,7 @@ impl NodeAddresses {
     /// Gives up all addresses for good, because the machine shuts down.
     pub fn withdraw(&self) {
         self.has_withdrawn.store(true, Ordering::Relaxed);
-        self.take(MovingAddresses::default());
+        self.update(MovingAddresses::default());
     }
 
     /// Keeps the plan up to date, and the resident running. `is_connected` says whether the agent has an API server.

@@ -24,11 +24,14 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
 /// interface that comes up gets its address and its routes.
 const SETTLE: Duration = Duration::from_millis(200);
-/// The time between two probes of the other nodes. The first value applies while the agent does not know yet how it can
-/// reach some of them. The second value applies otherwise.
-const PROBE_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// A change of paths alone waits this long for the node's status: the first value, and the second for each other node.
-const PATHS_DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(10));
+/// How often to probe the other nodes while the agent does not know yet how it can reach some of them.
+const FAST_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to probe the other nodes otherwise.
+const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// How long to delay a node status update if only the paths to other nodes have changed.
+const PATHS_BASE_DELAY: Duration = Duration::from_millis(500);
+/// What each other node adds to that delay.
+const PATHS_DELAY_PER_NODE: Duration = Duration::from_millis(10);
 
 impl NodeNetwork {
     /// Runs `work`, which changes the routes, and records its result and the network's new state.
@@ -115,7 +118,7 @@ impl NodeNetwork {
             loop {
                 self.paths_waiting.notified().await;
                 let count = lock(&self.nodes).as_ref().map_or(0, |others| others.nodes.len());
-                sleep(PATHS_DELAY.0 + PATHS_DELAY.1 * u32::try_from(count).unwrap_or(u32::MAX)).await;
+                sleep(PATHS_BASE_DELAY + PATHS_DELAY_PER_NODE * u32::try_from(count).unwrap_or(u32::MAX)).await;
                 if lock(&self.encryption).show_latest() {
                     self.changed.notify_one();
                 }
@@ -200,9 +203,8 @@ impl NodeNetwork {
 
     /// Probes the other nodes again and again. Never returns.
     pub async fn keep_probing(&self) {
-        let (soon, late) = PROBE_EVERY;
         loop {
-            sleep(soon).await;
+            sleep(FAST_PROBE_INTERVAL).await;
             let Some(network) = self.now() else { continue };
             let prober = Arc::clone(&network);
             let is_undecided = match tokio::task::spawn_blocking(move || prober.probe_nodes()).await {
@@ -224,7 +226,7 @@ impl NodeNetwork {
             if !is_undecided {
                 // Cancel safe: `Notify` keeps a wake-up. After the timeout the next probe runs even if no node has
                 // changed.
-                let _ = timeout(late, self.nodes_changed.notified()).await;
+                let _ = timeout(SLOW_PROBE_INTERVAL, self.nodes_changed.notified()).await;
             }
         }
     }

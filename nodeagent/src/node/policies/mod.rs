@@ -86,7 +86,7 @@ impl NodePolicies {
     }
 
     /// Takes the policies out of a message of the API server. [`NodePolicies::keep`] acts on them.
-    pub fn take(&self, message: &mut NetworkRules) {
+    pub fn update(&self, message: &mut NetworkRules) {
         let own = NetworkRules {
             policies: mem::take(&mut message.policies),
             removed_policies: mem::take(&mut message.removed_policies),
@@ -295,7 +295,7 @@ mod tests {
         for (key, is_complete) in [("n/a", true), ("n/b", false)] {
             let policies = vec![SelectingPolicy { key: key.to_owned(), ..SelectingPolicy::default() }];
             let policy_changes = Some(PolicyChanges { policies, is_complete, ..PolicyChanges::default() });
-            first.take(&mut NetworkRules { policy_changes, is_complete, ..NetworkRules::default() });
+            first.update(&mut NetworkRules { policy_changes, is_complete, ..NetworkRules::default() });
             first.save().await;
             let wanted = first.state().known.complete();
             assert_eq!(load().state().known.complete(), wanted, "{key}");

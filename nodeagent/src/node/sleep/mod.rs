@@ -284,7 +284,7 @@ impl NodeSleep {
     fn read(&self, queue: &PacketQueue) {
         loop {
             match queue.receive() {
-                Ok(packets) => packets.into_iter().for_each(|packet| self.take(packet)),
+                Ok(packets) => packets.into_iter().for_each(|packet| self.handle_packet(packet)),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
                     tracing::warn!(%error, "read the packet queue");
@@ -294,7 +294,7 @@ impl NodeSleep {
         }
     }
 
-    fn take(&self, packet: Packet) {
+    fn handle_packet(&self, packet: Packet) {
         if packet.stage != PacketStage::ToPod {
             let effects = lock(&self.waiting).arrive(packet, Instant::now());
             self.perform(effects);
