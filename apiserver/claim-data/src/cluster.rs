@@ -7,8 +7,8 @@ use std::{
 };
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_images::ImageKeepers;
-use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_apiserver_images::ImageReplicas;
+use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, injected_bugs, keys};
 use minipod_apiserver_tunnels::{Tunnels, sessions::Sessions};
 use minipod_apiserver_write::{
@@ -47,8 +47,8 @@ pub struct Cluster {
     pub(crate) chain: Arc<WriteChain>,
     pub(crate) tunnels: Arc<Tunnels>,
     pub(crate) sessions: Arc<Sessions>,
-    pub(crate) key_manager: Arc<Keeper>,
-    pub(crate) image_replicas: ImageKeepers,
+    pub(crate) key_manager: Arc<KeyManager>,
+    pub(crate) image_replicas: ImageReplicas,
     /// How long a node may be silent.
     pub(crate) node_grace: Duration,
     pub(crate) slots: JobSlots,
@@ -69,9 +69,9 @@ impl Cluster {
     #[must_use]
     pub fn new(
         chain: &Arc<WriteChain>,
-        image_replicas: &ImageKeepers,
+        image_replicas: &ImageReplicas,
         sessions: &Arc<Sessions>,
-        key_manager: &Arc<Keeper>,
+        key_manager: &Arc<KeyManager>,
         node_grace: Duration,
     ) -> Arc<Cluster> {
         Arc::new(Cluster {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::{StreamExt, stream, stream::BoxStream};
-use minipod_apiserver_images::ImageKeepers;
+use minipod_apiserver_images::ImageReplicas;
 use minipod_backup::FoundBlobs;
 use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion};
 use minipod_component_base::grpc_service;
@@ -22,7 +22,7 @@ grpc_service! {
 }
 
 struct ImageRestore {
-    keepers: ImageKeepers,
+    replicas: ImageReplicas,
     /// `None` if the destination has no repository of the cluster.
     found: Option<Arc<FoundBlobs>>,
     /// The connection through which `found` reads.
@@ -32,8 +32,8 @@ struct ImageRestore {
 impl ClaimDataApi {
     async fn restore_images(&self, request: Request<BackupName>) -> Result<Response<RestoreImagesStream>, Status> {
         self.0.registry().catch_up().await?;
-        let keepers = self.0.image_replicas.clone();
-        let images = keepers.images();
+        let replicas = self.0.image_replicas.clone();
+        let images = replicas.images();
         let blobs = images.iter().flat_map(|image| &image.status.versions).flat_map(ImageVersion::blobs);
         let digests = BTreeSet::from_iter(blobs.map(|blob| blob.digest));
         if digests.is_empty() {
@@ -45,7 +45,7 @@ impl ClaimDataApi {
             Some(repository) => Some(Arc::new(blocking(move || repository.find_blobs(&digests)).await?)),
             None => None,
         };
-        let restore = Arc::new(ImageRestore { keepers, found, _destination: destination });
+        let restore = Arc::new(ImageRestore { replicas, found, _destination: destination });
         let results = stream::iter(images).filter_map(move |image| Arc::clone(&restore).of(image));
         Ok(Response::new(results.map(Ok).boxed()))
     }
@@ -63,7 +63,7 @@ impl ImageRestore {
         let mut is_restored = false;
         let mut error = String::new();
         for version in image.status.versions.iter().rev() {
-            match self.keepers.refill(&image, version, &open).await {
+            match self.replicas.refill(&image, version, &open).await {
                 Ok(is_filled) => is_restored |= is_filled,
                 Err(status) if version.current => error = status.message().to_owned(),
                 Err(status) => {

@@ -6,7 +6,7 @@ use futures_util::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
-use minipod_apiserver_images::{ImageKeepers, ImageLoad};
+use minipod_apiserver_images::{ImageLoad, ImageReplicas};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
@@ -24,7 +24,7 @@ use crate::decode::first_message;
 #[derive(Clone)]
 pub struct ClusterImagesApi {
     /// The nodes with the copies.
-    pub keepers: ImageKeepers,
+    pub replicas: ImageReplicas,
     /// Creates the ClusterImages.
     pub chain: Arc<WriteChain>,
 }
@@ -58,7 +58,7 @@ impl ClusterImagesApi {
             return Err(Status::invalid_argument("message: a load begins with start"));
         };
 
-        let load = ImageLoad::begin(self.keepers.clone(), Arc::clone(&self.chain), start).await?;
+        let load = ImageLoad::begin(self.replicas.clone(), Arc::clone(&self.chain), start).await?;
         let wanted = News::Wanted(Wanted { digests: load.wanted.iter().map(|blob| blob.digest.clone()).collect() });
         let upload = inbound.map(|request| match request?.message {
             Some(Message::Data(data)) => Ok(data),
@@ -72,18 +72,18 @@ impl ClusterImagesApi {
     /// Only the blobs of ClusterImages can be read. So no node gets a layer that another one has pulled with a Secret.
     async fn read_blob(&self, request: Request<ReadBlobRequest>) -> Result<Response<ReadStream>, Status> {
         let digest = request.into_inner().digest;
-        let mut blob = self.keepers.read_digest(&digest);
+        let mut blob = self.replicas.read_digest(&digest);
         if blob.is_none() {
             // Another API server may have recorded the image a moment ago.
-            self.keepers.registry.catch_up().await?;
-            blob = self.keepers.read_digest(&digest);
+            self.replicas.registry.catch_up().await?;
+            blob = self.replicas.read_digest(&digest);
         }
         let blob = blob.ok_or_else(|| Status::not_found(format!("no image of the cluster has the blob {digest:?}")))?;
         Ok(Response::new(blob.map_ok(|data| ImageChunk { data }).boxed()))
     }
 
     async fn check_node(&self, request: Request<BlobLossReport>) -> Result<Response<BlobLossAnswer>, Status> {
-        self.keepers.check_copies_on(&request.into_inner().node).await?;
+        self.replicas.check_copies_on(&request.into_inner().node).await?;
         Ok(Response::new(BlobLossAnswer {}))
     }
 }

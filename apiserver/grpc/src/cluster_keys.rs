@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
     ExportKeysRequest, RotateKeyRequest, RotateKeyResponse, SharedFilesResponse, cluster_keys_server::ClusterKeys,
@@ -10,7 +10,7 @@ use minipod_proto::v1::{
 use tonic::{Request, Response, Status};
 
 /// The service ClusterKeys.
-pub struct ClusterKeysApi(pub Arc<Keeper>);
+pub struct ClusterKeysApi(pub Arc<KeyManager>);
 
 grpc_service! {
     impl ClusterKeys for ClusterKeysApi {

@@ -35,24 +35,24 @@ use crate::{
 };
 
 /// A codec that writes [`Encoded`] messages and reads prost messages.
-struct ReadyCodec<E, D>(PhantomData<fn() -> (E, D)>);
+struct PreEncodedCodec<E, D>(PhantomData<fn() -> (E, D)>);
 
-impl<E: Encoded, D: Message + Default + Send + 'static> Codec for ReadyCodec<E, D> {
+impl<E: Encoded, D: Message + Default + Send + 'static> Codec for PreEncodedCodec<E, D> {
     type Encode = E;
     type Decode = D;
     type Encoder = Self;
     type Decoder = Self;
 
     fn encoder(&mut self) -> Self {
-        ReadyCodec(PhantomData)
+        PreEncodedCodec(PhantomData)
     }
 
     fn decoder(&mut self) -> Self {
-        ReadyCodec(PhantomData)
+        PreEncodedCodec(PhantomData)
     }
 }
 
-impl<E: Encoded, D> Encoder for ReadyCodec<E, D> {
+impl<E: Encoded, D> Encoder for PreEncodedCodec<E, D> {
     type Item = E;
     type Error = Status;
 
@@ -62,7 +62,7 @@ impl<E: Encoded, D> Encoder for ReadyCodec<E, D> {
     }
 }
 
-impl<E, D: Message + Default> Decoder for ReadyCodec<E, D> {
+impl<E, D: Message + Default> Decoder for PreEncodedCodec<E, D> {
     type Item = D;
     type Error = Status;
 
@@ -87,8 +87,8 @@ fn undecodable(error: &prost::DecodeError) -> Status {
     Status::invalid_argument(format!("the message cannot be decoded: {error}"))
 }
 
-fn grpc<E: Encoded, D: Message + Default + Send + 'static>() -> Grpc<ReadyCodec<E, D>> {
-    Grpc::new(ReadyCodec(PhantomData)).apply_max_message_size_config(Some(REQUEST_LIMIT_BYTES), None)
+fn grpc<E: Encoded, D: Message + Default + Send + 'static>() -> Grpc<PreEncodedCodec<E, D>> {
+    Grpc::new(PreEncodedCodec(PhantomData)).apply_max_message_size_config(Some(REQUEST_LIMIT_BYTES), None)
 }
 
 /// The service Objects. It answers Create, List and Watch itself, and passes all other requests to the generated
@@ -96,14 +96,14 @@ fn grpc<E: Encoded, D: Message + Default + Send + 'static>() -> Grpc<ReadyCodec<
 #[derive(Clone)]
 pub struct Objects {
     api: Arc<ObjectsApi>,
-    rest: ObjectsServer<ObjectsApi>,
+    generated: ObjectsServer<ObjectsApi>,
 }
 
 impl Objects {
     /// Wraps the service.
     pub fn new(api: Arc<ObjectsApi>) -> Objects {
-        let rest = ObjectsServer::from_arc(Arc::clone(&api)).max_decoding_message_size(REQUEST_LIMIT_BYTES);
-        Objects { api, rest }
+        let generated = ObjectsServer::from_arc(Arc::clone(&api)).max_decoding_message_size(REQUEST_LIMIT_BYTES);
+        Objects { api, generated }
     }
 }
 
@@ -148,7 +148,7 @@ impl Service<http::Request<Body>> for Objects {
                 let method = service_fn(move |call| list(Arc::clone(&api), call));
                 Box::pin(async move { Ok(grpc().unary(method, request).await) })
             }
-            _ => self.rest.call(request),
+            _ => self.generated.call(request),
         }
     }
 }
@@ -157,14 +157,14 @@ impl Service<http::Request<Body>> for Objects {
 #[derive(Clone)]
 pub struct Nodes {
     api: Arc<NodesApi>,
-    rest: NodesServer<NodesApi>,
+    generated: NodesServer<NodesApi>,
 }
 
 impl Nodes {
     /// Wraps the service.
     pub fn new(api: Arc<NodesApi>) -> Nodes {
-        let rest = NodesServer::from_arc(Arc::clone(&api)).max_decoding_message_size(REQUEST_LIMIT_BYTES);
-        Nodes { api, rest }
+        let generated = NodesServer::from_arc(Arc::clone(&api)).max_decoding_message_size(REQUEST_LIMIT_BYTES);
+        Nodes { api, generated }
     }
 }
 
@@ -196,6 +196,6 @@ impl Service<http::Request<Body>> for Nodes {
             let api = Arc::clone(&self.api);
             return Box::pin(async move { Ok(session(&api, request).await) });
         }
-        self.rest.call(request)
+        self.generated.call(request)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_nodes::stages;
+use minipod_apiserver_nodes::encryption_stage;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
@@ -24,7 +24,7 @@ grpc_service! {
 
 impl EncryptionApi {
     async fn get_stage(&self, _: Request<GetEncryptionStageRequest>) -> Result<Response<ClusterEncryption>, Status> {
-        Ok(Response::new(ClusterEncryption { stage: stages::read(&self.0.storage).await?.stage.into() }))
+        Ok(Response::new(ClusterEncryption { stage: encryption_stage::read(&self.0.storage).await?.stage.into() }))
     }
 
     async fn set_stage(
@@ -36,7 +36,7 @@ impl EncryptionApi {
             let problem = format!("stage: found {}: want 1 (Off), 2 (Prepared), 3 (Sending) or 4 (On)", request.stage);
             return Err(ApiError::Invalid(problem).into());
         }
-        stages::set(&self.0, request).await?;
+        encryption_stage::set(&self.0, request).await?;
         Ok(Response::new(ClusterEncryption { stage: request.stage }))
     }
 }

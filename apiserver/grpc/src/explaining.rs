@@ -32,11 +32,11 @@ use crate::decode::first_message;
 
 /// Time limit for a scheduler's answer. A scheduler that does not answer may be stopped, so the question then goes to
 /// another scheduler of the same name.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of questions that wait for one scheduler.
 const MAX_QUEUED_QUESTIONS: usize = 16;
 /// Maximum number of schedulers with an open stream, far more than any cluster needs.
-const STREAMS: usize = 1_024;
+const MAX_STREAMS: usize = 1_024;
 /// Maximum number of pods in one question.
 const PODS_LIMIT: usize = 1_000;
 /// Maximum `count` in a `FitRequest`: the number of copies of its pods.
@@ -86,8 +86,8 @@ impl Schedulers {
         let (questions, receiver) = mpsc::channel(MAX_QUEUED_QUESTIONS);
         let stream = self.id();
         let mut streams = lock(&self.streams);
-        if streams.len() >= STREAMS {
-            return Err(ApiError::TooLarge(format!("{STREAMS} schedulers have streams here already")));
+        if streams.len() >= MAX_STREAMS {
+            return Err(ApiError::TooLarge(format!("{MAX_STREAMS} schedulers have streams here already")));
         }
         if name == defaults::SCHEDULER {
             self.link.send_replace(SchedulerLink::Connected);
@@ -131,7 +131,7 @@ impl Schedulers {
             scheduler.waiting.insert(id, sender);
         }
 
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
+        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await;
         if let Some(scheduler) = lock(&self.streams).get_mut(&stream) {
             scheduler.waiting.remove(&id);
         }
@@ -151,7 +151,7 @@ impl Schedulers {
             }
         }
 
-        let seconds = ANSWER_TIMEOUT.as_secs();
+        let seconds = RESPONSE_TIMEOUT.as_secs();
         Err(Status::unavailable(match known {
             0 => format!(
                 "no scheduler of the name {name:?} is connected to this API server: does one run, and was it told of this server?"
@@ -180,7 +180,7 @@ impl ExplainingApi {
 
 /// The error for an answer that does not match the question. This happens if the scheduler is a different program or
 /// has a different version.
-fn wrong_answer() -> Status {
+fn unexpected_response() -> Status {
     Status::internal("the scheduler has answered another question than it was asked")
 }
 
@@ -218,7 +218,7 @@ impl ExplainingApi {
         let question = Question::Explain(Explain { uid: pod.uid().to_owned(), key: name });
         match self.schedulers.ask(&scheduler, question).await? {
             Message::Explanation(explanation) => Ok(Response::new(explanation)),
-            _ => Err(wrong_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -247,7 +247,7 @@ impl ExplainingApi {
 
         match self.schedulers.ask(&scheduler, Question::Fit(FitRequest { pods: valid, count })).await? {
             Message::Fit(fit) => Ok(Response::new(fit)),
-            _ => Err(wrong_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 

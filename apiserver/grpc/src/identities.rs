@@ -11,7 +11,7 @@ use minipod_apiserver_auth::{
 };
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_members::Members;
-use minipod_apiserver_nodes::stages;
+use minipod_apiserver_nodes::encryption_stage;
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::{
@@ -41,14 +41,14 @@ use minipod_proto::{
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use crate::{daemon_logins::Signing, machine_names::NameCheck};
+use crate::{daemon_certificates::SigningRequest, machine_names::NameCheck};
 
 /// Validity of a join token if the request names none, seconds.
 const DAY_S: i64 = 86_400;
 /// Longest validity of a join token, seconds.
-const LONGEST_S: i64 = 365 * DAY_S;
+const MAX_TOKEN_LIFETIME_S: i64 = 365 * DAY_S;
 /// Largest number of machines for one join token.
-const MOST_USES: i32 = 10_000;
+const MAX_TOKEN_USES: i32 = 10_000;
 /// Maximum number of attempts to record a token's use. An attempt fails if another machine uses the token at the same
 /// time.
 const ATTEMPTS: usize = 20;
@@ -110,7 +110,7 @@ impl IdentitiesApi {
         // An old API server would drop the keys of the nodes that it writes, and tell new nodes no stage.
         if daemon == Daemon::ApiServer
             && !request.knows_machine_tokens
-            && stages::read(&self.chain.registry.storage).await?.stage != EncryptionStage::Off
+            && encryption_stage::read(&self.chain.registry.storage).await?.stage != EncryptionStage::Off
         {
             return Err(refused(&SERVER_NEEDS_UPGRADE));
         }
@@ -132,7 +132,7 @@ impl IdentitiesApi {
     async fn use_token(
         &self,
         request: &JoinRequest,
-        signing: &Signing<'_>,
+        signing: &SigningRequest<'_>,
         names: &NameCheck<'_>,
     ) -> Result<(Daemon, String), Status> {
         let token: BootstrapToken = request.token.parse().map_err(|error| refused(&error))?;
@@ -203,7 +203,7 @@ impl IdentitiesApi {
     }
 }
 
-fn with_authority(certificate: String, pki: &Pki) -> JoinResponse {
+fn with_ca(certificate: String, pki: &Pki) -> JoinResponse {
     JoinResponse { certificate, authority: pki.authority.certificate().to_owned(), ..JoinResponse::default() }
 }
 
@@ -313,11 +313,13 @@ impl IdentitiesApi {
         let wrong = |text: String| Status::invalid_argument(text);
         let daemon = Daemon::parse(&daemon)
             .ok_or_else(|| wrong(format!("daemon: {daemon:?}, want node, scheduler, apiserver or machine")))?;
-        if !(0..=LONGEST_S).contains(&valid_seconds) {
-            return Err(wrong(format!("validSeconds: {valid_seconds}, want 0 to {LONGEST_S}; 0 is one day")));
+        if !(0..=MAX_TOKEN_LIFETIME_S).contains(&valid_seconds) {
+            return Err(wrong(format!(
+                "validSeconds: {valid_seconds}, want 0 to {MAX_TOKEN_LIFETIME_S}; 0 is one day"
+            )));
         }
-        if !(0..=MOST_USES).contains(&uses) {
-            return Err(wrong(format!("uses: {uses}, want 0 to {MOST_USES}; 0 is one machine")));
+        if !(0..=MAX_TOKEN_USES).contains(&uses) {
+            return Err(wrong(format!("uses: {uses}, want 0 to {MAX_TOKEN_USES}; 0 is one machine")));
         }
 
         if daemon == Daemon::Machine
@@ -400,7 +402,7 @@ impl IdentitiesApi {
             growth = Some(self.members.growth().map_err(Status::failed_precondition)?);
         }
 
-        let signing = Signing { authority: &pki.authority, request: &request.signing_request };
+        let signing = SigningRequest { authority: &pki.authority, request: &request.signing_request };
         let (daemon, certificate) = self.use_token(&request, &signing, &self.name_check(&request, seen)).await?;
         let shared = daemon.is_api_server().then(|| self.pki.shared());
         let store_peers = match growth {
@@ -409,14 +411,14 @@ impl IdentitiesApi {
             })?,
             None => Vec::new(),
         };
-        Ok(Response::new(JoinResponse { shared, store_peers, ..with_authority(certificate, &pki) }))
+        Ok(Response::new(JoinResponse { shared, store_peers, ..with_ca(certificate, &pki) }))
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<JoinResponse>, Status> {
         let shown = request.extensions().get::<Peer>().and_then(|peer| peer.credentials.certificate());
         let shown = shown.ok_or_else(|| Status::unauthenticated("a renewal needs the present certificate"))?;
         let pki = self.pki()?;
-        let signing = Signing { authority: &pki.authority, request: &request.get_ref().signing_request };
-        Ok(Response::new(with_authority(signing.renew(&self.chain.registry, shown).await?, &pki)))
+        let signing = SigningRequest { authority: &pki.authority, request: &request.get_ref().signing_request };
+        Ok(Response::new(with_ca(signing.renew(&self.chain.registry, shown).await?, &pki)))
     }
 }

@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use minipod_apiserver_images::ImageKeepers;
+use minipod_apiserver_images::ImageReplicas;
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_tunnels::streams::{READY, pump_data};
+use minipod_apiserver_tunnels::streams::{OUTPUT_QUEUE_CAPACITY, pump_data};
 use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
@@ -41,7 +41,7 @@ pub struct ImagesApi {
     /// Requests reach the agents through these.
     pub tunnels: Arc<Tunnels>,
     /// The nodes with the copies of the cluster's images.
-    pub keepers: ImageKeepers,
+    pub replicas: ImageReplicas,
 }
 
 impl ImagesApi {
@@ -68,8 +68,8 @@ impl ImagesApi {
 
     /// Leaves out the nodes on which one of the references names another image than it does in the cluster. A save must
     /// neither give that image, nor take its name away.
-    async fn without_namesakes(&self, nodes: Vec<String>, references: &[String]) -> Result<Vec<String>, Status> {
-        let ids = self.keepers.ids_of(references);
+    async fn without_name_conflicts(&self, nodes: Vec<String>, references: &[String]) -> Result<Vec<String>, Status> {
+        let ids = self.replicas.ids_of(references);
         if ids.is_empty() {
             return Ok(nodes);
         }
@@ -77,7 +77,7 @@ impl ImagesApi {
         let is_namesake = |own: &ImageInfo| {
             own.names.iter().filter_map(|name| ids.get(&images::key(name))).any(|ids| !ids.contains(&own.digest))
         };
-        let lists = self.ask_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await;
+        let lists = self.request_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await;
         let mut fitting = Vec::new();
         let mut why = String::new();
 
@@ -114,14 +114,19 @@ impl ImagesApi {
         };
 
         // The time limit is long, because the node reads all layers once before it sends anything.
-        let first = tokio::time::timeout(UNPACK_TIMEOUT, first).await.map_err(silent)??;
+        let first = tokio::time::timeout(UNPACK_TIMEOUT, first).await.map_err(timed_out)??;
         Ok((tunnel, first))
     }
 
     /// Sends a request about images to several nodes at the same time.
-    async fn ask_all(&self, nodes: Vec<String>, node_request: &RequestKind, time_limit: Duration) -> ImageListSummary {
+    async fn request_all(
+        &self,
+        nodes: Vec<String>,
+        node_request: &RequestKind,
+        time_limit: Duration,
+    ) -> ImageListSummary {
         let lists = nodes.into_iter().map(|node| async {
-            let ask = async { answer(&mut self.tunnels.open(&node, node_request.clone(), "").await?).await };
+            let ask = async { read_response(&mut self.tunnels.open(&node, node_request.clone(), "").await?).await };
             let listed = tokio::time::timeout(time_limit, ask).await.unwrap_or_else(|_| {
                 Err(Status::deadline_exceeded(format!("no answer within {} s", time_limit.as_secs())))
             });
@@ -159,12 +164,12 @@ impl ImagesApi {
         let mut senders = Vec::new();
         let mut loads = Vec::new();
         for node in &nodes {
-            let (sender, pieces) = mpsc::channel(READY);
+            let (sender, chunks) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
             senders.push(sender);
             let tunnels = Arc::clone(&self.tunnels);
             let node = node.clone();
             let start = start.clone();
-            loads.push(tokio::spawn(async move { load_one(&tunnels, &node, start, pieces).await }));
+            loads.push(tokio::spawn(async move { load_one(&tunnels, &node, start, chunks).await }));
         }
 
         let mut complete = false;
@@ -202,14 +207,16 @@ impl ImagesApi {
 
     async fn list(&self, request: Request<ImageListRequest>) -> Result<Response<ImageListSummary>, Status> {
         let nodes = self.ready_nodes(&request.into_inner().nodes)?;
-        Ok(Response::new(self.ask_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await))
+        Ok(Response::new(
+            self.request_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await,
+        ))
     }
 
     async fn prune(&self, request: Request<ImagePruneRequest>) -> Result<Response<ImageListSummary>, Status> {
         let request = request.into_inner();
         let nodes = self.ready_nodes(&request.nodes)?;
         let node_request = RequestKind::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: request.all });
-        Ok(Response::new(self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await))
+        Ok(Response::new(self.request_all(nodes, &node_request, UNPACK_TIMEOUT).await))
     }
 
     async fn remove(&self, request: Request<ImageRemoveRequest>) -> Result<Response<ImageListSummary>, Status> {
@@ -221,11 +228,11 @@ impl ImagesApi {
         let nodes = self.ready_nodes(&request.nodes)?;
         let images = request.images.clone();
         let node_request = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images });
-        let mut summary = self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await;
+        let mut summary = self.request_all(nodes, &node_request, UNPACK_TIMEOUT).await;
 
         // A node refuses while one of its pods uses the image. That pod's successor needs the cluster's copy.
         if request.nodes.is_empty() && summary.nodes.iter().all(|node| node.error.is_empty()) {
-            self.keepers.remove(&request.images, &mut summary).await?;
+            self.replicas.remove(&request.images, &mut summary).await?;
         }
         Ok(Response::new(summary))
     }
@@ -254,14 +261,14 @@ impl ImagesApi {
         let node_request = RequestKind::ImageSave(ImageSaveRequest { nodes: Vec::new(), image, images: several });
         let mut nodes = self.ready_nodes(&request.nodes)?;
         if request.nodes.is_empty() {
-            nodes = self.without_namesakes(nodes, &references).await?;
+            nodes = self.without_name_conflicts(nodes, &references).await?;
         }
 
         // The last attempt is with a node that has just unpacked the images of the cluster.
         for node in nodes.iter().cloned().map(Some).chain([None]) {
             let node = match node {
                 Some(node) => node,
-                None => match self.keepers.provide_on_one(&nodes, &references).await? {
+                None => match self.replicas.provide_on_one(&nodes, &references).await? {
                     Some(node) => node,
                     None => break,
                 },
@@ -269,7 +276,7 @@ impl ImagesApi {
 
             match self.begin_save(&node, node_request.clone()).await {
                 Ok((tunnel, first)) => {
-                    let (out, receiver) = mpsc::channel(READY);
+                    let (out, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
                     // This cannot block, because the channel is new.
                     let _ = out.send(Ok(ImageChunk { data: first })).await;
                     tokio::spawn(pump_data(tunnel, out, |frame| match frame {
@@ -293,7 +300,7 @@ impl ImagesApi {
             return Err(ApiError::Invalid("image: empty; say which to pull".into()).into());
         }
 
-        let (out, receiver) = mpsc::channel(READY);
+        let (out, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
         for node in self.ready_nodes(&request.nodes)? {
             let node_request = RequestKind::ImagePull(ImagePullRequest { nodes: Vec::new(), ..request.clone() });
             let tunnels = Arc::clone(&self.tunnels);
@@ -323,14 +330,14 @@ async fn load_one(
     tunnels: &Tunnels,
     node: &str,
     start: ImageLoadStart,
-    mut pieces: mpsc::Receiver<Frame>,
+    mut chunks: mpsc::Receiver<Frame>,
 ) -> Result<Vec<ImageInfo>, Status> {
     let mut tunnel = tunnels.open(node, RequestKind::ImageLoad(start), "").await?;
     let outbound = tunnel.outbound.clone();
     let feed = async {
-        while let Some(piece) = pieces.recv().await {
-            let complete = matches!(piece, Frame::End(_));
-            match tokio::time::timeout(STALL_TIMEOUT, outbound.send(frame(piece))).await {
+        while let Some(chunk) = chunks.recv().await {
+            let complete = matches!(chunk, Frame::End(_));
+            match tokio::time::timeout(STALL_TIMEOUT, outbound.send(frame(chunk))).await {
                 Ok(Ok(())) if complete => return Ok(()),
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(Status::unavailable(format!("node {node} has closed the stream"))),
@@ -349,11 +356,11 @@ async fn load_one(
     // explains more than the broken upload.
     tokio::select! {
         biased;
-        early = answer(&mut tunnel) => return early,
+        early = read_response(&mut tunnel) => return early,
         fed = feed => fed?,
     }
 
-    let unpacked = tokio::time::timeout(UNPACK_TIMEOUT, answer(&mut tunnel)).await;
+    let unpacked = tokio::time::timeout(UNPACK_TIMEOUT, read_response(&mut tunnel)).await;
     unpacked.unwrap_or_else(|_| {
         Err(Status::deadline_exceeded(format!("node {node} did not unpack it within {} s", UNPACK_TIMEOUT.as_secs())))
     })
@@ -372,7 +379,7 @@ async fn pull_one(
     loop {
         let frame = tokio::select! {
             // Cancel safe: if the other arm completes first, the function returns and drops the tunnel.
-            frame = tokio::time::timeout(UNPACK_TIMEOUT, tunnel.next()) => frame.map_err(silent)??,
+            frame = tokio::time::timeout(UNPACK_TIMEOUT, tunnel.next()) => frame.map_err(timed_out)??,
             () = out.closed() => return Err(Status::cancelled("the user is gone")),
         };
 
@@ -392,7 +399,7 @@ async fn pull_one(
     }
 }
 
-fn silent(_: Elapsed) -> Status {
+fn timed_out(_: Elapsed) -> Status {
     Status::deadline_exceeded(format!("nothing came within {} s", UNPACK_TIMEOUT.as_secs()))
 }
 
@@ -400,7 +407,7 @@ fn ended_early(node: &str) -> Status {
     Status::unavailable(format!("node {node} has ended the stream without an answer"))
 }
 
-async fn answer(tunnel: &mut Tunnel) -> Result<Vec<ImageInfo>, Status> {
+async fn read_response(tunnel: &mut Tunnel) -> Result<Vec<ImageInfo>, Status> {
     loop {
         match tunnel.next().await? {
             Some(Frame::Images(list)) => return Ok(list.images),

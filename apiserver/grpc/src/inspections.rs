@@ -31,9 +31,9 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of keys in one read of the store. The server holds one such page in memory for each request.
 const PAGE_KEYS: i64 = 500;
 /// A piece is sent when its values have this size, in bytes.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
-type PieceSender = mpsc::Sender<Result<StorePiece, Status>>;
+type ChunkSender = mpsc::Sender<Result<StorePiece, Status>>;
 
 /// The service Inspections.
 pub struct InspectionsApi {
@@ -69,13 +69,13 @@ impl InspectionsApi {
         };
 
         // The channel holds one piece, so the task can read the next piece while the previous one is sent.
-        let (sender, pieces) = mpsc::channel(1);
+        let (sender, chunks) = mpsc::channel(1);
         tokio::spawn(async move {
             if let Err(error) = send_store(&storage, &empty, &sender).await {
                 let _ = sender.send(Err(error.into())).await;
             }
         });
-        Ok(Response::new(ReceiverStream::new(pieces)))
+        Ok(Response::new(ReceiverStream::new(chunks)))
     }
 
     async fn members(&self, request: Request<InspectMembersRequest>) -> Result<Response<MembersInspection>, Status> {
@@ -101,7 +101,7 @@ impl InspectionsApi {
         let answer = async {
             let tunnel = self.tunnels.open(&node, RequestKind::Inspect(request), "").await?;
             let inspection_in = |frame| if let Frame::Inspection(found) = frame { Some(found) } else { None };
-            let found = tunnel.last_answer(inspection_in).await?;
+            let found = tunnel.last_response(inspection_in).await?;
             found.ok_or_else(|| Status::unavailable("the stream has ended without an answer"))
         };
         let late =
@@ -112,8 +112,8 @@ impl InspectionsApi {
 
 /// Sends all nodes, pods and ledgers in pieces. `empty` is the template for each piece, and has the revision to read
 /// at. Ends early if the client has disconnected.
-async fn send_store(storage: &Storage, empty: &StorePiece, sender: &PieceSender) -> Result<(), ApiError> {
-    let mut piece = empty.clone();
+async fn send_store(storage: &Storage, empty: &StorePiece, sender: &ChunkSender) -> Result<(), ApiError> {
+    let mut chunk = empty.clone();
     let mut bytes = 0;
     for prefix in [keys::kind_prefix(Kind::Node), keys::kind_prefix(Kind::Pod), keys::ledger_prefix()] {
         let mut from = prefix.as_bytes().to_vec();
@@ -123,10 +123,10 @@ async fn send_store(storage: &Storage, empty: &StorePiece, sender: &PieceSender)
             let next = page.items.last().filter(|_| page.more).map(|last| storage::after(&last.key));
             for item in page.items {
                 bytes += item.value.len();
-                add(&mut piece, item);
-                if bytes >= PIECE_BYTES {
+                add(&mut chunk, item);
+                if bytes >= CHUNK_BYTES {
                     bytes = 0;
-                    if sender.send(Ok(std::mem::replace(&mut piece, empty.clone()))).await.is_err() {
+                    if sender.send(Ok(std::mem::replace(&mut chunk, empty.clone()))).await.is_err() {
                         return Ok(());
                     }
                 }
@@ -137,17 +137,17 @@ async fn send_store(storage: &Storage, empty: &StorePiece, sender: &PieceSender)
         }
     }
 
-    let _ = sender.send(Ok(piece)).await;
+    let _ = sender.send(Ok(chunk)).await;
     Ok(())
 }
 
-fn add(piece: &mut StorePiece, Item { key, value, revision }: Item) {
+fn add(chunk: &mut StorePiece, Item { key, value, revision }: Item) {
     match keys::parse(&key) {
         ParsedKey::Object(kind, key) => {
-            let list = if kind == Kind::Node { &mut piece.nodes } else { &mut piece.pods };
+            let list = if kind == Kind::Node { &mut chunk.nodes } else { &mut chunk.pods };
             list.push(StoredObject { key: key.to_owned(), value: value.into(), revision });
         }
-        ParsedKey::Ledger(node) => piece.ledgers.push(stored_ledger(node.to_owned(), &value)),
+        ParsedKey::Ledger(node) => chunk.ledgers.push(stored_ledger(node.to_owned(), &value)),
         _ => {}
     }
 }

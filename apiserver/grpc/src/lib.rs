@@ -3,7 +3,7 @@
 
 pub mod cluster_images;
 pub mod cluster_keys;
-mod daemon_logins;
+mod daemon_certificates;
 mod decode;
 pub mod encoded;
 pub mod encryption;
@@ -13,7 +13,6 @@ pub mod gateway;
 pub mod identities;
 pub mod images;
 pub mod inspections;
-pub mod kept_logs;
 mod machine_names;
 pub mod node_images;
 pub mod node_pages;
@@ -21,6 +20,7 @@ pub mod node_volumes;
 pub mod nodes;
 pub mod objects;
 pub mod pod_access;
+pub mod retained_logs;
 pub mod scheduling;
 pub mod stores;
 pub mod timelines;

@@ -9,7 +9,7 @@ use std::{net::IpAddr, time::Duration};
 use minipod_apiserver_cache::NodeIdentity;
 use minipod_apiserver_members::{
     Members,
-    growth::{Growth, NamedMember},
+    joining::{MemberAdmission, NamedMember},
 };
 use minipod_apiserver_storage::{Guard, KeyWrite, Storage, StoreError, error::ApiError, keys};
 use minipod_apiserver_write::registry::Registry;
@@ -121,7 +121,7 @@ impl<'a> NameCheck<'a> {
         }
 
         let (identity, unchanged) = NodeIdentity::read(&self.registry.storage, name).await?;
-        if holders.is_empty() && self.is_foreign_node(name, &identity).await? {
+        if holders.is_empty() && self.is_node_on_other_machine(name, &identity).await? {
             return Err(node_taken(name));
         }
 
@@ -148,7 +148,7 @@ impl<'a> NameCheck<'a> {
         // This read also brings the local list of members up to date.
         let (stored, _) = self.registry.storage.get(keys::member_name(name)).await?;
         let guard = Guard::new(keys::member_name(name), stored.as_ref().map_or(0, |item| item.revision));
-        let mut members = self.members.growth().map(Growth::named_members).unwrap_or_default();
+        let mut members = self.members.growth().map(MemberAdmission::named_members).unwrap_or_default();
 
         if let Some(reservation) = stored.and_then(|item| Reservation::decode(item.value.as_slice()).ok())
             && reservation.machine != self.request.machine
@@ -185,7 +185,7 @@ impl<'a> NameCheck<'a> {
     }
 
     /// Whether a node with this name exists on another machine.
-    async fn is_foreign_node(&self, name: &str, identity: &NodeIdentity) -> Result<bool, ApiError> {
+    async fn is_node_on_other_machine(&self, name: &str, identity: &NodeIdentity) -> Result<bool, ApiError> {
         let has_joined = !identity.machine.is_empty();
         if has_joined && identity.machine == self.joining.node_machine {
             return Ok(false);

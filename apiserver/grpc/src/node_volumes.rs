@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_api_types::CSITokenRequest;
 use minipod_apiserver_nodes::volumes::{
-    describe::{Described, TOKENS_ATTRIBUTE, describe},
+    describe::{DescribedVolume, TOKENS_ATTRIBUTE, describe},
     drivers, expansion,
 };
 use minipod_apiserver_storage::keys;
@@ -39,7 +39,7 @@ pub struct NodeVolumesApi {
 impl NodeVolumesApi {
     /// Reads a pod of the node and describes its volume. The cache has all earlier writes afterwards, such as a detach
     /// that has begun before the node reported the volume as in use.
-    async fn find(&self, node: &str, name: &PodVolumeName) -> Result<(Pod, Described), Status> {
+    async fn find(&self, node: &str, name: &PodVolumeName) -> Result<(Pod, DescribedVolume), Status> {
         let registry = &self.chain.registry;
         let key = keys::object_key(Kind::Pod, &name.namespace, &name.pod)?;
         registry.catch_up().await?;
@@ -84,7 +84,7 @@ grpc_service! {
 impl NodeVolumesApi {
     async fn describe(&self, request: Request<DescribeVolumeRequest>) -> Result<Response<VolumeDescription>, Status> {
         let DescribeVolumeRequest { node, volume, await_attachment } = request.into_inner();
-        let (pod, Described { mut volume, tokens, are_tokens_secrets }) =
+        let (pod, DescribedVolume { mut volume, tokens, are_tokens_secrets }) =
             self.find(&node, &volume.unwrap_or_default()).await?;
         if let Some(csi) = &mut volume.csi {
             if await_attachment && csi.needs_attachment {
@@ -134,7 +134,7 @@ impl NodeVolumesApi {
     async fn report_expansion(&self, request: Request<ExpansionReport>) -> Result<Response<ExpansionAnswer>, Status> {
         let report = request.into_inner();
         let registry = &self.chain.registry;
-        let (pod, Described { volume, .. }) =
+        let (pod, DescribedVolume { volume, .. }) =
             self.find(&report.node, &report.volume.clone().unwrap_or_default()).await?;
         let key = keys::object_key(Kind::PersistentVolumeClaim, pod.namespace(), &volume.claim)?;
         let decide = |object: &Object| {

@@ -9,7 +9,7 @@ use minipod_apiserver_nodes::{
     labels,
     register::Registrar,
     reports::{Inbound, InboundStream},
-    session::{self, Shared},
+    session::{self, SessionContext},
 };
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
@@ -24,7 +24,7 @@ use minipod_proto::{
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::daemon_logins;
+use crate::daemon_certificates;
 use crate::withheld::{self, MessageStream};
 
 /// Time limit for the agent's answer to the call Accept. The agent only has to write a small file.
@@ -49,7 +49,7 @@ impl NodeAccessApi {
         let tunnel = self.tunnels.open(&node, RequestKind::Accept(request), "").await?;
         let late =
             |_| Status::deadline_exceeded(format!("node {node} did not answer within {} s", ACCEPT_TIMEOUT.as_secs()));
-        tokio::time::timeout(ACCEPT_TIMEOUT, tunnel.last_answer(|_| Some(()))).await.map_err(late)??;
+        tokio::time::timeout(ACCEPT_TIMEOUT, tunnel.last_response(|_| Some(()))).await.map_err(late)??;
         Ok(Response::new(AcceptNodeResponse {}))
     }
 }
@@ -61,7 +61,7 @@ pub struct NodesApi {
     /// Decides what a caller may do.
     pub access: Arc<AccessControl>,
     /// The state that all sessions share.
-    pub shared: Arc<Shared>,
+    pub shared: Arc<SessionContext>,
     /// Requests reach the agents through these.
     pub tunnels: Arc<Tunnels>,
 }
@@ -98,7 +98,7 @@ impl NodesApi {
         let peer = request.extensions().get::<Peer>().cloned();
         let registered = self.register_node(request).await;
         match (&registered, peer.as_ref().and_then(|peer| peer.credentials.certificate())) {
-            (Ok(_), Some(shown)) => daemon_logins::note_key(&self.shared.registry, shown).await,
+            (Ok(_), Some(shown)) => daemon_certificates::record_node_key(&self.shared.registry, shown).await,
             (Ok(_), None) => {}
             (Err(refusal), _) => self.access.note_refusal(peer.as_ref(), refusal),
         }
@@ -109,7 +109,9 @@ impl NodesApi {
         let user = Caller::of(&request).user;
         if let (Some(name), Some(given)) = (user.node_name(), &mut request.get_mut().node) {
             let known = self.shared.registry.cache.get(Kind::Node, name);
-            if let Some(refusal) = labels::refusal(known.as_ref().and_then(|entry| entry.object.as_node()), given) {
+            if let Some(refusal) =
+                labels::rejection_reason(known.as_ref().and_then(|entry| entry.object.as_node()), given)
+            {
                 return Err(ApiError::Forbidden(refusal).into());
             }
             labels::drop_reserved(given);
@@ -130,6 +132,6 @@ impl NodesApi {
 
     async fn tunnel(&self, request: Request<Streaming<TunnelFrame>>) -> Result<Response<TunnelStream>, Status> {
         let caller = Caller::of(&request);
-        Ok(Response::new(self.tunnels.arrive(request.into_inner(), caller.user.node_name()).await?))
+        Ok(Response::new(self.tunnels.accept(request.into_inner(), caller.user.node_name()).await?))
     }
 }

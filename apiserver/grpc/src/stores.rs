@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use minipod_apiserver_members::{Members, growth::Growth, peers::OLDER};
+use minipod_apiserver_members::{Members, joining::MemberAdmission, peers::OLD_VERSION_PROBLEM};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
@@ -33,9 +33,9 @@ grpc_service! {
 
 impl StoresApi {
     async fn status(&self, _: Request<StoreStatusRequest>) -> Result<Response<StoreStatus>, Status> {
-        let kind = if self.members.is_own() { "embedded" } else { "etcd" }.to_owned();
+        let kind = if self.members.is_embedded() { "embedded" } else { "etcd" }.to_owned();
         let mut store_status = StoreStatus { kind, members: self.members.report().await?, servers: Vec::new() };
-        if store_status.members.iter().any(|member| member.problem == OLDER) {
+        if store_status.members.iter().any(|member| member.problem == OLD_VERSION_PROBLEM) {
             store_status.servers =
                 self.registry.cache.replicas().into_values().map(|replica| replica.address).collect();
             store_status.servers.sort_unstable();
@@ -66,14 +66,14 @@ impl StoresApi {
         };
 
         let unavailable = |problem: String| Status::from(ApiError::Unavailable(problem));
-        let pieces = self.members.snapshot().await.map_err(|error| unavailable(with_causes(&error)))?;
+        let chunks = self.members.snapshot().await.map_err(|error| unavailable(with_causes(&error)))?;
         let first = StoreSnapshotPiece { warning, ..StoreSnapshotPiece::default() };
-        let rest = futures_util::stream::unfold(Some(pieces), move |pieces| async move {
-            let mut pieces = pieces?;
-            match pieces.message().await {
-                Ok(piece) => {
-                    let data = piece?.blob().to_vec().into();
-                    Some((Ok(StoreSnapshotPiece { data, ..StoreSnapshotPiece::default() }), Some(pieces)))
+        let rest = futures_util::stream::unfold(Some(chunks), move |chunks| async move {
+            let mut chunks = chunks?;
+            match chunks.message().await {
+                Ok(chunk) => {
+                    let data = chunk?.blob().to_vec().into();
+                    Some((Ok(StoreSnapshotPiece { data, ..StoreSnapshotPiece::default() }), Some(chunks)))
                 }
                 Err(error) => Some((Err(unavailable(format!("read the snapshot: {error}"))), None)),
             }
@@ -90,7 +90,7 @@ impl StoresApi {
         &self,
         request: Request<StoreRemoveMemberRequest>,
     ) -> Result<Response<StoreMembers>, Status> {
-        let before = self.members.growth().map(Growth::named_members).unwrap_or_default();
+        let before = self.members.growth().map(MemberAdmission::named_members).unwrap_or_default();
         let members = self.members.remove(&request.into_inner().member).await?;
 
         let mut removed_urls: Vec<String> = before.into_iter().flat_map(|member| member.urls).collect();

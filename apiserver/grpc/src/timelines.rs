@@ -32,7 +32,7 @@ pub struct TimelinesApi {
 }
 
 impl TimelinesApi {
-    /// Asks the agent about its `records` of a pod. `answer_in` finds the answer in a frame. The error is a sentence
+    /// Asks the agent about its `records` of a pod. `extract` finds the answer in a frame. The error is a sentence
     /// for the user.
     async fn ask<T: Default>(
         &self,
@@ -40,9 +40,9 @@ impl TimelinesApi {
         question: open_stream::Request,
         uid: &str,
         records: &str,
-        answer_in: fn(Frame) -> Option<T>,
+        extract: fn(Frame) -> Option<T>,
     ) -> Result<T, String> {
-        let ask = async { self.tunnels.open(node, question, uid).await?.last_answer(answer_in).await };
+        let ask = async { self.tunnels.open(node, question, uid).await?.last_response(extract).await };
         match tokio::time::timeout(NODE_TIMEOUT, ask).await {
             Ok(Ok(answer)) => Ok(answer.unwrap_or_default()),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {

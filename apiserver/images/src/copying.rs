@@ -13,14 +13,14 @@ use minipod_decisions::cluster_images::{HolderState, reconcile_status};
 use tonic::{Code, Status};
 
 use crate::{
-    BlobStream, ImageKeepers,
-    transfer::{NodeStock, of_node},
+    BlobStream, ImageReplicas,
+    transfer::{BlobInventory, of_node},
 };
 
 /// The API server asks this many nodes at a time for their free space, so a large cluster costs no more.
-const ASKED_NODES: usize = 8;
+const MAX_QUERIED_NODES: usize = 8;
 /// For this long, a node whose disk has failed is the last choice among those with room.
-const DISK_DISTRUST: Duration = Duration::from_secs(3_600);
+const DISK_FAILURE_PENALTY: Duration = Duration::from_secs(3_600);
 
 /// Supplies the bytes of a blob that no node has.
 type BlobOpener<'a> = &'a (dyn Fn(&ImageBlob) -> BlobStream + Sync);
@@ -29,27 +29,31 @@ pub(crate) fn total_bytes<'a>(blobs: impl IntoIterator<Item = &'a ImageBlob>) ->
     blobs.into_iter().map(|blob| blob.bytes).fold(0, u64::saturating_add)
 }
 
-impl NodeStock {
-    fn has_room(&self) -> bool {
+impl BlobInventory {
+    fn has_space(&self) -> bool {
         total_bytes(&self.missing) <= self.room_bytes
     }
 }
 
-impl ImageKeepers {
+impl ImageReplicas {
     /// Remembers a node's answer if it is an error of the disk.
-    pub(crate) fn note_failure(&self, node: &str, answer: &Status) {
+    pub(crate) fn record_failure(&self, node: &str, answer: &Status) {
         if answer.code() == Code::Internal {
             lock(&self.disk_failures).insert(node.to_owned(), Instant::now());
         }
     }
 
     fn disk_failed_at(&self, node: &str) -> Option<Instant> {
-        lock(&self.disk_failures).get(node).copied().filter(|time| time.elapsed() < DISK_DISTRUST)
+        lock(&self.disk_failures).get(node).copied().filter(|time| time.elapsed() < DISK_FAILURE_PENALTY)
     }
 
     /// Asks some of the nodes for these blobs, and returns the answers, that of the best keeper first: it has room and
     /// a sound disk, is not cordoned, and lacks the least.
-    pub(crate) async fn survey(&self, mut nodes: Vec<String>, blobs: &[ImageBlob]) -> Result<Vec<NodeStock>, Status> {
+    pub(crate) async fn rank_nodes(
+        &self,
+        mut nodes: Vec<String>,
+        blobs: &[ImageBlob],
+    ) -> Result<Vec<BlobInventory>, Status> {
         let mut kept = HashMap::<String, HashSet<ImageBlob>>::new();
         for version in self.images().iter().flat_map(|image| &image.status.versions) {
             version.replica_holders().for_each(|node| kept.entry(node.clone()).or_default().extend(version.blobs()));
@@ -66,29 +70,30 @@ impl ImageKeepers {
 
         let mut stocks = Vec::new();
         let mut refusal = Status::unavailable("no ready node can keep an image");
-        for asked in nodes.chunks(ASKED_NODES) {
-            for (node, answer) in asked.iter().zip(join_all(asked.iter().map(|node| self.stock(node, blobs))).await) {
+        for asked in nodes.chunks(MAX_QUERIED_NODES) {
+            for (node, answer) in asked.iter().zip(join_all(asked.iter().map(|node| self.inventory(node, blobs))).await)
+            {
                 match answer {
-                    Ok(stock) => stocks.push(stock),
+                    Ok(inventory) => stocks.push(inventory),
                     Err(error) => refusal = of_node(node, &error),
                 }
             }
-            if stocks.iter().filter(|stock| stock.has_room()).count() >= WANTED_COPIES {
+            if stocks.iter().filter(|inventory| inventory.has_space()).count() >= WANTED_COPIES {
                 break;
             }
         }
 
-        stocks.sort_by_cached_key(|stock| {
-            let node = &stock.node;
-            let bytes = total_bytes(&stock.missing);
+        stocks.sort_by_cached_key(|inventory| {
+            let node = &inventory.node;
+            let bytes = total_bytes(&inventory.missing);
             let failed_at = self.disk_failed_at(node);
             (
-                !stock.has_room(),
+                !inventory.has_space(),
                 failed_at,
                 bytes > 0 && is_cordoned(node),
                 bytes,
                 shared(node),
-                Reverse(stock.room_bytes),
+                Reverse(inventory.room_bytes),
             )
         });
         if stocks.is_empty() { Err(refusal) } else { Ok(stocks) }
@@ -101,23 +106,23 @@ impl ImageKeepers {
     /// When the node's disk is full or fails.
     pub(crate) async fn gather(
         &self,
-        stock: &NodeStock,
+        inventory: &BlobInventory,
         source: Option<&str>,
     ) -> Result<Vec<(ImageBlob, Status)>, Status> {
         let mut left = Vec::new();
-        for blob in &stock.missing {
+        for blob in &inventory.missing {
             let mut nodes = self.holders(&blob.digest);
-            nodes.retain(|node| *node != stock.node && Some(node.as_str()) != source);
+            nodes.retain(|node| *node != inventory.node && Some(node.as_str()) != source);
             nodes.splice(..0, source.map(str::to_owned));
             let copied = match nodes.is_empty() {
                 true => Err(Status::not_found(format!("no other node keeps blob {}", blob.digest))),
-                false => self.put(&stock.node, std::slice::from_ref(blob), self.read_from(nodes, blob)).await,
+                false => self.put(&inventory.node, std::slice::from_ref(blob), self.read_from(nodes, blob)).await,
             };
 
             match copied {
                 Ok(()) => {}
                 Err(error) if matches!(error.code(), Code::ResourceExhausted | Code::Internal) => {
-                    return Err(of_node(&stock.node, &error));
+                    return Err(of_node(&inventory.node, &error));
                 }
                 Err(error) => left.push((blob.clone(), error)),
             }
@@ -133,24 +138,26 @@ impl ImageKeepers {
         nodes: Vec<String>,
         blobs: &[ImageBlob],
         open: Option<BlobOpener<'_>>,
-    ) -> Result<(NodeStock, Vec<ImageBlob>), Status> {
-        let mut stocks = self.survey(nodes, blobs).await?;
+    ) -> Result<(BlobInventory, Vec<ImageBlob>), Status> {
+        let mut stocks = self.rank_nodes(nodes, blobs).await?;
         loop {
-            let stock = stocks.remove(0);
-            match self.fill(&stock, open).await {
-                Ok(left) => return Ok((stock, left)),
-                Err(_) if self.disk_failed_at(&stock.node).is_some() && stocks.iter().any(NodeStock::has_room) => {}
+            let inventory = stocks.remove(0);
+            match self.fill(&inventory, open).await {
+                Ok(left) => return Ok((inventory, left)),
+                Err(_)
+                    if self.disk_failed_at(&inventory.node).is_some()
+                        && stocks.iter().any(BlobInventory::has_space) => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    async fn fill(&self, stock: &NodeStock, open: Option<BlobOpener<'_>>) -> Result<Vec<ImageBlob>, Status> {
+    async fn fill(&self, inventory: &BlobInventory, open: Option<BlobOpener<'_>>) -> Result<Vec<ImageBlob>, Status> {
         let mut left = Vec::new();
-        for (blob, _) in self.gather(stock, None).await? {
+        for (blob, _) in self.gather(inventory, None).await? {
             if let Some(open) = open {
-                let stored = self.put(&stock.node, std::slice::from_ref(&blob), open(&blob)).await;
-                stored.map_err(|error| of_node(&stock.node, &error))?;
+                let stored = self.put(&inventory.node, std::slice::from_ref(&blob), open(&blob)).await;
+                stored.map_err(|error| of_node(&inventory.node, &error))?;
             } else {
                 left.push(blob);
             }
@@ -166,24 +173,24 @@ impl ImageKeepers {
         (nodes, wanted): (Vec<String>, usize),
         source: Option<&str>,
     ) -> (Vec<String>, Option<Status>) {
-        let stocks = match self.survey(nodes, &version.blobs()).await {
+        let stocks = match self.rank_nodes(nodes, &version.blobs()).await {
             Ok(stocks) => stocks,
             Err(error) => return (Vec::new(), Some(error)),
         };
 
-        let mut keepers = Vec::new();
+        let mut replicas = Vec::new();
         let mut failure = None;
-        for stock in stocks {
+        for inventory in stocks {
             // A further copy is not worth the eviction of a node's pods.
-            if !stock.has_room() {
-                failure = Some(Status::resource_exhausted(format!("node {} has no room", stock.node)));
+            if !inventory.has_space() {
+                failure = Some(Status::resource_exhausted(format!("node {} has no room", inventory.node)));
                 continue;
             }
 
-            match self.gather(&stock, source).await.map(|mut left| left.pop()) {
-                Ok(None) => keepers.push(stock.node),
+            match self.gather(&inventory, source).await.map(|mut left| left.pop()) {
+                Ok(None) => replicas.push(inventory.node),
                 Ok(Some((_, error))) => {
-                    failure = Some(of_node(&stock.node, &error));
+                    failure = Some(of_node(&inventory.node, &error));
                     // If no keeper gives a blob, each further node would only get a useless part.
                     if source.is_none() {
                         break;
@@ -192,12 +199,12 @@ impl ImageKeepers {
                 Err(error) => failure = Some(error),
             }
 
-            if keepers.len() == wanted {
+            if replicas.len() == wanted {
                 break;
             }
         }
 
-        (keepers, failure)
+        (replicas, failure)
     }
 
     /// Gives a version without a copy one again. `open` supplies the blobs that no node has. Returns false if a keeper
@@ -209,13 +216,13 @@ impl ImageKeepers {
         open: BlobOpener<'a>,
     ) -> BoxFuture<'a, Result<bool, Status>> {
         Box::pin(async move {
-            let (stock, _) = self.fill_best(self.ready_nodes(), &version.blobs(), Some(open)).await?;
-            self.record_copy(&image.metadata.name, version, &stock.node).await?;
+            let (inventory, _) = self.fill_best(self.ready_nodes(), &version.blobs(), Some(open)).await?;
+            self.record_copy(&image.metadata.name, version, &inventory.node).await?;
             // The restore goes on at once, and the controller writes the conditions only after the second copy.
             let states = self.states();
             let now = self.registry.now();
             self.edit(&image.metadata.name, &mut |image| reconcile_status(&mut image.status, &states, now)).await?;
-            Ok(!stock.missing.is_empty() || !version.nodes.contains(&stock.node))
+            Ok(!inventory.missing.is_empty() || !version.nodes.contains(&inventory.node))
         })
     }
 }

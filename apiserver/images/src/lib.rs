@@ -15,13 +15,13 @@
 
 mod copying;
 mod load;
+mod reconcile;
 mod records;
 mod removal;
 mod transfer;
 mod unpacking;
-mod upkeep;
 
 pub use load::ImageLoad;
-pub use records::ImageKeepers;
+pub use reconcile::ImageReconciler;
+pub use records::ImageReplicas;
 pub use transfer::BlobStream;
-pub use upkeep::ImageUpkeep;

@@ -20,9 +20,9 @@ use minipod_proto::{
 use tonic::Status;
 
 use crate::{
-    BlobStream, ImageKeepers,
+    BlobStream, ImageReplicas,
     copying::total_bytes,
-    transfer::{STALL_TIMEOUT, UNPACK_TIMEOUT, of_node, within},
+    transfer::{STALL_TIMEOUT, UNPACK_TIMEOUT, of_node, with_timeout},
     unpacking::architecture_of,
 };
 
@@ -36,7 +36,7 @@ type LoadedVersions = BTreeMap<String, Vec<ImageVersion>>;
 
 /// A load that waits for the client's blobs.
 pub struct ImageLoad {
-    keepers: ImageKeepers,
+    replicas: ImageReplicas,
     chain: Arc<WriteChain>,
     start: ClusterImageLoadStart,
     /// The node that reads the archive.
@@ -51,20 +51,20 @@ impl ImageLoad {
     /// # Errors
     /// UNIMPLEMENTED if the agents of all ready nodes are of an earlier release.
     pub fn begin(
-        keepers: ImageKeepers,
+        replicas: ImageReplicas,
         chain: Arc<WriteChain>,
         start: ClusterImageLoadStart,
     ) -> BoxFuture<'static, Result<ImageLoad, Status>> {
         Box::pin(async move {
             check_files(&start)?;
-            keepers.registry.catch_up().await?;
-            let nodes = keepers.ready_nodes();
+            replicas.registry.catch_up().await?;
+            let nodes = replicas.ready_nodes();
             if nodes.is_empty() {
                 return Err(Status::unimplemented("no ready node can keep images for the cluster"));
             }
             let blobs = Vec::from_iter(BTreeSet::from_iter(files(&start).into_iter().map(|file| file.blob)));
-            let (stock, wanted) = keepers.fill_best(nodes, &blobs, None).await?;
-            Ok(ImageLoad { keepers, chain, start, node: stock.node, wanted })
+            let (inventory, wanted) = replicas.fill_best(nodes, &blobs, None).await?;
+            Ok(ImageLoad { replicas, chain, start, node: inventory.node, wanted })
         })
     }
 
@@ -75,36 +75,36 @@ impl ImageLoad {
             let mut summary = ClusterImageLoadSummary::default();
             let mut loaded = LoadedVersions::new();
             for DescribedImage { names, version } in described {
-                let version = self.keep(version, &mut summary.warnings).await?;
+                let version = self.replicate(version, &mut summary.warnings).await?;
                 names.into_iter().for_each(|name| loaded.entry(name).or_default().push(version.clone()));
             }
             for (name, versions) in &mut loaded {
                 summary.images.extend(self.record(name, versions).await?);
             }
 
-            self.hand_out(loaded, &mut summary).await;
+            self.distribute(loaded, &mut summary).await;
             Ok(summary)
         })
     }
 
     async fn describe(&self, upload: BlobStream) -> Result<Vec<DescribedImage>, Status> {
         if !self.wanted.is_empty() {
-            self.keepers.put(&self.node, &self.wanted, exactly(upload, total_bytes(&self.wanted))).await?;
+            self.replicas.put(&self.node, &self.wanted, exactly(upload, total_bytes(&self.wanted))).await?;
         }
 
         let ClusterImageLoadStart { name, entrypoint, .. } = self.start.clone();
         let work = ImageWork::Describe { files: files(&self.start), name, entrypoint };
-        let answer = self.keepers.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageWorkResponse::in_frame).await;
-        match answer.inspect_err(|error| self.keepers.note_failure(&self.node, error))? {
+        let answer = self.replicas.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageWorkResponse::in_frame).await;
+        match answer.inspect_err(|error| self.replicas.record_failure(&self.node, error))? {
             ImageWorkResponse::Described(images) if !images.is_empty() => Ok(images),
             _ => Err(Status::internal("it has described no image")),
         }
     }
 
     /// Makes the copies of a version, and returns it with their nodes.
-    async fn keep(&self, version: ImageVersion, warnings: &mut Vec<String>) -> Result<ImageVersion, Status> {
-        let candidates = (self.keepers.ready_nodes(), WANTED_COPIES);
-        let (mut nodes, failure) = self.keepers.copy(&version, candidates, Some(&self.node)).await;
+    async fn replicate(&self, version: ImageVersion, warnings: &mut Vec<String>) -> Result<ImageVersion, Status> {
+        let candidates = (self.replicas.ready_nodes(), WANTED_COPIES);
+        let (mut nodes, failure) = self.replicas.copy(&version, candidates, Some(&self.node)).await;
         let why = failure.as_ref().map_or("no other ready node can keep one", Status::message);
         let warning = match nodes.as_slice() {
             [] => return Err(Status::unavailable(format!("keep a copy of the image: {why}"))),
@@ -123,12 +123,12 @@ impl ImageLoad {
         versions: &mut Vec<ImageVersion>,
     ) -> Result<Vec<cluster_image_load_summary::Image>, Status> {
         let new = ClusterImage::new(name);
-        if !self.keepers.registry.cache.has(Kind::ClusterImage, &new.metadata.name) {
+        if !self.replicas.registry.cache.has(Kind::ClusterImage, &new.metadata.name) {
             self.chain.create_if_missing(new.to_object()).await?;
         }
 
-        let states = self.keepers.states();
-        let now = self.keepers.registry.now();
+        let states = self.replicas.states();
+        let now = self.replicas.registry.now();
         let mut before = Vec::new();
         let mut add = |image: &mut ClusterImage| {
             before = image.named_by(name).iter().map(|version| version.id.clone()).collect();
@@ -137,7 +137,7 @@ impl ImageLoad {
                 reconcile_status(&mut image.status, &states, now);
             }
         };
-        let image = self.keepers.edit(&new.metadata.name, &mut add).await?;
+        let image = self.replicas.edit(&new.metadata.name, &mut add).await?;
         if image.metadata.deletion_timestamp.is_some() {
             let text = format!("ClusterImage {} is being deleted, and waits for its finalizers", new.metadata.name);
             return Err(Status::failed_precondition(text));
@@ -150,17 +150,17 @@ impl ImageLoad {
             name: name.to_owned(),
             id: version.id.clone(),
             architecture: version.architecture.clone(),
-            keepers: version.nodes.clone(),
+            replicas: version.nodes.clone(),
             bytes: version.bytes(),
             is_unchanged: before.contains(&version.id),
         });
         Ok(rows.collect())
     }
 
-    async fn hand_out(&self, mut loaded: LoadedVersions, summary: &mut ClusterImageLoadSummary) {
+    async fn distribute(&self, mut loaded: LoadedVersions, summary: &mut ClusterImageLoadSummary) {
         let mut nodes = Vec::new();
         let mut architectures = BTreeSet::from([String::new()]);
-        for entry in self.keepers.registry.cache.all(Kind::Node) {
+        for entry in self.replicas.registry.cache.all(Kind::Node) {
             let Some(node) = entry.object.as_node().filter(|node| node.is_ready()) else { continue };
             let architecture = architecture_of(node);
             architectures.insert(architecture.clone());
@@ -174,7 +174,7 @@ impl ImageLoad {
         for (name, versions) in &mut loaded {
             if versions.iter().any(|version| architectures.contains(&version.architecture)) {
                 // The nodes of other architectures keep the versions of their own loads.
-                let stored = self.keepers.image(&object_name(name)).unwrap_or_default();
+                let stored = self.replicas.image(&object_name(name)).unwrap_or_default();
                 versions.extend(stored.status.versions.into_iter().filter(|version| version.current));
             } else {
                 let own: Vec<&str> = versions.iter().map(|version| version.architecture.as_str()).collect();
@@ -197,7 +197,7 @@ impl ImageLoad {
             let mut result = PerNode { node, ..PerNode::default() };
             for (name, versions) in loaded {
                 let Some(version) = version_for(versions, &architecture) else { continue };
-                match self.keepers.provide(&result.node, name, version).await {
+                match self.replicas.provide(&result.node, name, version).await {
                     // An image with several names is reported once, with all of them.
                     Ok(images) => {
                         result.images.retain(|earlier| images.iter().all(|image| image.digest != earlier.digest));
@@ -241,15 +241,15 @@ fn files(start: &ClusterImageLoadStart) -> Vec<ArchiveFile> {
 
 /// Ends after this number of bytes, although the client keeps its stream open. Fails if the upload has another length.
 fn exactly(upload: BlobStream, bytes: u64) -> BlobStream {
-    let pieces = stream::try_unfold((upload, bytes), |(mut upload, left)| async move {
+    let chunks = stream::try_unfold((upload, bytes), |(mut upload, left)| async move {
         if left == 0 {
             return Ok(None);
         }
-        let piece = within(STALL_TIMEOUT, async { upload.next().await.transpose() }).await?;
-        let piece = piece.ok_or_else(|| Status::aborted("the upload broke off"))?;
+        let chunk = with_timeout(STALL_TIMEOUT, async { upload.next().await.transpose() }).await?;
+        let chunk = chunk.ok_or_else(|| Status::aborted("the upload broke off"))?;
         let too_long = || Status::invalid_argument("data: more bytes than the wanted blobs have");
-        let left = left.checked_sub(piece.len() as u64).ok_or_else(too_long)?;
-        Ok(Some((piece, (upload, left))))
+        let left = left.checked_sub(chunk.len() as u64).ok_or_else(too_long)?;
+        Ok(Some((chunk, (upload, left))))
     });
-    pieces.boxed()
+    chunks.boxed()
 }

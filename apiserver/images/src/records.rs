@@ -15,7 +15,7 @@ use minipod_proto::{Kind, v1::Object};
 
 /// The nodes that keep the cluster's images.
 #[derive(Clone)]
-pub struct ImageKeepers {
+pub struct ImageReplicas {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
     /// Orders reach the agents through these.
@@ -24,10 +24,10 @@ pub struct ImageKeepers {
     pub(crate) disk_failures: Arc<Mutex<HashMap<String, Instant>>>,
 }
 
-impl ImageKeepers {
+impl ImageReplicas {
     /// Knows of no broken disk yet. A server calls this once, so that all its parts avoid the same disks.
-    pub fn new(registry: &Arc<Registry>, tunnels: &Arc<Tunnels>) -> ImageKeepers {
-        ImageKeepers { registry: Arc::clone(registry), tunnels: Arc::clone(tunnels), disk_failures: Arc::default() }
+    pub fn new(registry: &Arc<Registry>, tunnels: &Arc<Tunnels>) -> ImageReplicas {
+        ImageReplicas { registry: Arc::clone(registry), tunnels: Arc::clone(tunnels), disk_failures: Arc::default() }
     }
 
     /// All ClusterImages in the cache.
@@ -116,8 +116,8 @@ impl ImageKeepers {
     pub(crate) async fn record_copy(&self, name: &str, copied: &ImageVersion, node: &str) -> Result<(), ApiError> {
         let mut add = |image: &mut ClusterImage| {
             for version in image.status.versions.iter_mut().filter(|version| version.blobs() == copied.blobs()) {
-                version.damaged_nodes.retain(|keeper| keeper != node);
-                if !version.nodes.iter().any(|keeper| keeper == node) {
+                version.damaged_nodes.retain(|holder| holder != node);
+                if !version.nodes.iter().any(|holder| holder == node) {
                     version.nodes.push(node.to_owned());
                 }
             }

@@ -9,9 +9,9 @@ use minipod_proto::{
     v1::{ImageInfo, ImageListSummary, Pod},
 };
 
-use crate::ImageKeepers;
+use crate::ImageReplicas;
 
-impl ImageKeepers {
+impl ImageReplicas {
     /// Removes the versions with these names or digests. Call it only if no ready node has refused. `summary` has the
     /// answers of these nodes, and this function adds the result for the keepers.
     pub fn remove<'a>(
@@ -75,11 +75,11 @@ impl ImageKeepers {
 
 /// Shows a removed version at its keepers, or at the first node if no keeper is ready.
 fn add_row(summary: &mut ImageListSummary, name: &str, version: &ImageVersion) {
-    let is_keeper = |node: &str| version.replica_holders().any(|keeper| keeper == node);
-    let has_keeper = summary.nodes.iter().any(|node| is_keeper(&node.node));
+    let is_holder = |node: &str| version.replica_holders().any(|holder| holder == node);
+    let has_holder = summary.nodes.iter().any(|node| is_holder(&node.node));
     for (index, node) in summary.nodes.iter_mut().enumerate() {
         let is_shown = node.images.iter().any(|image| image.digest == version.id);
-        if !is_shown && (is_keeper(&node.node) || (index == 0 && !has_keeper)) {
+        if !is_shown && (is_holder(&node.node) || (index == 0 && !has_holder)) {
             node.images.push(ImageInfo {
                 names: Vec::from_iter(version.current.then(|| name.to_owned())),
                 digest: version.id.clone(),

@@ -15,7 +15,7 @@ use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageBlob, ImageVersion, ImageWor
 use minipod_proto::v1::tunnel_frame::Frame;
 use tonic::{Code, Status};
 
-use crate::ImageKeepers;
+use crate::ImageReplicas;
 
 /// A transfer fails if no byte moves for this long.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,39 +23,41 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// connection breaks much earlier.
 pub(crate) const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Time limit for a node to say which blobs it lacks.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(15);
+const INVENTORY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The bytes of blobs. An error ends the stream.
 pub type BlobStream = BoxStream<'static, Result<Bytes, Status>>;
 
 /// A node's answer to [`ImageWork::Missing`].
-pub(crate) struct NodeStock {
+pub(crate) struct BlobInventory {
     pub node: String,
     pub missing: Vec<ImageBlob>,
     pub room_bytes: u64,
 }
 
-impl ImageKeepers {
-    /// Gives an order, and returns the last answer that `answer_in` finds.
+impl ImageReplicas {
+    /// Gives an order, and returns the last answer that `extract` finds.
     pub(crate) async fn ask<T>(
         &self,
         node: &str,
         (work, time_limit): (&ImageWork, Duration),
-        answer_in: fn(Frame) -> Option<T>,
+        extract: fn(Frame) -> Option<T>,
     ) -> Result<T, Status> {
-        let answer = async { self.tunnels.open(node, work.to_request(), "").await?.last_answer(answer_in).await };
-        within(time_limit, answer).await?.ok_or_else(|| Status::internal(format!("node {node} has given no answer")))
+        let answer = async { self.tunnels.open(node, work.to_request(), "").await?.last_response(extract).await };
+        with_timeout(time_limit, answer)
+            .await?
+            .ok_or_else(|| Status::internal(format!("node {node} has given no answer")))
     }
 
     /// Asks a node which of these blobs it lacks.
-    pub(crate) async fn stock(&self, node: &str, blobs: &[ImageBlob]) -> Result<NodeStock, Status> {
+    pub(crate) async fn inventory(&self, node: &str, blobs: &[ImageBlob]) -> Result<BlobInventory, Status> {
         let work = ImageWork::Missing(blobs.to_vec());
-        match self.ask(node, (&work, LOOK_TIMEOUT), ImageWorkResponse::in_frame).await? {
+        match self.ask(node, (&work, INVENTORY_TIMEOUT), ImageWorkResponse::in_frame).await? {
             ImageWorkResponse::Missing { blobs: mut missing, room_bytes } => {
                 // Otherwise a node could make the server fetch any blob for it.
                 let asked: HashSet<&ImageBlob> = blobs.iter().collect();
                 missing.retain(|blob| asked.contains(blob));
-                Ok(NodeStock { node: node.to_owned(), missing, room_bytes })
+                Ok(BlobInventory { node: node.to_owned(), missing, room_bytes })
             }
             ImageWorkResponse::Described(_) => {
                 Err(Status::internal(format!("node {node} has given an unexpected answer")))
@@ -68,22 +70,22 @@ impl ImageKeepers {
         let tunnel = self.tunnels.open(node, ImageWork::Receive(blobs.to_vec()).to_request(), "").await?;
         let outbound = tunnel.outbound.clone();
         let feed = async {
-            'pieces: while let Some(mut piece) = bytes.next().await.transpose()? {
-                while !piece.is_empty() {
-                    let data = Frame::Data(piece.split_to(piece.len().min(BLOB_FRAME_BYTES)));
-                    if !within(STALL_TIMEOUT, async { Ok(outbound.send(frame(data)).await.is_ok()) }).await? {
+            'pieces: while let Some(mut chunk) = bytes.next().await.transpose()? {
+                while !chunk.is_empty() {
+                    let data = Frame::Data(chunk.split_to(chunk.len().min(BLOB_FRAME_BYTES)));
+                    if !with_timeout(STALL_TIMEOUT, async { Ok(outbound.send(frame(data)).await.is_ok()) }).await? {
                         // The node has closed the stream, and its answer has the reason.
                         break 'pieces;
                     }
                 }
             }
-            within(UNPACK_TIMEOUT, std::future::pending()).await
+            with_timeout(UNPACK_TIMEOUT, std::future::pending()).await
         };
 
         // The arm that ends first ends the transfer.
         tokio::select! {
             biased;
-            stored = tunnel.last_answer(|_| Some(())) => stored.map(drop).inspect_err(|error| self.note_failure(node, error)),
+            stored = tunnel.last_response(|_| Some(())) => stored.map(drop).inspect_err(|error| self.record_failure(node, error)),
             failed = feed => failed,
         }
     }
@@ -93,7 +95,7 @@ impl ImageKeepers {
         self.read_from(self.holders(&blob.digest), blob)
     }
 
-    /// As [`ImageKeepers::read`]. `None` if no image of the cluster has a blob with this digest.
+    /// As [`ImageReplicas::read`]. `None` if no image of the cluster has a blob with this digest.
     pub fn read_digest(&self, digest: &str) -> Option<BlobStream> {
         let versions = self.versions_with(digest);
         let blob = versions.iter().flat_map(ImageVersion::blobs).find(|blob| blob.digest == digest)?;
@@ -101,18 +103,18 @@ impl ImageKeepers {
     }
 
     pub(crate) fn read_from(&self, nodes: Vec<String>, blob: &ImageBlob) -> BlobStream {
-        let keepers = self.clone();
+        let replicas = self.clone();
         let blob = blob.clone();
         let nodes = nodes.into();
         let reader =
-            BlobReader { keepers, blob, nodes, tunnel: None, position: 0, given_bytes: 0, failures: Vec::new() };
-        stream::try_unfold(reader, |mut reader| async move { Ok(reader.next().await?.map(|piece| (piece, reader))) })
+            BlobReader { replicas, blob, nodes, tunnel: None, position: 0, given_bytes: 0, failures: Vec::new() };
+        stream::try_unfold(reader, |mut reader| async move { Ok(reader.next().await?.map(|chunk| (chunk, reader))) })
             .boxed()
     }
 }
 
 struct BlobReader {
-    keepers: ImageKeepers,
+    replicas: ImageReplicas,
     blob: ImageBlob,
     /// The keepers that have not failed yet. The tunnel leads to the first.
     nodes: VecDeque<String>,
@@ -127,7 +129,7 @@ impl BlobReader {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         while let Some(node) = self.nodes.front().cloned() {
             let error = match self.next_from(&node).await {
-                Ok(piece) => return Ok(piece),
+                Ok(chunk) => return Ok(chunk),
                 Err(error) => error,
             };
             let failure = format!("node {node}: {}", error.message());
@@ -151,13 +153,13 @@ impl BlobReader {
             Some(tunnel) => tunnel,
             none => {
                 let request = ImageWork::Send(vec![self.blob.clone()]).to_request();
-                none.insert(self.keepers.tunnels.open_for(Tenant::blobs(), node, request, "").await?)
+                none.insert(self.replicas.tunnels.open_for(Tenant::blobs(), node, request, "").await?)
             }
         };
 
-        while let Some(frame) = within(STALL_TIMEOUT, tunnel.next()).await? {
-            let Frame::Data(piece) = frame else { continue };
-            self.position += piece.len() as u64;
+        while let Some(frame) = with_timeout(STALL_TIMEOUT, tunnel.next()).await? {
+            let Frame::Data(chunk) = frame else { continue };
+            self.position += chunk.len() as u64;
             if self.position > self.blob.bytes {
                 break;
             }
@@ -166,7 +168,7 @@ impl BlobReader {
             let new_bytes = usize::try_from(self.position.saturating_sub(self.given_bytes)).unwrap_or(0);
             if new_bytes > 0 {
                 self.given_bytes = self.position;
-                return Ok(Some(piece.slice(piece.len() - new_bytes..)));
+                return Ok(Some(chunk.slice(chunk.len() - new_bytes..)));
             }
         }
 
@@ -174,7 +176,10 @@ impl BlobReader {
     }
 }
 
-pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+pub(crate) async fn with_timeout<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
     let late = || Err(Status::deadline_exceeded(format!("no progress within {} s", limit.as_secs())));
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_| late())
 }

@@ -12,7 +12,7 @@ use minipod_proto::{
 use tonic::Status;
 
 use crate::{
-    ImageKeepers,
+    ImageReplicas,
     transfer::{UNPACK_TIMEOUT, of_node},
 };
 
@@ -20,7 +20,7 @@ pub(crate) fn architecture_of(node: &Node) -> String {
     node.status().node_info.as_ref().map(|info| info.architecture.clone()).unwrap_or_default()
 }
 
-impl ImageKeepers {
+impl ImageReplicas {
     /// Lets a node unpack a version, and returns the node's records of it.
     pub(crate) async fn provide(
         &self,

@@ -19,7 +19,7 @@ pub fn get(cache: &Cache, kind: Kind, key: &str) -> Option<Object> {
     }
     let condition = match cache.unhealthy_reason() {
         None => json!({"type": "Healthy", "status": "True", "message": "ok"}),
-        Some(trouble) => json!({"type": "Healthy", "status": "False", "message": trouble}),
+        Some(problem) => json!({"type": "Healthy", "status": "False", "message": problem}),
     };
     let status = json!({"kind": kind.name(), "metadata": {"name": STORE}, "conditions": [condition]});
     Document::from_json(status).ok().map(Object::from)

@@ -13,7 +13,7 @@ use minipod_proto::{
 
 use crate::{
     KubernetesApi,
-    read::{objects, piece_length},
+    read::{chunk_length, objects},
     scope::RequestScope,
 };
 
@@ -48,8 +48,8 @@ impl ConvertedSelector {
         let mut rest = &entries[..];
         let mut selected = Vec::new();
         while !rest.is_empty() {
-            let (piece, tail) = rest.split_at(piece_length(rest.iter().map(Some)));
-            for (entry, object) in piece.iter().zip(objects(&api.chain.extensions, scope, piece).await?) {
+            let (chunk, tail) = rest.split_at(chunk_length(rest.iter().map(Some)));
+            for (entry, object) in chunk.iter().zip(objects(&api.chain.extensions, scope, chunk).await?) {
                 if self.fields.matches(&object) {
                     list.items.push(entry.clone());
                     selected.push(object);

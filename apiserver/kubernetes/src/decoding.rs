@@ -23,7 +23,7 @@ enum FieldValidation {
 }
 
 /// The checks of one body.
-pub struct Decoding {
+pub struct BodyValidator {
     validation: FieldValidation,
     duplicates: Vec<DuplicateKey>,
     is_typed: bool,
@@ -32,16 +32,16 @@ pub struct Decoding {
     takes_status: bool,
 }
 
-impl Decoding {
+impl BodyValidator {
     /// Splits a body into its content and its checks.
-    pub fn of(sent: ParsedBody, call: &ResourceRequest) -> Result<(Json, Decoding), HttpError> {
+    pub fn of(sent: ParsedBody, call: &ResourceRequest) -> Result<(Json, BodyValidator), HttpError> {
         let validation = match call.query.text("fieldValidation") {
             "Strict" => FieldValidation::Strict,
             "" | "Warn" => FieldValidation::Warn,
             "Ignore" => FieldValidation::Ignore,
             other => return Err(HttpError::found("fieldValidation", other, "Strict, Warn or Ignore")),
         };
-        let decoding = Decoding {
+        let decoding = BodyValidator {
             validation,
             duplicates: sent.duplicates,
             is_typed: sent.is_typed,

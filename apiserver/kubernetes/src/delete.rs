@@ -131,7 +131,7 @@ impl KubernetesApi {
             }
         }
 
-        self.list_answer(scope, list, encoding).await
+        self.list_response(scope, list, encoding).await
     }
 
     /// Deletes a pod if its disruption budgets allow that.

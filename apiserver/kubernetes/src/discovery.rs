@@ -41,8 +41,8 @@ impl KubernetesApi {
         let found = match (path, aggregated) {
             _ if request.method() != Method::GET => None,
             ("/healthz", _) => {
-                let answer = public_endpoints::health(request.uri(), self.chain.registry.cache.unhealthy_reason());
-                return answer.ok_or_else(|| HttpError::nothing_at(path));
+                let response = public_endpoints::health(request.uri(), self.chain.registry.cache.unhealthy_reason());
+                return response.ok_or_else(|| HttpError::nothing_at(path));
             }
             ("/metrics/slis", _) => {
                 return Ok(response::text(200, &health_metrics(self.chain.registry.cache.unhealthy_reason())));
@@ -60,7 +60,11 @@ impl KubernetesApi {
                 Some(document)
             }
             ("/api" | "/apis", Some((media_type, version))) => {
-                return Ok(response::buffered(200, media_type, everything(&all, path == "/api", version).to_string()));
+                return Ok(response::buffered(
+                    200,
+                    media_type,
+                    aggregated_discovery(&all, path == "/api", version).to_string(),
+                ));
             }
             ("/api", None) => {
                 let entry = |address| json!({"clientCIDR": "0.0.0.0/0", "serverAddress": address});
@@ -110,12 +114,12 @@ fn built_in_kinds<'a>() -> impl Iterator<Item = KindDescription<'a>> {
 }
 
 /// The checks of `/readyz` in Prometheus' format.
-fn health_metrics(trouble: Option<String>) -> String {
+fn health_metrics(problem: Option<String>) -> String {
     let page = minipod_component_base::metrics::Registry::default();
     for endpoint in ["healthz", "livez", "readyz"] {
-        for (name, trouble) in public_endpoints::checks(endpoint, trouble.clone()) {
+        for (name, problem) in public_endpoints::checks(endpoint, problem.clone()) {
             let labels = [("name", name), ("type", endpoint)];
-            page.gauge("kubernetes_healthcheck", &labels, "1 if the check passes now.").set(trouble.is_none().into());
+            page.gauge("kubernetes_healthcheck", &labels, "1 if the check passes now.").set(problem.is_none().into());
         }
     }
     page.render()
@@ -200,7 +204,7 @@ fn with_lists(mut entry: Json, resource: &Resource) -> Json {
 }
 
 /// The resources of the core group, or of all other groups, in one answer.
-fn everything(all: &[Resource], is_core: bool, form_version: &str) -> Json {
+fn aggregated_discovery(all: &[Resource], is_core: bool, form_version: &str) -> Json {
     let of_version = |group: &str, version: &str| {
         let own: Vec<&Resource> = all
             .iter()

@@ -22,7 +22,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     Request,
-    decoding::{Decoding, bad_request},
+    decoding::{BodyValidator, bad_request},
     options,
     scope::RequestScope,
 };
@@ -52,7 +52,7 @@ impl Edit {
         kind: &str,
         call: &ResourceRequest,
         request: Request,
-    ) -> Result<(Edit, Decoding), HttpError> {
+    ) -> Result<(Edit, BodyValidator), HttpError> {
         let media_type = body::media_type(request.headers());
         let edit: fn(Json) -> Result<Edit, HttpError> = match media_type {
             _ if call.verb == "update" => |json| Ok(Edit::Replace(json)),
@@ -78,7 +78,7 @@ impl Edit {
         } else {
             body::patch(request.into_body()).await?
         };
-        let (json, decoding) = Decoding::of(sent, call)?;
+        let (json, decoding) = BodyValidator::of(sent, call)?;
         Ok((edit(json)?, decoding))
     }
 
@@ -106,7 +106,7 @@ impl Edit {
         &self,
         scope: &RequestScope,
         call: &ResourceRequest,
-        decoding: &Decoding,
+        decoding: &BodyValidator,
         old: &Object,
     ) -> Result<Object, ApiError> {
         let mut added = AddedMembers::default();

@@ -22,7 +22,7 @@ use serde_json::json;
 
 const NAMESPACE: &str = "kube-node-lease";
 /// The longest pause between two renewals that a watch shows. Kubernetes' nodes renew their Leases this often.
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const MAX_RENEW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The source of the nodes' Leases.
 #[derive(Clone)]
@@ -62,15 +62,15 @@ impl NodeLeases {
     }
 
     /// The events for a watch of a client that has all stored Leases up to `revision`.
-    pub(super) fn watch(&self, kind: Kind, filter: Filter, revision: i64) -> Renewals {
+    pub(super) fn watch(&self, kind: Kind, filter: Filter, revision: i64) -> NodeLeaseWatch {
         let source = may_select(kind, &filter).then(|| (self.clone(), filter));
         let all = source.iter().flat_map(|(leases, filter)| leases.select(filter, revision));
         let shown = all.map(|entry| (entry.key.clone(), entry)).collect();
-        Renewals { source, shown, revision, due: Instant::now() + self.pause() }
+        NodeLeaseWatch { source, shown, revision, due: Instant::now() + self.renew_interval() }
     }
 
-    fn pause(&self) -> Duration {
-        (self.grace / 4).clamp(Duration::from_secs(1), LONGEST_PAUSE)
+    fn renew_interval(&self) -> Duration {
+        (self.grace / 4).clamp(Duration::from_secs(1), MAX_RENEW_INTERVAL)
     }
 
     fn select(&self, filter: &Filter, revision: i64) -> Vec<Arc<CachedObject>> {
@@ -128,7 +128,7 @@ fn lease(node: &ObjectMeta, renewed_s: i64, duration_s: i64) -> Object {
 }
 
 /// The events of the nodes' Leases for one watch.
-pub(super) struct Renewals {
+pub(super) struct NodeLeaseWatch {
     /// `None` if the watch selects none of these Leases.
     source: Option<(NodeLeases, Filter)>,
     /// The Leases as the client has them, by their keys.
@@ -137,7 +137,7 @@ pub(super) struct Renewals {
     due: Instant,
 }
 
-impl Renewals {
+impl NodeLeaseWatch {
     /// The events for the Leases that exist at the start of the watch.
     pub fn initial_events(&self) -> impl Iterator<Item = Delivery> {
         self.shown.values().map(|entry| event(Type::Added, entry))
@@ -155,7 +155,7 @@ impl Renewals {
     pub async fn next(&mut self) -> Vec<Delivery> {
         let Some((leases, filter)) = &self.source else { return std::future::pending().await };
         tokio::time::sleep_until(self.due.into()).await;
-        self.due = Instant::now() + leases.pause();
+        self.due = Instant::now() + leases.renew_interval();
         let mut former = std::mem::take(&mut self.shown);
         let mut events = Vec::new();
 

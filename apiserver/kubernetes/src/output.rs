@@ -164,13 +164,13 @@ impl OutputFormat {
 }
 
 /// Converts an answer of JSON to YAML. Other answers stay as they are.
-pub async fn as_yaml(answer: HttpResponse) -> HttpResponse {
-    if answer.headers().get(CONTENT_TYPE).is_none_or(|media_type| media_type != response::JSON) {
-        return answer;
+pub async fn as_yaml(response: HttpResponse) -> HttpResponse {
+    if response.headers().get(CONTENT_TYPE).is_none_or(|media_type| media_type != response::JSON) {
+        return response;
     }
 
-    let code = answer.status().as_u16();
-    let bytes = match answer.into_body().collect().await {
+    let code = response.status().as_u16();
+    let bytes = match response.into_body().collect().await {
         Ok(body) => body.to_bytes(),
         Err(status) => return HttpError::from(status).respond(),
     };

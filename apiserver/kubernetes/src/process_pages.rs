@@ -78,16 +78,16 @@ fn page(headers: &HeaderMap, kind: &str, text: &str, mut fields: Json) -> Result
     fields["kind"] = kind.into();
     fields["apiVersion"] = format!("{GROUP}/{}", offer.version).into();
     fields["metadata"] = json!({"name": COMPONENT});
-    let mut answer = match offer.media_type {
+    let mut response = match offer.media_type {
         accept::YAML => response::buffered(200, accept::YAML, manifest::value_to_yaml(fields)),
         _ => response::json(200, &fields),
     };
     if offer.version == "v1alpha1" {
         let warning = HeaderValue::from_static("299 - \"config.k8s.io/v1alpha1 is deprecated; use v1beta1\"");
-        answer.headers_mut().insert(WARNING, warning);
+        response.headers_mut().insert(WARNING, warning);
     }
 
-    Ok(answer)
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -115,12 +115,12 @@ mod tests {
             let headers = |kind| -> HeaderMap {
                 [(ACCEPT, accepted.replace("KIND", kind).parse().expect("a header"))].into_iter().collect()
             };
-            for (answer, want) in
+            for (response, want) in
                 [pages.statusz(&headers("Statusz")), pages.flagz(&headers("Flagz"))].into_iter().zip(want)
             {
-                let answer = answer.unwrap_or_else(|failure| failure.respond());
-                assert_eq!(answer.headers().contains_key(WARNING), accepted.contains("v1alpha1"), "{accepted}");
-                let body = answer.into_body().collect().await.expect("a body").to_bytes();
+                let response = response.unwrap_or_else(|failure| failure.respond());
+                assert_eq!(response.headers().contains_key(WARNING), accepted.contains("v1alpha1"), "{accepted}");
+                let body = response.into_body().collect().await.expect("a body").to_bytes();
                 let body = String::from_utf8_lossy(&body);
                 assert!(body.contains(want), "{accepted}: {body}");
             }

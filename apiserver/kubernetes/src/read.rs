@@ -23,7 +23,7 @@ use crate::{
 
 /// A list or a watch is sent in pieces, so that the JSON of a list is never in memory as a whole. The objects of one
 /// piece have about this size in the store.
-const PIECE_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 /// A list is compressed if its objects have at least this size in the store, and the client accepts gzip.
 const COMPRESSED_BYTES: usize = 128 << 10;
 /// Stands for the revision in a continue token that goes on with the present state of the store.
@@ -108,7 +108,7 @@ impl KubernetesApi {
             scope.warn_reader();
         }
 
-        self.list_answer(scope, list, encoding).await
+        self.list_response(scope, list, encoding).await
     }
 
     /// The objects that match the selectors of a call, up to the call's limit.
@@ -140,7 +140,7 @@ impl KubernetesApi {
     }
 
     /// The answer with a page of a list.
-    pub(super) async fn list_answer(
+    pub(super) async fn list_response(
         &self,
         scope: RequestScope,
         list: EncodedList,
@@ -162,7 +162,7 @@ impl KubernetesApi {
         let mut beginning = Vec::new();
         format.begin_list(&mut beginning, &scope, &metadata);
 
-        let mut pages = Pages {
+        let mut pages = ListWriter {
             extensions: Arc::clone(&self.chain.extensions),
             now: self.chain.registry.now(),
             scope,
@@ -172,31 +172,31 @@ impl KubernetesApi {
         };
 
         // Make the first piece now, because an error can set the HTTP status only before the answer begins.
-        let first = pages.next_piece(beginning).await?;
-        let pieces = futures_util::stream::try_unfold((Some(first), pages), async |(first, mut pages)| {
-            let piece = match first {
+        let first = pages.next_chunk(beginning).await?;
+        let chunks = futures_util::stream::try_unfold((Some(first), pages), async |(first, mut pages)| {
+            let chunk = match first {
                 None if pages.is_done() => return Ok::<_, Status>(None),
-                None => pages.next_piece(Vec::new()).await?,
+                None => pages.next_chunk(Vec::new()).await?,
                 Some(first) => first,
             };
-            Ok(Some(((piece, pages.is_done()), (None, pages))))
+            Ok(Some(((chunk, pages.is_done()), (None, pages))))
         });
-        let pieces = futures_util::StreamExt::map(pieces, move |piece| {
-            let (piece, is_last) = piece?;
-            let Some(gzip) = &mut gzip else { return Ok(Bytes::from(piece)) };
-            gzip.write_all(&piece).and_then(|()| if is_last { gzip.try_finish() } else { Ok(()) })?;
+        let chunks = futures_util::StreamExt::map(chunks, move |chunk| {
+            let (chunk, is_last) = chunk?;
+            let Some(gzip) = &mut gzip else { return Ok(Bytes::from(chunk)) };
+            gzip.write_all(&chunk).and_then(|()| if is_last { gzip.try_finish() } else { Ok(()) })?;
             Ok(std::mem::take(gzip.get_mut()).into())
         });
-        let mut answer = response::streamed(response::JSON, pieces);
-        answer
+        let mut response = response::streamed(response::JSON, chunks);
+        response
             .headers_mut()
             .extend(is_compressed.then(|| (header::CONTENT_ENCODING, HeaderValue::from_static("gzip"))));
-        Ok(answer)
+        Ok(response)
     }
 }
 
 /// The items of a list while they are written.
-struct Pages {
+struct ListWriter {
     extensions: Arc<Extensions>,
     scope: RequestScope,
     encoding: ListEncoding,
@@ -205,16 +205,16 @@ struct Pages {
     written: usize,
 }
 
-impl Pages {
+impl ListWriter {
     fn is_done(&self) -> bool {
         self.written == self.items.len()
     }
 
     /// Appends the next items to `out`. After the last item, it also closes the list.
-    async fn next_piece(&mut self, mut out: Vec<u8>) -> Result<Vec<u8>, ApiError> {
+    async fn next_chunk(&mut self, mut out: Vec<u8>) -> Result<Vec<u8>, ApiError> {
         let rest = &self.items[self.written..];
-        let piece = &rest[..piece_length(rest.iter().map(Some))];
-        for object in objects(&self.extensions, &self.scope, piece).await? {
+        let chunk = &rest[..chunk_length(rest.iter().map(Some))];
+        for object in objects(&self.extensions, &self.scope, chunk).await? {
             out.extend((self.written > 0).then_some(b','));
             let start = out.len();
             self.encoding.format.write_item(&mut out, &self.scope, object, self.now);
@@ -230,10 +230,10 @@ impl Pages {
 }
 
 /// The number of entries that go into the next piece. A `None` among `entries` is a watch event without an object.
-pub fn piece_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<CachedObject>>>) -> usize {
+pub fn chunk_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<CachedObject>>>) -> usize {
     let mut bytes = 0;
     let fits = |entry: &Option<&Arc<CachedObject>>| {
-        let has_room = bytes < PIECE_BYTES;
+        let has_room = bytes < CHUNK_BYTES;
         bytes += entry.map_or(0, |entry| entry.inner.len());
         has_room
     };

@@ -22,10 +22,10 @@ use serde_json::json;
 use crate::{
     KubernetesApi, Request,
     converted_selector::ConvertedSelector,
-    node_leases::Renewals,
+    node_leases::NodeLeaseWatch,
     options,
     output::{OutputFormat, write},
-    read::{objects, piece_length},
+    read::{chunk_length, objects},
     scope::RequestScope,
     until_refused,
 };
@@ -33,9 +33,9 @@ use crate::{
 /// The annotation of the bookmark that marks the end of the initial events, which list the existing objects.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// A watch ends after this time at the latest. Clients then resume it.
-const LONGEST: Duration = Duration::from_secs(24 * 3_600);
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 /// A watch with this time limit only asks whether there are events.
-const SHORTEST: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl KubernetesApi {
     pub(super) async fn watch(
@@ -47,7 +47,8 @@ impl KubernetesApi {
         let query = &call.query;
         options::check_watch(query)?;
         let seconds = query.number("timeoutSeconds")?.filter(|seconds| *seconds > 0);
-        let timeout = seconds.map_or(LONGEST, |seconds| Duration::from_secs(seconds.unsigned_abs()).min(LONGEST));
+        let timeout =
+            seconds.map_or(MAX_TIMEOUT, |seconds| Duration::from_secs(seconds.unsigned_abs()).min(MAX_TIMEOUT));
         let marks_initial_events = query.is_on("sendInitialEvents");
 
         // Kubernetes has this code here, although the mistake is the client's.
@@ -73,7 +74,7 @@ impl KubernetesApi {
 
         let subscription = match subscription {
             // Kubernetes stays silent in this case. A longer watch gets the error, so that its client lists again.
-            Err(ApiError::Expired(_)) if resumed > self.chain.registry.cache.revision() && timeout <= SHORTEST => {
+            Err(ApiError::Expired(_)) if resumed > self.chain.registry.cache.revision() && timeout <= PROBE_TIMEOUT => {
                 tokio::time::sleep(timeout).await;
                 return Ok(response::buffered(200, response::JSON, ""));
             }
@@ -110,14 +111,14 @@ impl KubernetesApi {
             marks_initial_events,
             end: end.boxed(),
         };
-        let pieces = futures_util::stream::unfold(Some(watch), async |watch| {
+        let chunks = futures_util::stream::unfold(Some(watch), async |watch| {
             let mut watch = watch?;
-            Some(match watch.next_piece().await {
-                Ok(piece) => (Ok(piece), Some(watch)),
+            Some(match watch.next_chunk().await {
+                Ok(chunk) => (Ok(chunk), Some(watch)),
                 Err(end) => (Ok(error_event(&end?)), None),
             })
         });
-        Ok(response::streamed(response::JSON, pieces))
+        Ok(response::streamed(response::JSON, chunks))
     }
 }
 
@@ -128,7 +129,7 @@ struct Watch {
     format: OutputFormat,
     subscription: Subscription,
     selector: Option<ConvertedSelector>,
-    renewals: Renewals,
+    renewals: NodeLeaseWatch,
     /// Events that have not been written yet.
     waiting: VecDeque<Delivery>,
     /// The revision at which the client resumes. The client already has the first event of this revision, so that event
@@ -143,7 +144,7 @@ struct Watch {
 
 impl Watch {
     /// Waits for events, and returns their lines. An error is the end of the watch, see [`Watch::end`].
-    async fn next_piece(&mut self) -> Result<Bytes, Option<HttpError>> {
+    async fn next_chunk(&mut self) -> Result<Bytes, Option<HttpError>> {
         let mut out = Vec::new();
         while out.is_empty() {
             // All arms are cancel safe.
@@ -177,7 +178,7 @@ impl Watch {
             newest.into_iter().for_each(|newest| *served = newest);
         }
 
-        let count = piece_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()));
+        let count = chunk_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()));
         let deliveries: Vec<Delivery> = self.waiting.drain(..count).collect();
         let entries: Vec<_> = deliveries.iter().filter_map(|delivery| delivery.entry.clone()).collect();
         let mut objects = objects(&self.api.chain.extensions, &self.scope, &entries).await?.into_iter();

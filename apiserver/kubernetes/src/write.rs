@@ -14,7 +14,7 @@ use tonic::codegen::http::header::USER_AGENT;
 
 use crate::{
     KubernetesApi, Request,
-    decoding::Decoding,
+    decoding::BodyValidator,
     edit::{Apply, Edit},
     output::OutputFormat,
     scope::RequestScope,
@@ -70,7 +70,8 @@ impl KubernetesApi {
     ) -> Result<HttpResponse, HttpError> {
         let params = WriteParams::read(call, &request)?;
         let format = OutputFormat::wanted(request.headers(), &call.query);
-        let (mut json, decoding) = Decoding::of(body::sent_object(request, scope.resource.kind_name()).await?, call)?;
+        let (mut json, decoding) =
+            BodyValidator::of(body::sent_object(request, scope.resource.kind_name()).await?, call)?;
         let name: String = json["metadata"]["name"].as_str().unwrap_or_default().chars().take(253).collect();
         let created = async {
             decoding.check(&scope.resource, &mut json, None)?;
@@ -156,7 +157,7 @@ impl KubernetesApi {
         call: &ResourceRequest,
         params: &WriteParams,
         edit: &Edit,
-        decoding: &Decoding,
+        decoding: &BodyValidator,
     ) -> Result<(u16, Object), ApiError> {
         let needs_version = properties_of(scope.resource.kind()).put_needs_version
             && (call.subresource.is_empty() || scope.resource.custom().is_some());

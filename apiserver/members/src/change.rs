@@ -38,26 +38,26 @@ fn names<'a>(members: impl IntoIterator<Item = &'a StoreMember>) -> String {
 }
 
 /// The part of a message that names the members that do not answer: `c does not`, `b and c do not`.
-fn describe_silent(silent: &[&StoreMember]) -> String {
-    format!("{} {} not", names(silent.iter().copied()), if silent.len() == 1 { "does" } else { "do" })
+fn describe_unreachable(unreachable: &[&StoreMember]) -> String {
+    format!("{} {} not", names(unreachable.iter().copied()), if unreachable.len() == 1 { "does" } else { "do" })
 }
 
 /// The voters that do not answer, if fewer than `needed` voters answer. `None`: enough of them answer.
-fn silent_if_too_few<'a>(voters: &[&'a StoreMember], needed: usize) -> Option<Vec<&'a StoreMember>> {
-    let (answering, silent): (Vec<_>, Vec<_>) = voters.iter().copied().partition(answers);
-    (answering.len() < needed).then_some(silent)
+fn unreachable_if_too_few<'a>(voters: &[&'a StoreMember], needed: usize) -> Option<Vec<&'a StoreMember>> {
+    let (answering, unreachable): (Vec<_>, Vec<_>) = voters.iter().copied().partition(answers);
+    (answering.len() < needed).then_some(unreachable)
 }
 
 /// The voters, if enough of them answer to agree on a change.
 fn voters(members: &[StoreMember]) -> Result<Vec<&StoreMember>, String> {
     let voters: Vec<&StoreMember> = members.iter().filter(|member| !member.is_learner).collect();
     let needed = quorum(voters.len());
-    let Some(silent) = silent_if_too_few(&voters, needed) else { return Ok(voters) };
+    let Some(unreachable) = unreachable_if_too_few(&voters, needed) else { return Ok(voters) };
     Err(format!(
         "the store cannot change now: {needed} of its {} members must answer, and {}; start what is missing, or restore a snapshot if its data \
          is lost (docs/guides/restore.md#restore-the-store)",
         voters.len(),
-        describe_silent(&silent)
+        describe_unreachable(&unreachable)
     ))
 }
 
@@ -66,7 +66,7 @@ fn voters(members: &[StoreMember]) -> Result<Vec<&StoreMember>, String> {
 ///
 /// # Errors
 /// The reason why the member cannot be removed, and what to do instead.
-pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Result<u64, String> {
+pub fn check_removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Result<u64, String> {
     let is_named = |member: &&StoreMember| member.name == wanted && !wanted.is_empty();
     let has_id = |member: &&StoreMember| member.id != 0 && format!("{:x}", member.id) == wanted.to_lowercase();
     let mut found: Vec<&StoreMember> = members.iter().filter(has_id).collect();
@@ -102,14 +102,14 @@ pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Resul
     }
 
     let needed = quorum(remaining.len());
-    let Some(silent) = silent_if_too_few(&remaining, needed) else { return Ok(member.id) };
+    let Some(unreachable) = unreachable_if_too_few(&remaining, needed) else { return Ok(member.id) };
     Err(format!(
         "without {} the store would lose its quorum: {needed} of the {} members that are left must answer, and {}; start {names} first, or remove \
          {names} instead",
         name(member),
         remaining.len(),
-        describe_silent(&silent),
-        names = names(silent.iter().copied())
+        describe_unreachable(&unreachable),
+        names = names(unreachable.iter().copied())
     ))
 }
 
@@ -118,7 +118,11 @@ pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Resul
 ///
 /// # Errors
 /// The reason why the member cannot be added, and what to do instead.
-pub fn addition(members: &[StoreMember], wanted: &str, listed: Option<&PeerMembers>) -> Result<Vec<String>, String> {
+pub fn check_addition(
+    members: &[StoreMember],
+    wanted: &str,
+    listed: Option<&PeerMembers>,
+) -> Result<Vec<String>, String> {
     let urls = match listed {
         Some(listed) if listed.is_empty() => {
             return Err("an API server adds its own member when it joins: make a token with `minictl token create \
@@ -153,13 +157,15 @@ pub fn addition(members: &[StoreMember], wanted: &str, listed: Option<&PeerMembe
 
     // A store with one voter is exempt from this check. It always loses its quorum until the second member has started,
     // and could otherwise never grow.
-    let Some(silent) = silent_if_too_few(&voters, needed).filter(|_| voters.len() > 1) else { return Ok(urls) };
+    let Some(unreachable) = unreachable_if_too_few(&voters, needed).filter(|_| voters.len() > 1) else {
+        return Ok(urls);
+    };
     Err(format!(
         "with one more member {needed} of {} must answer, and {}: the store would stand still until the new one has started; start {names} first, \
          or remove {names}",
         voters.len() + 1,
-        describe_silent(&silent),
-        names = names(silent.iter().copied())
+        describe_unreachable(&unreachable),
+        names = names(unreachable.iter().copied())
     ))
 }
 
@@ -184,14 +190,14 @@ mod tests {
     fn members(text: &str) -> Vec<StoreMember> {
         let member = |(index, word): (usize, &str)| {
             let name = word.trim_start_matches(['-', '+']).to_owned();
-            let is_silent = word.starts_with('-');
+            let is_unreachable = word.starts_with('-');
             StoreMember {
                 id: index as u64 + 0xa0,
                 peer_urls: vec![format!("http://{name}:1")],
                 name,
                 is_learner: word.starts_with('+'),
-                status: (!is_silent).then(StoreMemberStatus::default),
-                problem: if is_silent { "refused".into() } else { String::new() },
+                status: (!is_unreachable).then(StoreMemberStatus::default),
+                problem: if is_unreachable { "refused".into() } else { String::new() },
             }
         };
         text.split(' ').enumerate().map(member).collect()
@@ -222,7 +228,7 @@ mod tests {
             ("a b c", "", Err("no member \"\"")),
             ("a b b", "b", Err("give the id of one, a1 or a2")),
         ] {
-            match (removal(&members(existing), Some(0xa0), wanted), outcome) {
+            match (check_removal(&members(existing), Some(0xa0), wanted), outcome) {
                 (Err(message), Err(part)) => assert!(message.contains(part), "{existing}, {wanted}: {message}"),
                 (done, expected) => assert_eq!(done, expected.map_err(str::to_owned), "{existing}, {wanted}"),
             }
@@ -246,7 +252,7 @@ mod tests {
             ("a b c", "http://d", None, Err("write it like http://10.0.0.4:2380")),
             ("a b -c", "http://d:1", None, Err("with one more member 3 of 4 must answer, and c does not")),
         ] {
-            match (addition(&members(existing), wanted, listed), outcome) {
+            match (check_addition(&members(existing), wanted, listed), outcome) {
                 (Err(message), Err(part)) => assert!(message.contains(part), "{existing}, {wanted}: {message}"),
                 (done, expected) => {
                     let expected = expected.map(|url| vec![url.to_owned()]).map_err(str::to_owned);

@@ -5,7 +5,7 @@
 mod addresses;
 mod change;
 pub mod cluster_keys;
-pub mod growth;
+pub mod joining;
 pub mod peers;
 mod quota;
 
@@ -16,7 +16,7 @@ use std::{
 
 use etcd_client::{ConnectOptions, SnapshotStreaming};
 use futures_util::future::join_all;
-use growth::Growth;
+use joining::MemberAdmission;
 use minipod_apiserver_storage::{EtcdAccess, error::ApiError};
 use minipod_apiserver_tunnels::relay::Dialer;
 use minipod_proto::v1;
@@ -37,7 +37,7 @@ pub struct Members(Arc<Backend>);
 
 enum Backend {
     /// The embedded store: the member in this process, and those in other API servers.
-    Own(Box<Own>),
+    Embedded(Box<EmbeddedStore>),
     /// The members of an etcd.
     Etcd(Vec<Etcd>),
 }
@@ -87,13 +87,13 @@ impl Etcd {
     }
 }
 
-struct Own {
+struct EmbeddedStore {
     store: MemberClient,
     /// `--peers`; empty without that flag.
     listed: PeerMembers,
     dialer: Dialer,
     /// `None` with `--peers`, whose list is fixed.
-    growth: Option<Growth>,
+    growth: Option<MemberAdmission>,
 }
 
 /// The member that this server has asked for its status.
@@ -111,22 +111,22 @@ type StatusReply = Result<(u64, v1::StoreMemberStatus), String>;
 impl Members {
     /// The embedded store of this process. `listed` has all its members.
     pub fn listed(store: MemberClient, listed: PeerMembers, dialer: Dialer) -> Members {
-        Members(Arc::new(Backend::Own(Box::new(Own { store, listed, dialer, growth: None }))))
+        Members(Arc::new(Backend::Embedded(Box::new(EmbeddedStore { store, listed, dialer, growth: None }))))
     }
 
     /// The embedded store of this process, which other API servers can join.
-    pub fn growing(store: MemberClient, growth: Growth, dialer: Dialer) -> Members {
-        let own = Own { store, listed: PeerMembers::default(), dialer, growth: Some(growth) };
-        Members(Arc::new(Backend::Own(Box::new(own))))
+    pub fn growing(store: MemberClient, growth: MemberAdmission, dialer: Dialer) -> Members {
+        let own = EmbeddedStore { store, listed: PeerMembers::default(), dialer, growth: Some(growth) };
+        Members(Arc::new(Backend::Embedded(Box::new(own))))
     }
 
     /// The `Growth` through which other API servers join the store.
     ///
     /// # Errors
     /// The reason why they cannot join this store, with what to do instead.
-    pub fn growth(&self) -> Result<&Growth, &'static str> {
+    pub fn growth(&self) -> Result<&MemberAdmission, &'static str> {
         match &*self.0 {
-            Backend::Own(own) => own.growth.as_ref().ok_or(
+            Backend::Embedded(own) => own.growth.as_ref().ok_or(
                 "the members of this cluster's store are fixed by --peers (MINIPOD_PEERS); a new API server needs that \
                  list and a place in it",
             ),
@@ -143,19 +143,19 @@ impl Members {
     }
 
     /// Whether the store is embedded in this process.
-    pub fn is_own(&self) -> bool {
-        matches!(*self.0, Backend::Own(_))
+    pub fn is_embedded(&self) -> bool {
+        matches!(*self.0, Backend::Embedded(_))
     }
 
     /// Whether the store is embedded in this process and has no other member. Then the cluster has no other API server.
     pub async fn is_only_member(&self) -> bool {
-        self.own_count().await == Some(1)
+        self.embedded_member_count().await == Some(1)
     }
 
     /// The number of members of an embedded store. `None` for an etcd, and if the member here does not answer.
-    pub async fn own_count(&self) -> Option<usize> {
+    pub async fn embedded_member_count(&self) -> Option<usize> {
         match &*self.0 {
-            Backend::Own(own) => own.store.members().await.ok().map(|members| members.len()),
+            Backend::Embedded(own) => own.store.members().await.ok().map(|members| members.len()),
             Backend::Etcd(_) => None,
         }
     }
@@ -164,7 +164,7 @@ impl Members {
     /// asked concurrently.
     pub async fn statuses(&self) -> Vec<(String, Result<MemberStatus, RemoteError>)> {
         match &*self.0 {
-            Backend::Own(own) => vec![(own.store.endpoint().to_owned(), own.store.status().await)],
+            Backend::Embedded(own) => vec![(own.store.endpoint().to_owned(), own.store.status().await)],
             Backend::Etcd(members) => {
                 join_all(members.iter().map(async |member| (member.address.clone(), member.status().await))).await
             }
@@ -188,11 +188,11 @@ impl Members {
             })
             .collect();
 
-        if let Backend::Own(own) = &*self.0 {
+        if let Backend::Embedded(own) = &*self.0 {
             let others = known.iter().filter(|member| !own_ids.contains(&member.id));
             replies.extend(
                 join_all(others.map(async |member| {
-                    let reply = peers::ask(&own.dialer, member).await;
+                    let reply = peers::fetch_status(&own.dialer, member).await;
                     (QueryTarget::Member(member.id), reply.map(|reply| (member.id, reply)))
                 }))
                 .await,
@@ -203,7 +203,7 @@ impl Members {
     }
 
     fn status_message(&self, status: MemberStatus) -> v1::StoreMemberStatus {
-        if self.is_own() { peers::with_machine_addresses(status) } else { status.into() }
+        if self.is_embedded() { peers::with_machine_addresses(status) } else { status.into() }
     }
 
     /// The hash of each member's content up to a revision, or the reason why the member has given none. `members` is
@@ -211,13 +211,13 @@ impl Members {
     /// asked.
     pub async fn hashes(&self, members: &[v1::StoreMember], revision: i64) -> Vec<v1::MemberHash> {
         match &*self.0 {
-            Backend::Own(own) => {
+            Backend::Embedded(own) => {
                 let own_id = own.store.status().await.ok().map(|reply| reply.member_id);
                 join_all(members.iter().map(async |member| {
                     let hash = if own_id == Some(member.id) {
                         peers::hash_of(&own.store, revision).await
                     } else {
-                        peers::ask_hash(&own.dialer, member, revision).await
+                        peers::fetch_hash(&own.dialer, member, revision).await
                     };
                     named_hash(&member.name, hash)
                 }))
@@ -242,7 +242,7 @@ impl Members {
     pub async fn defragment(&self) -> Vec<RemoteError> {
         let mut errors = Vec::new();
         match &*self.0 {
-            Backend::Own(own) => errors.extend(own.store.defragment().await.err()),
+            Backend::Embedded(own) => errors.extend(own.store.defragment().await.err()),
             Backend::Etcd(members) => {
                 for member in members {
                     errors.extend(member.defragment().await.err());
@@ -259,10 +259,10 @@ impl Members {
     /// When the member cannot be added. The error says what to do instead.
     pub async fn add(&self, member: &str) -> Result<Vec<v1::StoreMember>, ApiError> {
         let listed = match &*self.0 {
-            Backend::Own(own) => Some(&own.listed),
+            Backend::Embedded(own) => Some(&own.listed),
             Backend::Etcd(_) => None,
         };
-        let urls = change::addition(&self.report().await?, member, listed).map_err(ApiError::Precondition)?;
+        let urls = change::check_addition(&self.report().await?, member, listed).map_err(ApiError::Precondition)?;
 
         self.change_membership(|remote: MemberClient| {
             let urls = urls.clone();
@@ -278,10 +278,10 @@ impl Members {
     /// When the member cannot be removed. The error says what to do instead.
     pub async fn remove(&self, member: &str) -> Result<Vec<v1::StoreMember>, ApiError> {
         let own = match &*self.0 {
-            Backend::Own(own) => own.store.status().await.ok().map(|reply| reply.member_id),
+            Backend::Embedded(own) => own.store.status().await.ok().map(|reply| reply.member_id),
             Backend::Etcd(_) => None,
         };
-        let id = change::removal(&self.report().await?, own, member).map_err(ApiError::Precondition)?;
+        let id = change::check_removal(&self.report().await?, own, member).map_err(ApiError::Precondition)?;
         self.change_membership(|remote| async move { remote.remove_member(id).await }).await
     }
 
@@ -310,7 +310,7 @@ impl Members {
     /// The member in this process, or the first member of an etcd that answers, with the list of members that it knows.
     async fn first(&self) -> Result<(MemberClient, Vec<MemberInfo>), RemoteError> {
         let members = match &*self.0 {
-            Backend::Own(own) => return Ok((own.store.clone(), own.store.members().await?)),
+            Backend::Embedded(own) => return Ok((own.store.clone(), own.store.members().await?)),
             Backend::Etcd(members) => members,
         };
 

@@ -22,7 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The problem that is shown for a member whose API server does not know this call.
-pub const OLDER: &str = "its API server is of version 0.1.0, which does not tell other API servers its status";
+pub const OLD_VERSION_PROBLEM: &str =
+    "its API server is of version 0.1.0, which does not tell other API servers its status";
 
 /// Makes a call at a member's peer addresses, one after the other. The error is that of the last address.
 async fn call_member<T, F: Future<Output = Result<T, String>>>(
@@ -51,12 +52,12 @@ async fn call_member<T, F: Future<Output = Result<T, String>>>(
 ///
 /// # Errors
 /// The error at its last address, if none answers.
-pub async fn ask(dialer: &Dialer, member: &MemberInfo) -> Result<StoreMemberStatus, String> {
+pub async fn fetch_status(dialer: &Dialer, member: &MemberInfo) -> Result<StoreMemberStatus, String> {
     let call = |mut client: StorePeersClient<Channel>, url: String| async move {
         match client.status(StorePeerStatusRequest {}).await.map(Response::into_inner) {
             Ok(StoreMember { id, .. }) if id != member.id => Err(format!("at {url} answers another member, {id:x}")),
             Ok(found) => found.status.ok_or_else(|| format!("{url} has answered without a status")),
-            Err(status) if status.code() == Code::Unimplemented => Err(OLDER.to_owned()),
+            Err(status) if status.code() == Code::Unimplemented => Err(OLD_VERSION_PROBLEM.to_owned()),
             Err(status) => Err(format!("{url}: {}", status.message())),
         }
     };
@@ -67,7 +68,7 @@ pub async fn ask(dialer: &Dialer, member: &MemberInfo) -> Result<StoreMemberStat
 ///
 /// # Errors
 /// The error at its last address, if none answers.
-pub async fn ask_hash(dialer: &Dialer, member: &StoreMember, revision: i64) -> Result<MemberHash, String> {
+pub async fn fetch_hash(dialer: &Dialer, member: &StoreMember, revision: i64) -> Result<MemberHash, String> {
     // A member that has not answered the request for its status would probably just time out again.
     if !member.problem.is_empty() {
         return Err(member.problem.clone());

@@ -9,7 +9,7 @@ use minipod_apiserver_write::settings::ClusterCidr;
 
 /// The range for a node that registers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Choice {
+pub enum RangeChoice {
     /// The node has this range already.
     Has(u32),
     /// This range has no owner.
@@ -28,22 +28,22 @@ pub fn choose(
     (node, had): (&str, Option<u32>),
     given: &BTreeMap<u32, (String, i64)>,
     alive: impl Fn(&str) -> bool,
-) -> Choice {
+) -> RangeChoice {
     if let Some((index, _)) = given.iter().find(|(index, (owner, _))| owner == node && **index < cidr.capacity()) {
-        return Choice::Has(*index);
+        return RangeChoice::Has(*index);
     }
     if let Some(had) = had.filter(|had| !given.contains_key(had)) {
-        return Choice::Free(had);
+        return RangeChoice::Free(had);
     }
 
     // `given` is sorted by number. The first number that differs from its position shows a free range.
     let mut numbers = (0..cidr.capacity()).zip(given.keys().map(Some).chain(std::iter::repeat(None)));
     if let Some((free, _)) = numbers.find(|(index, given)| *given != Some(index)) {
-        return Choice::Free(free);
+        return RangeChoice::Free(free);
     }
 
     let gone = given.iter().find(|(index, (owner, _))| **index < cidr.capacity() && !alive(owner));
-    gone.map_or(Choice::Full, |(index, (_, revision))| Choice::Reclaim(*index, *revision))
+    gone.map_or(RangeChoice::Full, |(index, (_, revision))| RangeChoice::Reclaim(*index, *revision))
 }
 
 #[cfg(test)]
@@ -59,15 +59,15 @@ mod tests {
 
         let alive = |node: &str| node != "gone";
         for (had, owners, choice) in [
-            (None, &[][..], Choice::Free(0)),
-            (None, &[(0, "b")], Choice::Free(1)),
-            (None, &[(0, "b"), (1, "a")], Choice::Has(1)),
-            (None, &[(0, "b"), (1, "gone")], Choice::Reclaim(1, 11)),
-            (None, &[(0, "b"), (1, "c")], Choice::Full),
+            (None, &[][..], RangeChoice::Free(0)),
+            (None, &[(0, "b")], RangeChoice::Free(1)),
+            (None, &[(0, "b"), (1, "a")], RangeChoice::Has(1)),
+            (None, &[(0, "b"), (1, "gone")], RangeChoice::Reclaim(1, 11)),
+            (None, &[(0, "b"), (1, "c")], RangeChoice::Full),
             // A node gets its former range back, unless another node has it or the node has one already.
-            (Some(1), &[], Choice::Free(1)),
-            (Some(0), &[(0, "b")], Choice::Free(1)),
-            (Some(0), &[(1, "a")], Choice::Has(1)),
+            (Some(1), &[], RangeChoice::Free(1)),
+            (Some(0), &[(0, "b")], RangeChoice::Free(1)),
+            (Some(0), &[(1, "a")], RangeChoice::Has(1)),
         ] {
             assert_eq!(choose(cidr, ("a", had), &given(owners), alive), choice, "{had:?} {owners:?}");
         }

@@ -20,10 +20,10 @@ const LABEL: &str = "node-role.kubernetes.io/control-plane";
 pub fn labelled(node: &Node, servers: &[String], cache: &Cache) -> Option<Node> {
     let ends_a_pod = |new: &Node| {
         let pods = cache.pods_of(node.name());
-        pods.iter().any(|entry| entry.object.peek().as_pod().is_some_and(|pod| loses(pod, node, new)))
+        pods.iter().any(|entry| entry.object.peek().as_pod().is_some_and(|pod| would_be_displaced(pod, node, new)))
     };
     let labelled = with_label(node, servers).filter(|new| !ends_a_pod(new));
-    with_mark(labelled.as_ref().unwrap_or(node), servers).or(labelled)
+    with_api_server_flag(labelled.as_ref().unwrap_or(node), servers).or(labelled)
 }
 
 /// Whether a node that registers from this machine also describes this machine. The nodes behind a proxy do not.
@@ -45,7 +45,7 @@ fn names_a_server(node: &Node, servers: &[String]) -> bool {
 }
 
 /// Marks a node that has registered from the address of an API server, and names that address as its own.
-fn with_mark(node: &Node, servers: &[String]) -> Option<Node> {
+fn with_api_server_flag(node: &Node, servers: &[String]) -> Option<Node> {
     let source = &node.network().filter(|network| !network.has_api_server)?.registered_from;
     if !hosts(servers).any(|host| host == source) || !addresses(node).any(|own| own == source) {
         return None;
@@ -65,7 +65,7 @@ fn with_label(node: &Node, servers: &[String]) -> Option<Node> {
 }
 
 /// Whether a pod avoids nodes with the label. Its DaemonSet would delete it, and another workload could not replace it.
-fn loses(pod: &Pod, old: &Node, new: &Node) -> bool {
+fn would_be_displaced(pod: &Pod, old: &Node, new: &Node) -> bool {
     let matches = |node: &Node| node_matches(pod.spec(), &node.meta().labels, node.name());
     !pod.is_terminal() && matches(old) && !matches(new)
 }
@@ -110,9 +110,9 @@ mod tests {
             let servers = [server.to_owned()];
             let network = NodeNetwork { registered_from: source.into(), ..NodeNetwork::default() };
             node.status_mut().network = Some(Box::new(network));
-            let new = with_mark(&node, &servers);
+            let new = with_api_server_flag(&node, &servers);
             assert_eq!(new.as_ref().is_some_and(minipod_proto::encryption::is_relay), gets_mark, "{server} {source}");
-            assert_eq!(new.and_then(|new| with_mark(&new, &servers)), None, "{server} {source}");
+            assert_eq!(new.and_then(|new| with_api_server_flag(&new, &servers)), None, "{server} {source}");
         }
     }
 
@@ -128,7 +128,7 @@ mod tests {
                  affinity: {{nodeAffinity: {{requiredDuringSchedulingIgnoredDuringExecution: {{{terms}}}}}}}}}}}"
             );
             let pod = manifest::parse(&text).expect("a pod").remove(0);
-            assert_eq!(loses(pod.as_pod().expect("a pod"), &node(), &new), holds_back, "{key} {operator}");
+            assert_eq!(would_be_displaced(pod.as_pod().expect("a pod"), &node(), &new), holds_back, "{key} {operator}");
         }
     }
 }

@@ -8,7 +8,7 @@ const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
 /// The reason why a node may not register with the labels of `given`; `None` if it may. `known` is the Node in the
 /// store. The node may repeat a reserved label that it has already.
-pub fn refusal(known: Option<&Node>, given: &Node) -> Option<String> {
+pub fn rejection_reason(known: Option<&Node>, given: &Node) -> Option<String> {
     let is_stored = |key: &String, value| known.is_some_and(|known| known.meta().labels.get(key) == Some(value));
     let (key, value) = given.meta().labels.iter().find(|&(key, value)| is_reserved(key) && !is_stored(key, value))?;
     Some(format!(

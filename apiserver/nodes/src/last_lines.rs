@@ -22,7 +22,7 @@ const LINES: i64 = 20;
 const KEPT_BYTES: usize = 8 << 10;
 const READ_BYTES: i64 = 1 << 20;
 /// The way back waits for the node, so a node that hangs must not hold it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pod that the verdict of a Deployment blames.
 pub fn failed_pod_of(deployment: &ObjectMeta) -> Option<FailedPod> {
@@ -33,7 +33,7 @@ pub fn failed_pod_of(deployment: &ObjectMeta) -> Option<FailedPod> {
 ///
 /// # Errors
 /// When the store fails.
-pub async fn keep(registry: &Registry, tunnels: &Tunnels, namespace: &str, pod: &FailedPod) -> Result<(), ApiError> {
+pub async fn save(registry: &Registry, tunnels: &Tunnels, namespace: &str, pod: &FailedPod) -> Result<(), ApiError> {
     let key = format!("{namespace}/{}", pod.name);
     if registry.cache.has(Kind::Pod, &key) && stored(registry, &key).await?.is_none() {
         let lines = of_node(registry, tunnels, &key, &pod.container).await;
@@ -106,7 +106,7 @@ pub async fn of_node(registry: &Registry, tunnels: &Tunnels, key: &str, containe
         let current = of_run(tunnels, pod, container, false).await;
         of_run(tunnels, pod, container, true).await.or(current)
     };
-    tokio::time::timeout(PATIENCE, both_runs).await.ok().flatten().unwrap_or_default()
+    tokio::time::timeout(NODE_TIMEOUT, both_runs).await.ok().flatten().unwrap_or_default()
 }
 
 async fn of_run(tunnels: &Tunnels, pod: &Pod, container: &str, previous: bool) -> Option<Vec<u8>> {

@@ -26,18 +26,18 @@ use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
 /// The lease requests of one session. Only the newest request needs an answer.
-pub(super) struct Renewals {
+pub(super) struct LeaseRenewals {
     /// The kernel's boot id of the agent's machine. It distinguishes two machines that use the same node name.
     pub(super) boot_id: String,
     newest_request: watch::Sender<Option<LeaseRequest>>,
 }
 
-impl Renewals {
-    pub(super) fn new(boot_id: String) -> Renewals {
-        Renewals { boot_id, newest_request: watch::Sender::default() }
+impl LeaseRenewals {
+    pub(super) fn new(boot_id: String) -> LeaseRenewals {
+        LeaseRenewals { boot_id, newest_request: watch::Sender::default() }
     }
 
-    /// Hands a request to [`Renewals::run`]. It replaces an earlier request that still waits.
+    /// Hands a request to [`LeaseRenewals::run`]. It replaces an earlier request that still waits.
     pub(super) fn submit(&self, request: LeaseRequest) {
         self.newest_request.send_replace(Some(request));
     }

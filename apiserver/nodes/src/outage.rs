@@ -17,14 +17,14 @@ pub const CONNECTED_MESSAGE: &str = "the node's agent is connected";
 pub const CONNECTED: (&str, &str) = (CONNECTED_REASON, CONNECTED_MESSAGE);
 
 /// For how many seconds the node has been marked as silent; `None` if it is not marked.
-pub fn end(node: &Node, now: Time) -> Option<i64> {
+pub fn unreachable_seconds(node: &Node, now: Time) -> Option<i64> {
     let since = node.condition("Ready").filter(|_| is_marked_silent(node))?.last_transition_time?;
     Some(now.seconds.saturating_sub(since.seconds).max(0))
 }
 
 /// Records the event that a silent node is connected again. `seconds` is how long the node was marked; with `None`,
 /// nothing is recorded.
-pub fn tell_end(recorder: &Recorder, node: &ObjectMeta, seconds: Option<i64>) {
+pub fn record_reconnect(recorder: &Recorder, node: &ObjectMeta, seconds: Option<i64>) {
     if let Some(seconds) = seconds {
         let message = format!("the node's agent is connected again, {seconds} s after the node was marked as silent");
         tracing::info!(node = node.name, seconds, "the node was marked as silent and is connected again");
@@ -34,7 +34,7 @@ pub fn tell_end(recorder: &Recorder, node: &ObjectMeta, seconds: Option<i64>) {
 
 /// Corrects the transition times in an agent's report. The agent does not know which conditions API servers have
 /// written meanwhile, for example that the node was silent.
-pub fn date_transitions(reported: &mut NodeStatus, before: &NodeStatus, now: Time) {
+pub fn correct_transition_times(reported: &mut NodeStatus, before: &NodeStatus, now: Time) {
     let order = |time: Option<Time>| time.map(|time| (time.seconds, time.nanos));
     for condition in &mut reported.conditions {
         let Some(old) = before.conditions.iter().find(|old| old.r#type == condition.r#type) else { continue };
@@ -70,7 +70,7 @@ mod tests {
                 all
             };
             let mut new = status(reported);
-            date_transitions(&mut new, &status(old), at(100));
+            correct_transition_times(&mut new, &status(old), at(100));
             assert_eq!(new.conditions[0].last_transition_time, Some(at(right)), "{old:?} {reported:?}");
         }
     }
@@ -82,7 +82,8 @@ mod tests {
             node.status_mut().set_condition("Ready", status, "", "", Time::from_unix(80, 0));
             node
         };
-        let found = ["Unknown", "True", "False"].map(|status| end(&node(status), Time::from_unix(100, 0)));
+        let found =
+            ["Unknown", "True", "False"].map(|status| unreachable_seconds(&node(status), Time::from_unix(100, 0)));
         assert_eq!(found, [Some(20), None, None]);
     }
 }

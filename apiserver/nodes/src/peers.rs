@@ -92,24 +92,24 @@ fn for_others(address: &str) -> Option<IpAddr> {
 }
 
 /// Fills in the API server's fields of a node that registers from the address `source`. `known` is the stored node.
-pub(crate) fn note_registration(given: &mut Node, known: Option<&Node>, source: Option<IpAddr>, servers: &[String]) {
+pub(crate) fn record_registration(given: &mut Node, known: Option<&Node>, source: Option<IpAddr>, servers: &[String]) {
     let is_local = source.is_some_and(ip::routes_to_this_host);
     let has_api_server = known.and_then(Node::network).is_some_and(|network| network.has_api_server)
         || (is_local && control_plane::names_this_machine(given, servers));
     let registered_from = source.map(|source| source.to_string()).unwrap_or_default();
     // A connection from this machine may have come through a proxy, so its address says nothing about the node.
     let seen_address = if is_local { String::new() } else { registered_from.clone() };
-    let facts = NodeNetwork { seen_address, registered_from, has_api_server, ..NodeNetwork::default() };
-    add_facts(given.status_mut(), &facts);
+    let server_fields = NodeNetwork { seen_address, registered_from, has_api_server, ..NodeNetwork::default() };
+    add_server_fields(given.status_mut(), &server_fields);
 }
 
 /// The status that an agent reports, with the API server's fields of the stored node. Invalid claims stay as they are
 /// stored, so that the rest of the status is written. Only a registration adds the field, because it brings the facts.
 pub(crate) fn after_report(mut reported: NodeStatus, stored: &Node, table: Option<&RouteTable>) -> NodeStatus {
-    if let (Some(claimed), Some(facts)) = (reported.network.as_deref(), stored.network()) {
-        match check(stored.name(), claimed, Some(facts), table) {
+    if let (Some(claimed), Some(server_fields)) = (reported.network.as_deref(), stored.network()) {
+        match check(stored.name(), claimed, Some(server_fields), table) {
             Ok(()) => {
-                add_facts(&mut reported, facts);
+                add_server_fields(&mut reported, server_fields);
                 return reported;
             }
             Err(error) => tracing::warn!(node = stored.name(), %error, "a part of a node's report is refused"),
@@ -120,12 +120,12 @@ pub(crate) fn after_report(mut reported: NodeStatus, stored: &Node, table: Optio
 }
 
 /// Copies the API server's fields from `facts`, whatever the agent has written there.
-fn add_facts(status: &mut NodeStatus, facts: &NodeNetwork) {
+fn add_server_fields(status: &mut NodeStatus, server_fields: &NodeNetwork) {
     let Some(network) = status.network.as_deref_mut() else { return };
-    network.registered_from.clone_from(&facts.registered_from);
-    network.has_api_server = facts.has_api_server;
-    let is_own = network.addresses.iter().any(|own| is_same_machine(own, &facts.seen_address));
-    network.seen_address = if is_own { String::new() } else { facts.seen_address.clone() };
+    network.registered_from.clone_from(&server_fields.registered_from);
+    network.has_api_server = server_fields.has_api_server;
+    let is_own = network.addresses.iter().any(|own| is_same_machine(own, &server_fields.seen_address));
+    network.seen_address = if is_own { String::new() } else { server_fields.seen_address.clone() };
     // A node that names its router's address says that the router passes packets on, as with 1:1 NAT.
     let is_named = status.addresses.iter().any(|named| named.address == network.seen_address);
     network.is_behind_nat |= !network.seen_address.is_empty() && !is_named;
@@ -195,7 +195,7 @@ mod tests {
         ] {
             let mut node = node(named, network(own));
             let reported = node.status().clone();
-            note_registration(&mut node, None, source.parse().ok(), &[]);
+            record_registration(&mut node, None, source.parse().ok(), &[]);
             let peer = peer(&node).expect("a peer");
             let endpoints: Vec<String> = hosts.split_whitespace().map(|host| format!("{host}:7657")).collect();
             assert_eq!((peer.endpoints, peer.is_behind_nat), (endpoints, is_behind_nat), "{named} from {source}");
@@ -210,7 +210,7 @@ mod tests {
             NodeNetwork { has_api_server: true, registered_from: server.clone(), seen_address: server, ..network("") };
         let mut node = node("203.0.113.1", claimed);
         let reported = node.status().clone();
-        note_registration(&mut node, None, "203.0.113.2".parse().ok(), &["203.0.113.1:6443".to_owned()]);
+        record_registration(&mut node, None, "203.0.113.2".parse().ok(), &["203.0.113.1:6443".to_owned()]);
         let stored = node.network().expect("kept");
         assert!(!stored.has_api_server && stored.registered_from == "203.0.113.2", "{stored:?}");
         assert_eq!(&after_report(reported, &node, None), node.status());

@@ -8,7 +8,7 @@ use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::{
     Tenant, Tunnel, Tunnels,
-    streams::{Input, Output, READY, connect, connect_with_end, pump_data},
+    streams::{Input, OUTPUT_QUEUE_CAPACITY, Output, connect, connect_with_end, pump_data},
 };
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -219,7 +219,7 @@ impl PodStreams {
 
 /// Passes on the log that an agent sends.
 pub(crate) fn log_chunks(tunnel: Tunnel) -> Output<LogChunk> {
-    let (out, receiver) = mpsc::channel(READY);
+    let (out, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
     tokio::spawn(pump_data(tunnel, out, |frame| match frame {
         Frame::Data(data) => Some(LogChunk { data, missed_lines: 0 }),
         Frame::MissedLines(missed_lines) => Some(LogChunk { data: Bytes::new(), missed_lines }),

@@ -23,7 +23,7 @@ const MAX_RECENT: usize = 1024;
 const MAX_RECENT_BYTES: usize = 8 << 20;
 /// The least time between two changes of the table for an agent of version 0.1.1. Its session has to resolve all of
 /// the node's policies each time.
-const OLD_AGENT_PAUSE: Duration = Duration::from_millis(100);
+const OLD_AGENT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The table, and the follower that it is made from.
 #[derive(Clone)]
@@ -92,7 +92,7 @@ pub(super) struct AgentPolicies {
     /// The number of the table that the agent has.
     sent: Option<u64>,
     /// Whether the agent waits for `hasSentPods`.
-    owes_mark: bool,
+    must_confirm_pods: bool,
     old_agent: Option<OldAgent>,
 }
 
@@ -132,7 +132,7 @@ impl OldAgent {
 
 impl AgentPolicies {
     pub(super) fn new(tables: PolicyTables, old_agent: Option<OldAgent>) -> AgentPolicies {
-        AgentPolicies { tables, sent: None, owes_mark: false, old_agent }
+        AgentPolicies { tables, sent: None, must_confirm_pods: false, old_agent }
     }
 
     /// The messages that must go before the pods that the session has got from the cache. They have all policies that
@@ -148,15 +148,15 @@ impl AgentPolicies {
 
     /// Waits for the next messages. The caller must prefer changes of pods that are ready. Cancel safe.
     pub(super) async fn next(&mut self) -> Vec<Bytes> {
-        if self.owes_mark {
+        if self.must_confirm_pods {
             // A task that has used up its budget finds no queue ready, although changes of pods may wait there.
             tokio::task::coop::consume_budget().await;
-            self.owes_mark = false;
+            self.must_confirm_pods = false;
             return vec![encode(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() })];
         }
 
         if let Some(old) = &self.old_agent {
-            tokio::time::sleep_until(old.resolved_at + OLD_AGENT_PAUSE).await;
+            tokio::time::sleep_until(old.resolved_at + OLD_AGENT_INTERVAL).await;
         }
         if self.tables.table.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -172,13 +172,13 @@ impl AgentPolicies {
         }
 
         let Some(changes) = self.sent.replace(table.number).and_then(|sent| table.since(sent)) else {
-            self.owes_mark = true;
+            self.must_confirm_pods = true;
             return vec![table.complete.get_or_init(|| encode(table.set.complete())).clone()];
         };
 
         let mut messages = Vec::new();
         for change in changes {
-            self.owes_mark |= change.removes_policies;
+            self.must_confirm_pods |= change.removes_policies;
             messages.push(change.message.clone());
         }
         messages

@@ -11,7 +11,7 @@ const TAINTS: [(&str, &str); 3] = [
 ];
 
 /// Adds or removes the taints in `TAINTS` according to the node's conditions. Other taints are not changed.
-pub fn follow_pressure(node: &mut Node, now: Time) {
+pub fn sync_pressure_taints(node: &mut Node, now: Time) {
     for (condition, key) in TAINTS {
         let short = node.condition(condition).is_some_and(|condition| condition.status == "True");
         let taints = &mut node.spec_mut().taints;
@@ -45,7 +45,7 @@ mod tests {
             for (kind, status) in [("MemoryPressure", memory), ("DiskPressure", disk), ("PIDPressure", pids)] {
                 node.status_mut().set_condition(kind, status, "", "", Time::default());
             }
-            follow_pressure(&mut node, Time::default());
+            sync_pressure_taints(&mut node, Time::default());
             let names =
                 node.spec().taints.iter().map(|taint| taint.key.rsplit('/').next().unwrap_or_default().to_owned());
             keys.push(names.collect::<Vec<_>>().join(" "));

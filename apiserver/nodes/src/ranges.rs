@@ -7,23 +7,23 @@ use std::{collections::BTreeMap, sync::Mutex};
 use minipod_apiserver_write::settings::ClusterCidr;
 use minipod_component_base::lock;
 
-use crate::cidr::{self, Choice};
+use crate::cidr::{self, RangeChoice};
 
 /// The owner of each range and the revision of the range's key, by number.
-pub type Given = BTreeMap<u32, (String, i64)>;
+pub type RangeOwners = BTreeMap<u32, (String, i64)>;
 
 /// The ranges with an owner, as this server remembers them.
 #[derive(Debug, Default)]
 pub struct Ranges {
     /// `None` if the store must be read first.
-    known: Mutex<Option<Given>>,
+    known: Mutex<Option<RangeOwners>>,
 }
 
 /// The chosen range for a node.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Chosen {
+pub struct ChosenRange {
     /// The range, or the result that no range is left.
-    pub choice: Choice,
+    pub choice: RangeChoice,
     /// The revision of the chosen range's key; 0: the key does not exist.
     pub revision: i64,
     /// The former owner of the range, if it is taken over from a node that does not exist any more.
@@ -57,9 +57,9 @@ impl Ranges {
         &self,
         cidr: ClusterCidr,
         (node, previous_index): (&str, Option<u32>),
-        read: Option<Given>,
+        read: Option<RangeOwners>,
         alive: impl Fn(&str) -> bool,
-    ) -> Option<Chosen> {
+    ) -> Option<ChosenRange> {
         let mut known = lock(&self.known);
         let is_from_store = known.is_none();
         let given = match read {
@@ -67,9 +67,9 @@ impl Ranges {
             None => known.as_mut()?,
         };
         let choice = cidr::choose(cidr, (node, previous_index), given, alive);
-        if let Choice::Free(index) = choice {
+        if let RangeChoice::Free(index) = choice {
             given.insert(index, (node.to_owned(), 0));
-            return Some(Chosen { choice, revision: 0, owner: None });
+            return Some(ChosenRange { choice, revision: 0, owner: None });
         }
         if !is_from_store {
             *known = None;
@@ -77,12 +77,12 @@ impl Ranges {
         }
 
         let index = match choice {
-            Choice::Has(index) | Choice::Reclaim(index, _) => Some(index),
-            Choice::Free(_) | Choice::Full => None,
+            RangeChoice::Has(index) | RangeChoice::Reclaim(index, _) => Some(index),
+            RangeChoice::Free(_) | RangeChoice::Full => None,
         };
         let (owner, revision) = index.and_then(|index| given.get(&index)).cloned().unwrap_or_default();
-        let owner = matches!(choice, Choice::Reclaim(..)).then_some(owner);
-        Some(Chosen { choice, revision, owner })
+        let owner = matches!(choice, RangeChoice::Reclaim(..)).then_some(owner);
+        Some(ChosenRange { choice, revision, owner })
     }
 }
 
@@ -90,7 +90,7 @@ impl Ranges {
 mod tests {
     use super::*;
 
-    fn given(owners: &[(u32, &str)]) -> Given {
+    fn given(owners: &[(u32, &str)]) -> RangeOwners {
         owners.iter().map(|(index, owner)| (*index, ((*owner).to_owned(), i64::from(*index) + 10))).collect()
     }
 
@@ -99,16 +99,17 @@ mod tests {
         let cidr: ClusterCidr = "10.0.0.0/21".parse().expect("good");
         let ranges = Ranges::default();
         let choose = |node: &str, read| ranges.choose(cidr, (node, None), read, |node| node != "gone");
-        let chosen =
-            |choice, revision, owner: Option<&str>| Some(Chosen { choice, revision, owner: owner.map(str::to_owned) });
+        let chosen = |choice, revision, owner: Option<&str>| {
+            Some(ChosenRange { choice, revision, owner: owner.map(str::to_owned) })
+        };
         assert_eq!(choose("a", None), None, "nothing is known yet");
 
         let read = given(&[(0, "old"), (2, "gone")]);
-        assert_eq!(choose("a", Some(read.clone())), chosen(Choice::Free(1), 0, None));
-        assert_eq!(choose("b", None), chosen(Choice::Free(3), 0, None));
+        assert_eq!(choose("a", Some(read.clone())), chosen(RangeChoice::Free(1), 0, None));
+        assert_eq!(choose("b", None), chosen(RangeChoice::Free(3), 0, None));
         assert_eq!(
             choose("c", Some(read)),
-            chosen(Choice::Free(4), 0, None),
+            chosen(RangeChoice::Free(4), 0, None),
             "two read at once: what is set aside stays"
         );
         assert_eq!((ranges.remembered("b"), ranges.remembered("new")), (Some(3), None));
@@ -116,13 +117,13 @@ mod tests {
         assert!(!ranges.is_known());
 
         let read = given(&[(0, "old"), (1, "a"), (2, "gone"), (3, "b"), (4, "c"), (5, "d"), (6, "e"), (7, "f")]);
-        assert_eq!(choose("old", Some(read)), chosen(Choice::Has(0), 10, None));
+        assert_eq!(choose("old", Some(read)), chosen(RangeChoice::Has(0), 10, None));
         ranges.forget();
         let read = given(&[(0, "old"), (1, "a"), (2, "gone"), (3, "b"), (4, "c"), (5, "d"), (6, "e"), (7, "f")]);
-        assert_eq!(choose("g", Some(read)), chosen(Choice::Reclaim(2, 12), 12, Some("gone")));
+        assert_eq!(choose("g", Some(read)), chosen(RangeChoice::Reclaim(2, 12), 12, Some("gone")));
 
         ranges.forget();
         let full = (0..8).map(|index| (index, ("a".to_owned(), 1))).collect();
-        assert_eq!(choose("g", Some(full)), chosen(Choice::Full, 0, None));
+        assert_eq!(choose("g", Some(full)), chosen(RangeChoice::Full, 0, None));
     }
 }

@@ -22,14 +22,15 @@ use minipod_proto::{
 
 use crate::{
     RouteTables,
-    cidr::Choice,
+    cidr::RangeChoice,
     control_plane,
-    copies::{self, AgentContact},
+    duplicates::{self, AgentContact},
+    encryption_stage,
     other_cluster::is_of_other_cluster,
     outage, peers,
-    pressure::follow_pressure,
-    ranges::{Given, Ranges},
-    shutdown, stages,
+    pressure::sync_pressure_taints,
+    ranges::{RangeOwners, Ranges},
+    shutdown,
 };
 
 /// Maximum number of attempts to claim a range while other nodes register at the same time.
@@ -81,7 +82,7 @@ impl Registrar {
         keys::object_key(Kind::Node, "", &name)?;
         let cluster = self.registry.storage.cluster().await?;
         let cidr = self.registry.settings.known().await?.pods;
-        let stage = stages::read(&self.registry.storage).await?.stage;
+        let stage = encryption_stage::read(&self.registry.storage).await?.stage;
 
         if stage.sends_encrypted() && given.network().is_none() {
             return Err(ApiError::Precondition(format!(
@@ -131,7 +132,7 @@ impl Registrar {
             let existing = self.registry.read(Kind::Node, name).await?;
             let known = existing.as_ref().and_then(|entry| entry.object.as_node());
             if let Some(known) = known
-                && let Some(refusal) = copies::refusal(known, request, self.agent_contact(name))
+                && let Some(refusal) = duplicates::rejection_reason(known, request, self.agent_contact(name))
             {
                 self.chain.recorder.of_node(known.meta(), ("Warning", "NameTaken", refusal.clone()));
                 return Err(ApiError::Precondition(refusal));
@@ -142,10 +143,10 @@ impl Registrar {
                 peers::check(name, claimed, known.and_then(Node::network), table.as_deref())?;
             }
 
-            self.sessions.note_contact(name);
+            self.sessions.record_contact(name);
             let is_other = is_of_other_cluster(cluster, known, request);
             let mut given = node_from_request(request, is_other, self.registry.now());
-            peers::note_registration(&mut given, known, source, &self.sessions.running_servers());
+            peers::record_registration(&mut given, known, source, &self.sessions.running_servers());
             if let Some(node) = known.filter(|node| !node.spec().pod_cidr.is_empty()) {
                 return Ok((self.refresh(name, &given, &node.spec().pod_cidr).await?, is_other));
             }
@@ -170,7 +171,7 @@ impl Registrar {
     fn agent_contact(&self, name: &str) -> AgentContact {
         let interval = Duration::from_millis(u64::try_from(self.heartbeat_interval_ms).unwrap_or(0));
         AgentContact {
-            lately: self.sessions.silence(name, Instant::now()) < interval * 2,
+            is_recent: self.sessions.silence(name, Instant::now()) < interval * 2,
             has_session: self.sessions.locate(name) == SessionLocation::Here,
         }
     }
@@ -194,11 +195,11 @@ impl Registrar {
 
     async fn refresh(&self, name: &str, given: &Node, range: &str) -> Result<Object, ApiError> {
         let now = self.registry.now();
-        let mut silent_seconds = None;
+        let mut outage_seconds = None;
         let mut was_shut_down = false;
         let written = self.registry.modify_without_admission(Kind::Node, name, |old| {
             let Some(old_node) = old.as_node() else { return Ok(UpdateDecision::Keep) };
-            silent_seconds = outage::end(old_node, now);
+            outage_seconds = outage::unreachable_seconds(old_node, now);
             was_shut_down = minipod_proto::node_loss::is_shut_down(old_node);
             let mut node = old_node.clone();
 
@@ -215,15 +216,15 @@ impl Registrar {
             let status = crate::extended_resources::with_added(given.status().clone(), old_node);
             node.status = Some(connected_status(status, Some(old_node.status()), now));
             minipod_proto::node_loss::clear_unreachable(&mut node);
-            follow_pressure(&mut node, now);
+            sync_pressure_taints(&mut node, now);
 
             let object = Object::from(self.with_role(node));
             kinds::validate(Some(&old.clone().into()), &object.clone().into(), Subresource::None)?;
             Ok(UpdateDecision::put(object))
         });
         let object = written.await?.object;
-        outage::tell_end(&self.chain.recorder, object.meta(), silent_seconds);
-        shutdown::tell_change(&self.chain.recorder, was_shut_down, &object);
+        outage::record_reconnect(&self.chain.recorder, object.meta(), outage_seconds);
+        shutdown::record_change(&self.chain.recorder, was_shut_down, &object);
         Ok(object)
     }
 
@@ -252,11 +253,11 @@ impl Registrar {
 
             drop(reading);
             let index = match chosen.choice {
-                Choice::Has(index) => {
+                RangeChoice::Has(index) => {
                     return Ok((cidr.range(index), Guard::new(keys::pod_cidr(index), chosen.revision)));
                 }
-                Choice::Free(index) | Choice::Reclaim(index, _) => index,
-                Choice::Full => {
+                RangeChoice::Free(index) | RangeChoice::Reclaim(index, _) => index,
+                RangeChoice::Full => {
                     let count = cidr.capacity();
                     return Err(ApiError::TooLarge(format!(
                         "--cluster-cidr {cidr} has room for {count} nodes, and all are taken"
@@ -306,9 +307,9 @@ impl Registrar {
     }
 
     /// Reads all ranges with an owner.
-    async fn given(&self) -> Result<Given, ApiError> {
+    async fn given(&self) -> Result<RangeOwners, ApiError> {
         let (items, _) = self.registry.storage.all(&keys::pod_cidr_prefix(), 0).await?;
-        let mut given = Given::new();
+        let mut given = RangeOwners::new();
         for item in items {
             if let keys::ParsedKey::PodCidr(index) = keys::parse(&item.key)
                 && let Ok(index) = index.parse::<u32>()
@@ -338,7 +339,7 @@ fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> No
     let mut node = request.node.clone().unwrap_or_default();
     crate::extended_resources::mark(&mut node);
     if !request.agent_id.is_empty() {
-        node.meta_mut().annotations.insert(copies::AGENT.to_owned(), request.agent_id.clone());
+        node.meta_mut().annotations.insert(duplicates::AGENT.to_owned(), request.agent_id.clone());
     }
     if is_other {
         let message = of_other_cluster(&node.meta().name);
@@ -361,7 +362,7 @@ pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeSta
     if let Some(before) = before {
         reported.volumes_attached.clone_from(&before.volumes_attached);
         reported.volumes_in_use.clone_from(&before.volumes_in_use);
-        outage::date_transitions(&mut reported, before, now);
+        outage::correct_transition_times(&mut reported, before, now);
     }
     reported
 }

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 /// Maximum number of pods of one node whose reports are not stored yet. A node runs some hundreds of pods.
-const REPORTS: usize = 4_096;
+const MAX_PENDING_REPORTS: usize = 4_096;
 
 /// The messages from an agent.
 pub type InboundStream = BoxStream<'static, Result<Inbound, Status>>;
@@ -102,8 +102,10 @@ impl Reports {
 
     pub fn pod(&self, mut report: Report) -> Result<(), Status> {
         let mut waiting = lock(&self.waiting);
-        if waiting.pods.len() >= REPORTS && !waiting.pods.contains_key(&report.uid) {
-            return Err(Status::resource_exhausted(format!("{REPORTS} pods have reports that are not stored yet")));
+        if waiting.pods.len() >= MAX_PENDING_REPORTS && !waiting.pods.contains_key(&report.uid) {
+            return Err(Status::resource_exhausted(format!(
+                "{MAX_PENDING_REPORTS} pods have reports that are not stored yet"
+            )));
         }
 
         match waiting.pods.get(&report.uid) {

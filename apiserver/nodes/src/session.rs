@@ -29,7 +29,7 @@ use minipod_apiserver_kinds::pod::merge_report;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, StoreError, StoreTransaction, error::ApiError, keys};
 use minipod_apiserver_tunnels::{
     servers::second_addresses,
-    sessions::{Ending, SessionSlot, Sessions},
+    sessions::{CloseReason, SessionSlot, Sessions},
 };
 use minipod_apiserver_write::{
     events::Recorder,
@@ -52,20 +52,19 @@ use crate::{
     RouteTable, RouteTables,
     gateway::{AgentGateway, GatewayTables},
     image_table::AgentImages,
-    lease::Renewals,
-    moving_addresses::{self, AddressLists},
+    lease::LeaseRenewals,
     network::{AgentRules, RuleTables},
-    old_pods,
     origins::AgentOrigins,
     outage::{self, CONNECTED_MESSAGE, CONNECTED_REASON},
-    peers,
+    peers, pod_compat,
     policies::{AgentPolicies, OldAgent, PolicyTables},
-    pressure::follow_pressure,
+    pressure::sync_pressure_taints,
     register::connected_status,
     reports::{Inbound, InboundStream, Report, Reports, decode_status},
     routes::AgentRoutes,
     shutdown,
     sources::Sources,
+    virtual_ips::{self, VirtualIpLists},
     wakes,
 };
 
@@ -85,7 +84,7 @@ const ACK_DELAY: Duration = Duration::from_millis(50);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts of the server that every session uses.
-pub struct Shared {
+pub struct SessionContext {
     /// Writes the reports.
     pub registry: Arc<Registry>,
     /// All sessions on this server.
@@ -103,12 +102,12 @@ pub struct Shared {
     /// The routes of the gateway.
     pub gateway: GatewayTables,
     /// The addresses that move between the nodes.
-    pub addresses: AddressLists,
+    pub addresses: VirtualIpLists,
     /// A session ends when its agent is silent for this long.
     pub grace: Duration,
 }
 
-impl Shared {
+impl SessionContext {
     /// How agents and pods reach the API now.
     pub fn api_servers(&self) -> ApiServers {
         ApiServers {
@@ -124,7 +123,11 @@ impl Shared {
 ///
 /// # Errors
 /// When the first message is not a hello from a registered node, or the cache does not have the newest pods.
-pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool) -> Result<MessageStream, ApiError> {
+pub async fn open(
+    shared: Arc<SessionContext>,
+    mut inbound: InboundStream,
+    is_node: bool,
+) -> Result<MessageStream, ApiError> {
     let hello = read_hello(&mut inbound).await?;
     let node = keys::object_key(Kind::Node, "", &hello.node)?;
 
@@ -168,7 +171,7 @@ async fn read_hello(inbound: &mut InboundStream) -> Result<AgentHello, ApiError>
 
 /// Writes into the store that a node's session begins on this server. Returns a guard that makes transactions fail
 /// once another session of the node has begun, on any API server.
-async fn write_record(shared: &Shared, node: &str) -> Result<Guard, ApiError> {
+async fn write_record(shared: &SessionContext, node: &str) -> Result<Guard, ApiError> {
     let write = KeyWrite::Put(keys::session(node), shared.sessions.encoded_record());
     let transaction = StoreTransaction { guards: Vec::new(), writes: vec![write] };
 
@@ -185,7 +188,7 @@ async fn write_record(shared: &Shared, node: &str) -> Result<Guard, ApiError> {
 type MessageSender = mpsc::Sender<Result<EncodedMessage, Status>>;
 
 async fn run(
-    shared: Arc<Shared>,
+    shared: Arc<SessionContext>,
     mut slot: SessionSlot,
     guard: Guard,
     inbound: InboundStream,
@@ -217,7 +220,7 @@ async fn run(
         node: &node,
         reports: &reports,
         resizes: &resizes,
-        renewals: Renewals::new(hello.boot_id),
+        renewals: LeaseRenewals::new(hello.boot_id),
         wakes,
         control,
         guard: &guard,
@@ -236,7 +239,7 @@ async fn run(
     let closed_by_server = async {
         // The wait does not fail, because a new session sends the reason before it drops the sender.
         let reason = ended.wait_for(Option::is_some).await.ok().and_then(|reason| *reason);
-        Some(close_status(&node, reason.unwrap_or(Ending::Replaced)))
+        Some(close_status(&node, reason.unwrap_or(CloseReason::Replaced)))
     };
 
     // `FuturesUnordered` polls only the loop that was woken. There are thousands of sessions, and a new pod must not
@@ -271,13 +274,15 @@ async fn run(
 }
 
 /// The gRPC status that tells the agent why this server has closed its session.
-fn close_status(node: &str, reason: Ending) -> Status {
+fn close_status(node: &str, reason: CloseReason) -> Status {
     match reason {
-        Ending::Replaced => Status::aborted(format!("another session of node {node} has begun")),
+        CloseReason::Replaced => Status::aborted(format!("another session of node {node} has begun")),
         // The agent will try to register again. The API server rejects that, and the agent then stops its pods.
-        Ending::Revoked => Status::unauthenticated(format!("node {node} was deleted, and its certificate with it")),
-        Ending::NoStore => Status::unavailable("this API server cannot reach its store: try another one"),
-        Ending::NewRanges => Status::unavailable("the cluster's address ranges have changed: register again"),
+        CloseReason::Revoked => {
+            Status::unauthenticated(format!("node {node} was deleted, and its certificate with it"))
+        }
+        CloseReason::NoStore => Status::unavailable("this API server cannot reach its store: try another one"),
+        CloseReason::NewRanges => Status::unavailable("the cluster's address ranges have changed: register again"),
     }
 }
 
@@ -290,11 +295,11 @@ struct AgentTables {
 }
 
 struct Session<'a> {
-    shared: &'a Shared,
+    shared: &'a SessionContext,
     node: &'a str,
     reports: &'a Reports,
     resizes: &'a WaitingResizes,
-    renewals: Renewals,
+    renewals: LeaseRenewals,
     wakes: mpsc::Sender<WakeRequest>,
     control: mpsc::Sender<Box<ServerMessage>>,
     /// Holds until another session of the node begins on any API server. Reports are written only while it holds, so
@@ -334,7 +339,7 @@ impl Session<'_> {
             };
 
             idle_timeout.as_mut().reset(tokio::time::Instant::now() + self.shared.grace);
-            self.shared.sessions.note_contact(self.node);
+            self.shared.sessions.record_contact(self.node);
 
             let outcome = match message {
                 Inbound::Report(report) => self.reports.pod(report),
@@ -520,7 +525,7 @@ impl Session<'_> {
                     self.send_all(messages).await?;
                     continue;
                 }
-                Some(message) = OptionFuture::from(addresses.as_mut().map(moving_addresses::next)) => message,
+                Some(message) = OptionFuture::from(addresses.as_mut().map(virtual_ips::next)) => message,
                 Ok(()) = servers.changed() => {
                     let message = server_message::Message::ApiServers(self.shared.api_servers());
                     EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))
@@ -567,7 +572,7 @@ impl Session<'_> {
         let mut messages = pod_messages(sources, deliveries, is_snapshot)?;
         messages.splice(..0, origins_message);
 
-        Ok(if self.knows_additions { messages } else { messages.into_iter().map(old_pods::convert).collect() })
+        Ok(if self.knows_additions { messages } else { messages.into_iter().map(pod_compat::convert).collect() })
     }
 
     /// Writes the newest report of each pod. Runs until it is dropped.
@@ -654,12 +659,12 @@ impl Session<'_> {
         let now = self.shared.registry.now();
         let table = self.shared.routes.borrow().clone();
 
-        let mut silent_seconds = None;
+        let mut outage_seconds = None;
         let mut was_shut_down = false;
         let written =
             self.shared.registry.modify_without_admission_while(Kind::Node, self.node, Some(self.guard), |object| {
                 let Some(old) = object.as_node() else { return Ok(UpdateDecision::Keep) };
-                silent_seconds = outage::end(old, now);
+                outage_seconds = outage::unreachable_seconds(old, now);
                 was_shut_down = minipod_proto::node_loss::is_shut_down(old);
 
                 let mut node = old.clone();
@@ -670,13 +675,13 @@ impl Session<'_> {
 
                 node.status = Some(status);
                 minipod_proto::node_loss::clear_unreachable(&mut node);
-                follow_pressure(&mut node, now);
+                sync_pressure_taints(&mut node, now);
                 Ok(UpdateDecision::put(node))
             });
         let node = written.await?.object;
 
-        outage::tell_end(&self.shared.recorder, node.meta(), silent_seconds);
-        shutdown::tell_change(&self.shared.recorder, was_shut_down, &node);
+        outage::record_reconnect(&self.shared.recorder, node.meta(), outage_seconds);
+        shutdown::record_change(&self.shared.recorder, was_shut_down, &node);
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use minipod_proto::{
 };
 
 /// Records an event if a write of the node has begun or ended its shutdown.
-pub(super) fn tell_change(recorder: &Recorder, was_shut_down: bool, node: &Object) {
+pub(super) fn record_change(recorder: &Recorder, was_shut_down: bool, node: &Object) {
     let (reason, message) = match (was_shut_down, node.as_node().is_some_and(node_loss::is_shut_down)) {
         (false, true) => (SHUTDOWN, "the machine shuts down: the node takes no new pods and ends its pods"),
         (true, false) => ("NodeConnected", "the node's agent is connected again after the shutdown"),

@@ -29,7 +29,7 @@ struct Api {
     group: &'static str,
     /// The preferred version comes first.
     versions: &'static [&'static str],
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 pub(crate) struct Adapters {
@@ -39,8 +39,11 @@ pub(crate) struct Adapters {
 
 impl Default for Adapters {
     fn default() -> Adapters {
-        let api =
-            |group, versions: &'static [&'static str]| Api { group, versions, turns: Semaphore::new(REQUESTS_AT_ONCE) };
+        let api = |group, versions: &'static [&'static str]| Api {
+            group,
+            versions,
+            permits: Semaphore::new(REQUESTS_AT_ONCE),
+        };
         Adapters {
             custom: api("custom.metrics.k8s.io", &["v1beta2", "v1beta1"]),
             external: api("external.metrics.k8s.io", &["v1beta1"]),
@@ -87,7 +90,7 @@ impl Outbound {
         let server = self.adapter(api)?;
         let path = format!("/apis/{}/namespaces/{namespace}/{}", server.api_version, path_of(extensions, query)?);
         let fetch = async {
-            let _turn = api.turns.acquire().await;
+            let _permit = api.permits.acquire().await;
             self.fetch_samples(&server, &path).await
         };
 
@@ -109,18 +112,20 @@ impl Outbound {
         // The charts of adapters bind their roles to this account, which Kubernetes' controller has.
         let user = User::service_account("kube-system", "horizontal-pod-autoscaler");
         let request = Request::get(path).header(header::ACCEPT, "application/json").body(Body::empty());
-        let answer = self.forward(server, &user, request.map_err(|error| error.to_string())?).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let status = answer.status();
-        let answer =
-            serde_json::from_slice::<Answer>(&dial::read_body(answer).await.map_err(|error| error.to_string())?);
+        let response = self.forward(server, &user, request.map_err(|error| error.to_string())?).await;
+        let response = response.map_err(|error| error.to_string())?;
+        let status = response.status();
+        let response =
+            serde_json::from_slice::<Answer>(&dial::read_body(response).await.map_err(|error| error.to_string())?);
         if !status.is_success() {
-            let message = answer.ok().and_then(|answer| answer.message).map(|message| format!(": {message:.500}"));
+            let message =
+                response.ok().and_then(|response| response.message).map(|message| format!(": {message:.500}"));
             return Err(format!("it answers with {status}{}", message.unwrap_or_default()));
         }
 
-        let answer = answer.map_err(|error| format!("its answer is no list of metrics: {:.200}", error.to_string()))?;
-        answer.items.into_iter().flatten().map(Item::sample).collect()
+        let response =
+            response.map_err(|error| format!("its answer is no list of metrics: {:.200}", error.to_string()))?;
+        response.items.into_iter().flatten().map(Item::sample).collect()
     }
 }
 

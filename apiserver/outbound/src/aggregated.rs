@@ -67,7 +67,7 @@ pub struct ServedResources {
 pub type ResourcesByVersion = BTreeMap<String, Arc<ServedResources>>;
 
 /// The API version and the resources of each server that answers, by the name of its APIService.
-pub(crate) type AnsweringServers = BTreeMap<String, (String, Arc<ServedResources>)>;
+pub(crate) type AvailableServers = BTreeMap<String, (String, Arc<ServedResources>)>;
 
 impl Outbound {
     /// The server for an API group and version, if an APIService names one.
@@ -76,20 +76,20 @@ impl Outbound {
         AggregatedServer::of(&entry.typed::<APIService>()?.spec)
     }
 
-    fn answering(&self) -> MutexGuard<'_, AnsweringServers> {
-        self.answering.lock().unwrap_or_else(PoisonError::into_inner)
+    fn available(&self) -> MutexGuard<'_, AvailableServers> {
+        self.available.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The resources for the discovery.
     pub fn served_resources(&self) -> ResourcesByVersion {
-        self.answering().values().cloned().collect()
+        self.available().values().cloned().collect()
     }
 
     /// Records the API version and the resources that a check has found; `None` if the server does not answer.
     pub fn set_resources(&self, api_service: &str, found: Option<(String, ServedResources)>) {
         match found {
-            Some((version, resources)) => self.answering().insert(api_service.to_owned(), (version, resources.into())),
-            None => self.answering().remove(api_service),
+            Some((version, resources)) => self.available().insert(api_service.to_owned(), (version, resources.into())),
+            None => self.available().remove(api_service),
         };
     }
 

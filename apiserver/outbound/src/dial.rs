@@ -31,9 +31,9 @@ use crate::{
 };
 
 /// Maximum size of an answer that the API server reads itself.
-const MAX_ANSWER_BYTES: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Headers that are about one connection, and so are not passed on.
-const OF_CONNECTION: [&str; 6] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
+const HOP_BY_HOP_HEADERS: [&str; 6] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
 /// A connection to a server.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -106,15 +106,15 @@ impl Outbound {
 
     pub(crate) async fn send_to_service(
         &self,
-        party: Tenant,
+        tenant: Tenant,
         service: &ServiceReference,
         tls: TlsSettings<'_>,
         request: Outgoing,
     ) -> Result<Response<Incoming>, CallError> {
         let (pod, port) = self.pod_of_service(&service.namespace, &service.name, &service.port().to_string()).await?;
-        let tunnel = Some((pod.uid().to_owned(), party.clone()));
+        let tunnel = Some((pod.uid().to_owned(), tenant.clone()));
         let peer = Peer { host: tls.host.to_owned(), port: port.clone(), tunnel, trust: tls.trust.clone() };
-        let connect = async { secure(self.to_pod(party, &pod, &port).await?, tls).await };
+        let connect = async { secure(self.to_pod(tenant, &pod, &port).await?, tls).await };
         self.pool.send(peer, request, Box::pin(connect)).await
     }
 }
@@ -141,21 +141,24 @@ async fn secure(connection: impl Connection, tls: TlsSettings<'_>) -> Result<Box
 }
 
 /// Reads the body of a successful answer. `target` is for the error message.
-pub(crate) async fn read_json(target: &str, answer: Response<Incoming>) -> Result<Json, CallError> {
-    if !answer.status().is_success() {
-        return Err(CallError::Status { target: target.to_owned(), status: answer.status() });
+pub(crate) async fn read_json(target: &str, response: Response<Incoming>) -> Result<Json, CallError> {
+    if !response.status().is_success() {
+        return Err(CallError::Status { target: target.to_owned(), status: response.status() });
     }
-    Ok(serde_json::from_slice(&read_body(answer).await?)?)
+    Ok(serde_json::from_slice(&read_body(response).await?)?)
 }
 
-pub(crate) async fn read_body(answer: Response<Incoming>) -> Result<Bytes, CallError> {
-    Ok(Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await.map_err(CallError::Body)?.to_bytes())
+pub(crate) async fn read_body(response: Response<Incoming>) -> Result<Bytes, CallError> {
+    Ok(Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map_err(CallError::Body)?.to_bytes())
 }
 
 /// Removes the headers that `keep` refuses, and those that are about one connection.
 pub fn keep_headers(headers: &mut HeaderMap, keep: impl Fn(&str) -> bool) {
-    let unwanted: Vec<_> =
-        headers.keys().filter(|name| OF_CONNECTION.contains(&name.as_str()) || !keep(name.as_str())).cloned().collect();
+    let unwanted: Vec<_> = headers
+        .keys()
+        .filter(|name| HOP_BY_HOP_HEADERS.contains(&name.as_str()) || !keep(name.as_str()))
+        .cloned()
+        .collect();
     for name in unwanted {
         headers.remove(name);
     }

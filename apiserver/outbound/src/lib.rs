@@ -35,7 +35,7 @@ pub struct Outbound {
     pki: PkiSlot,
     pool: pool::Pool,
     adapters: adapters::Adapters,
-    answering: Mutex<aggregated::AnsweringServers>,
+    available: Mutex<aggregated::AvailableServers>,
 }
 
 impl Outbound {
@@ -47,7 +47,7 @@ impl Outbound {
             pki,
             pool: pool::Pool::default(),
             adapters: adapters::Adapters::default(),
-            answering: Mutex::default(),
+            available: Mutex::default(),
         }
     }
 }

@@ -27,7 +27,7 @@ use tokio_stream::StreamExt;
 use crate::Outbound;
 
 /// Maximum size of a piece of data on its way to a pod.
-const PIECE_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 
 /// The reason why the API server finds no pod of a Service.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +89,7 @@ impl Outbound {
     /// When the pod lacks the port, or its node cannot be reached.
     pub fn to_pod<'a>(
         &'a self,
-        party: Tenant,
+        tenant: Tenant,
         pod: &'a Pod,
         port: &'a str,
     ) -> BoxFuture<'a, Result<PodConnection, ApiError>> {
@@ -103,21 +103,21 @@ impl Outbound {
                 pod.node_name().ok_or_else(|| ApiError::Unavailable(format!("pod {} has no node yet", pod.key())))?;
             let start =
                 PortStart { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), port: number.into() };
-            let tunnel = self.tunnels.open_for(party, node, Opening::Port(start), pod.uid()).await?;
-            let (near, far) = tokio::io::duplex(2 * PIECE_BYTES);
+            let tunnel = self.tunnels.open_for(tenant, node, Opening::Port(start), pod.uid()).await?;
+            let (near, far) = tokio::io::duplex(2 * CHUNK_BYTES);
             let (from_near, to_near) = tokio::io::split(far);
 
             // The sender lives as long as the near end sends. Its end also ends a pod's answer that nobody reads any
             // more.
             let (is_open, closed) = tokio::sync::oneshot::channel::<()>();
             let input = futures_util::stream::unfold((from_near, is_open), async |(mut from_near, is_open)| {
-                let mut piece = BytesMut::with_capacity(PIECE_BYTES);
-                from_near.read_buf(&mut piece).await.ok().filter(|count| *count > 0)?;
-                Some((Ok(PortFrame { frame: Some(Frame::Data(piece.freeze())) }), (from_near, is_open)))
+                let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
+                from_near.read_buf(&mut chunk).await.ok().filter(|count| *count > 0)?;
+                Some((Ok(PortFrame { frame: Some(Frame::Data(chunk.freeze())) }), (from_near, is_open)))
             });
 
             let failure = Arc::default();
-            let output = pass_on(connect(tunnel, Box::pin(input)), to_near, Arc::clone(&failure));
+            let output = forward(connect(tunnel, Box::pin(input)), to_near, Arc::clone(&failure));
             tokio::spawn(futures_util::future::select(Box::pin(output), closed));
             Ok(PodConnection { stream: near, failure })
         })
@@ -125,7 +125,7 @@ impl Outbound {
 }
 
 /// Writes the data from a pod, until the pod has no more.
-async fn pass_on(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpin, failure: Arc<OnceLock<String>>) {
+async fn forward(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpin, failure: Arc<OnceLock<String>>) {
     let first = from_pod.next().await;
     if let Some(Err(status)) = &first {
         failure.get_or_init(|| status.message().to_owned());

@@ -21,9 +21,9 @@ use tonic::{
 use crate::dial::{CallError, Connection};
 
 /// Maximum number of idle connections to one peer: a small part of the connections that a node gives one party.
-const IDLE_FOR_EACH: usize = 16;
+const MAX_IDLE_PER_PEER: usize = 16;
 /// Maximum number of all idle connections. One to a pod has about 100 KiB of buffers.
-const IDLE_IN_ALL: usize = 128;
+const MAX_IDLE: usize = 128;
 /// Longer than the period of the autoscalers, and shorter than the time after which firewalls forget a connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// An older connection is not kept, so that new addresses of a host and the expiry of certificates take effect.
@@ -78,10 +78,10 @@ impl Pool {
             Outgoing::Once(request) => request,
             Outgoing::Repeatable(request) => {
                 if let Some(mut link) = self.take(&peer)
-                    && let Ok(answer) = link.sender.send_request(with_body(request.clone())).await
+                    && let Ok(response) = link.sender.send_request(with_body(request.clone())).await
                 {
                     tokio::spawn(self.clone().keep(peer, link));
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 with_body(request)
             }
@@ -92,9 +92,9 @@ impl Pool {
         tokio::spawn(driver);
         sender.ready().await?;
         let opened = Instant::now();
-        let answer = sender.send_request(request).await?;
+        let response = sender.send_request(request).await?;
         tokio::spawn(self.clone().keep(peer, Link { sender, opened }));
-        Ok(answer)
+        Ok(response)
     }
 
     /// The idle connections that can still be used.
@@ -125,10 +125,10 @@ impl Pool {
 
     fn add(&self, new: Idle) {
         let mut all = self.lock();
-        if all.iter().filter(|idle| idle.peer == new.peer).count() < IDLE_FOR_EACH {
+        if all.iter().filter(|idle| idle.peer == new.peer).count() < MAX_IDLE_PER_PEER {
             all.push(new);
         }
-        if all.len() > IDLE_IN_ALL {
+        if all.len() > MAX_IDLE {
             all.remove(0);
         }
     }
@@ -145,9 +145,9 @@ mod tests {
     /// Answers two requests, and closes the connection after it has read the third.
     async fn serve(stream: DuplexStream) {
         let mut stream = BufReader::new(stream);
-        for answer in ["HTTP/1.1 204 OK\r\n\r\n", "HTTP/1.1 204 OK\r\n\r\n", ""] {
+        for response in ["HTTP/1.1 204 OK\r\n\r\n", "HTTP/1.1 204 OK\r\n\r\n", ""] {
             while stream.read_line(&mut String::new()).await.is_ok_and(|bytes| bytes > 2) {}
-            let _ = stream.write_all(answer.as_bytes()).await;
+            let _ = stream.write_all(response.as_bytes()).await;
         }
     }
 
@@ -195,7 +195,7 @@ mod tests {
 
     #[tokio::test]
     async fn idle_connections_are_bounded() {
-        for (pods, want) in [(1, IDLE_FOR_EACH), (50, IDLE_IN_ALL)] {
+        for (pods, want) in [(1, MAX_IDLE_PER_PEER), (50, MAX_IDLE)] {
             let pool = Pool::default();
             for number in 0..150 {
                 ask(&pool, peer(number % pods, Trust::System), false).await;

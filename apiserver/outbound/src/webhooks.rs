@@ -32,14 +32,14 @@ impl WebhookSender for Outbound {
             // A webhook must expect a review twice anyway, because a write begins again after a conflict.
             let request = Outgoing::Repeatable(request.body(Bytes::from(body))?);
             let tls = TlsSettings { host, trust: &dial::trust(&config.ca_bundle), own: None };
-            let answer = match &config.service {
+            let response = match &config.service {
                 None => self.send_to_host(url.port_u16().unwrap_or(443), tls, request).await?,
                 Some(service) => {
                     self.send_to_service(Tenant::webhook(&service.namespace, &service.name), service, tls, request)
                         .await?
                 }
             };
-            Ok(dial::read_json("the webhook", answer).await?)
+            Ok(dial::read_json("the webhook", response).await?)
         })
     }
 }

@@ -14,7 +14,7 @@ impl Controllers {
         let ControllerTask::Control(Kind::Deployment, key) = task else { return };
         let Some(entry) = self.cache().get(Kind::Deployment, key) else { return };
         let Some(pod) = last_lines::failed_pod_of(entry.object.meta()) else { return };
-        let kept = Box::pin(last_lines::keep(&self.chain.registry, &self.usage.tunnels, entry.namespace(), &pod));
+        let kept = Box::pin(last_lines::save(&self.chain.registry, &self.usage.tunnels, entry.namespace(), &pod));
         if let Err(error) = kept.await {
             tracing::debug!(deployment = key, %error, "cannot keep the last lines of a failed release");
         }

@@ -13,7 +13,7 @@ use std::{
 
 use clap::FromArgMatches;
 use flags::{Args, FlagsError};
-use minipod_apiserver_members::growth::{MemberRecord, has_log};
+use minipod_apiserver_members::joining::{MemberRecord, has_log};
 use minipod_component_base::{
     data_marker::DataMarker,
     shutdown::Shutdown,

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use minipod_apiserver_members::growth::{GrowthError, MemberRecord, has_log, noted_others};
+use minipod_apiserver_members::joining::{MemberRecord, MembershipError, has_log, saved_peer_urls};
 use minipod_identity::rbac::shell_quote;
 use minipod_store::{replica::ReplicaError, service::StoreError, snapshot::SnapshotError, wal::WalError};
 
@@ -24,8 +24,8 @@ const AGENT_MARK: &str = "/etc/minipod/nodeagent.data";
 pub(super) fn is_damage(error: &StartError) -> bool {
     match error {
         StartError::Embedded { source: StoreError::Replica(error), .. } => is_damaged_replica(error),
-        StartError::Member(GrowthError::Lost { dir, .. }) => !has_log(dir),
-        StartError::Member(GrowthError::Record { source, .. }) => {
+        StartError::Member(MembershipError::Lost { dir, .. }) => !has_log(dir),
+        StartError::Member(MembershipError::Record { source, .. }) => {
             matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
         }
         _ => false,
@@ -66,7 +66,7 @@ impl<'a> Recovery<'a> {
         let other_members = match store {
             StoreAt::Replica(replica) => Some(replica.members.len().saturating_sub(1)),
             StoreAt::Embedded(dir) if matches!(MemberRecord::read(dir), Ok(None)) => Some(0),
-            StoreAt::Embedded(dir) => noted_others(dir).map(|others| others.len()),
+            StoreAt::Embedded(dir) => saved_peer_urls(dir).map(|others| others.len()),
             StoreAt::Etcd(_) => None,
         };
         let launcher = if data_mark == Some(Path::new(SERVICE_MARK)) {

@@ -6,7 +6,7 @@
 use std::{io, time::Duration};
 
 use minipod_apiserver_auth::listener::{Acceptor, Connection, ListenerKind};
-use minipod_apiserver_members::growth::MemberRecord;
+use minipod_apiserver_members::joining::MemberRecord;
 use minipod_apiserver_pki::{Pki, tls_certificates};
 use minipod_apiserver_write::settings::SettingsSlot;
 use minipod_identity::authority::CertificateAuthority;

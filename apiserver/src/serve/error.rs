@@ -35,7 +35,7 @@ pub enum StartError {
     },
     /// The server cannot start as a joined member of the embedded store.
     #[error(transparent)]
-    Member(#[from] minipod_apiserver_members::growth::GrowthError),
+    Member(#[from] minipod_apiserver_members::joining::MembershipError),
     /// The TLS configuration for the members of the store is invalid.
     #[error("--peers: {}", minipod_store::replica::run::with_causes(.0))]
     Tls(#[from] TlsError),

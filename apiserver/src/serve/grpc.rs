@@ -15,13 +15,13 @@ use minipod_apiserver_grpc::{
     identities::IdentitiesApi,
     images::ImagesApi,
     inspections::InspectionsApi,
-    kept_logs::KeptLogsApi,
     node_images::NodeImagesApi,
     node_pages::NodePagesApi,
     node_volumes::NodeVolumesApi,
     nodes::{NodeAccessApi, NodesApi},
     objects::ObjectsApi,
     pod_access::PodAccessApi,
+    retained_logs::KeptLogsApi,
     scheduling::SchedulingApi,
     stores::StoresApi,
     timelines::TimelinesApi,
@@ -30,7 +30,7 @@ use minipod_apiserver_grpc::{
     workloads::WorkloadsApi,
 };
 use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer, NodeLeases, ProcessPages};
-use minipod_apiserver_nodes::{gone_pods::GonePods, pod_streams::PodStreams, register::Registrar, session};
+use minipod_apiserver_nodes::{deleted_pods::DeletedPodLogs, pod_streams::PodStreams, register::Registrar, session};
 use minipod_apiserver_tunnels::relay::RelayApi;
 use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
 use minipod_proto::{
@@ -110,7 +110,7 @@ pub async fn serve(
 pub fn services(
     parts: &Parts,
     config: &Config,
-    of_sessions: session::Shared,
+    of_sessions: session::SessionContext,
     health: HealthReporter,
 ) -> Result<Services, StartError> {
     let registry = || Arc::clone(&parts.registry);
@@ -120,7 +120,7 @@ pub fn services(
     let scheduling = SchedulingApi { chain: chain() };
     let explaining = ExplainingApi::new(chain(), parts.scheduler_link.clone());
     let pod_access = PodAccessApi(PodStreams::new(chain(), tunnels()));
-    let images = ImagesApi { registry: registry(), tunnels: tunnels(), keepers: parts.image_keepers.clone() };
+    let images = ImagesApi { registry: registry(), tunnels: tunnels(), replicas: parts.image_keepers.clone() };
     let stores = StoresApi { registry: registry(), members: parts.members.clone() };
     let gateway = GatewayApi { chain: chain(), tunnels: tunnels(), tables: parts.gateway.subscribe() };
     let inspections = InspectionsApi { registry: registry(), members: parts.members.clone(), tunnels: tunnels() };
@@ -137,13 +137,13 @@ pub fn services(
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
-    let cluster_images = ClusterImagesApi { keepers: parts.image_keepers.clone(), chain: chain() };
+    let cluster_images = ClusterImagesApi { replicas: parts.image_keepers.clone(), chain: chain() };
     services.add_service(ClusterImagesServer::new(cluster_images.clone()));
     services.add_service(ImageBlobsServer::new(cluster_images));
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
     services.add_service(TimelinesServer::new(TimelinesApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(UsageServer::new(UsageApi { registry: registry(), tunnels: tunnels() }));
-    services.add_service(KeptLogsServer::new(KeptLogsApi(GonePods { registry: registry(), tunnels: tunnels() })));
+    services.add_service(KeptLogsServer::new(KeptLogsApi(DeletedPodLogs { registry: registry(), tunnels: tunnels() })));
     services.add_service(GatewayServer::new(gateway));
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&parts.chain.access))));
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
@@ -186,7 +186,7 @@ pub fn services(
 }
 
 /// The service for the nodes' agents.
-fn nodes(parts: &Parts, shared: session::Shared) -> NodesApi {
+fn nodes(parts: &Parts, shared: session::SessionContext) -> NodesApi {
     let heartbeat = (shared.grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
     let registrar =

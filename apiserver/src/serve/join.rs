@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use minipod_apiserver_members::growth::{MemberRecord, has_log};
+use minipod_apiserver_members::joining::{MemberRecord, has_log};
 use minipod_apiserver_pki::PkiDirectory;
 use minipod_client::{Servers, daemon};
 use minipod_identity::{join::JoinToken, tls::fingerprint};

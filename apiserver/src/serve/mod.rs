@@ -49,10 +49,10 @@ use minipod_apiserver_binding::Binder;
 use minipod_apiserver_cache::{Cache, reflector};
 use minipod_apiserver_claim_data as claim_data;
 use minipod_apiserver_grpc::{explaining::SchedulerLink, usage::UsageApi};
-use minipod_apiserver_images::{ImageKeepers, ImageUpkeep};
+use minipod_apiserver_images::{ImageReconciler, ImageReplicas};
 use minipod_apiserver_ingress::table::GatewayTable;
-use minipod_apiserver_members::{Members, cluster_keys::Keeper};
-use minipod_apiserver_nodes::session::Shared;
+use minipod_apiserver_members::{Members, cluster_keys::KeyManager};
+use minipod_apiserver_nodes::session::SessionContext;
 use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_tunnels::{
@@ -147,9 +147,9 @@ struct Parts {
     members: Members,
     metrics: Arc<Metrics>,
     pki: PkiSlot,
-    keeper: Arc<Keeper>,
+    keeper: Arc<KeyManager>,
     snapshots: Option<Arc<Snapshotter>>,
-    image_keepers: ImageKeepers,
+    image_keepers: ImageReplicas,
     claim_data: Arc<claim_data::Cluster>,
 }
 
@@ -227,7 +227,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
 
     let access = AccessControl::new(Arc::clone(&cache), slot.clone(), provider);
     let storage = store.storage.with_keys(slot.keys.clone());
-    let keeper = Arc::new(Keeper {
+    let keeper = Arc::new(KeyManager {
         storage: storage.clone(),
         cache: Arc::clone(&cache),
         members: store.members.clone(),
@@ -260,7 +260,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         extensions: Arc::new(extensions),
     });
 
-    let image_keepers = ImageKeepers::new(&registry, &tunnels);
+    let image_keepers = ImageReplicas::new(&registry, &tunnels);
     let claim_data = claim_data::Cluster::new(&chain, &image_keepers, &sessions, &keeper, config.node_grace);
     let (begun_sessions, new_sessions) = mpsc::channel(BEGUN_SESSIONS);
 
@@ -350,7 +350,7 @@ impl Parts {
             shutdown,
         );
 
-        let upkeep = ImageUpkeep::new(self.image_keepers.clone(), self.chain.recorder.clone(), config.node_grace);
+        let upkeep = ImageReconciler::new(self.image_keepers.clone(), self.chain.recorder.clone(), config.node_grace);
         let cache = Arc::clone(&self.registry.cache);
         let leader = Arc::clone(&controllers.leader);
         self.start_controller(ImageController { upkeep, cache, leader }, shutdown);
@@ -454,7 +454,13 @@ impl Parts {
 
     /// Starts the tasks that run for the life of the process. Returns the parts for the nodes' sessions, whose tables
     /// these tasks keep up to date.
-    fn start_loops(&self, config: &Config, queue: Queue, reporter: HealthReporter, shutdown: &Shutdown) -> Shared {
+    fn start_loops(
+        &self,
+        config: &Config,
+        queue: Queue,
+        reporter: HealthReporter,
+        shutdown: &Shutdown,
+    ) -> SessionContext {
         let registry = || Arc::clone(&self.registry);
         let chain = || Arc::clone(&self.chain);
         let cache = || Arc::clone(&self.registry.cache);
@@ -511,7 +517,7 @@ impl Parts {
             tasks::spawn(tasks::compaction::run(storage(), cache(), keep), shutdown);
         }
 
-        Shared {
+        SessionContext {
             registry: registry(),
             sessions: sessions(),
             recorder: recorder(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minipod_apiserver_members::growth;
+use minipod_apiserver_members::joining;
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_component_base::ip;
 use minipod_identity::kubeconfig::Kubeconfig;
@@ -71,8 +71,8 @@ pub(super) fn watch(config: &Config, identity: &Identity) -> impl Future<Output 
 /// The URL at which the other members know this one, if it has joined others.
 fn member_url(store: &StoreAt) -> Option<String> {
     let StoreAt::Embedded(dir) = store else { return None };
-    let is_alone = growth::noted_others(dir).is_some_and(|others| others.is_empty());
-    growth::MemberRecord::read(dir).ok()?.map(|record| record.url).filter(|_| !is_alone)
+    let is_alone = joining::saved_peer_urls(dir).is_some_and(|others| others.is_empty());
+    joining::MemberRecord::read(dir).ok()?.map(|record| record.url).filter(|_| !is_alone)
 }
 
 #[cfg(test)]

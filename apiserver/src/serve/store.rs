@@ -8,7 +8,7 @@ use std::{
 
 use minipod_apiserver_members::{
     Members,
-    growth::{self, Growth, GrowthError, MemberRecord, Seat},
+    joining::{self, MemberAdmission, MemberRecord, MemberSettings, MembershipError},
     peers::PeersApi,
 };
 use minipod_apiserver_storage::{self as storage, Storage};
@@ -74,7 +74,7 @@ pub async fn open(
     Ok(OpenStore { storage, members, embedded: Some(store) })
 }
 
-/// Opens an embedded store without a fixed list of members: alone, or as a joined member (see [`growth`]).
+/// Opens an embedded store without a fixed list of members: alone, or as a joined member (see [`joining`]).
 async fn open_growing(
     dir: &Path,
     config: &Config,
@@ -91,16 +91,16 @@ async fn open_growing(
 
     let mut listener = None;
     if is_joined {
-        let lost = |what| GrowthError::Lost { dir: dir.to_owned(), what };
+        let lost = |what| MembershipError::Lost { dir: dir.to_owned(), what };
         let MemberRecord { name, url, join_at } = seat.record.clone();
         if !join_at.is_empty() {
             options.cluster = Cluster::Join { at: join_at, own_urls: vec![url] };
-        } else if !growth::has_log(dir) {
+        } else if !joining::has_log(dir) {
             // Without this check the member would create a second, empty store with the cluster's keys.
             return Err(lost("log").into());
         }
 
-        let keys = config.pki.shared_files().map_err(|error| GrowthError::Certificate(error.to_string()))?;
+        let keys = config.pki.shared_files().map_err(|error| MembershipError::Certificate(error.to_string()))?;
         listener = Some(seat.take(&keys.ok_or_else(|| lost("keys"))?.authority_key).await?);
         (options.name, options.client_urls) = (name, seat.client_urls.clone());
     }
@@ -108,19 +108,19 @@ async fn open_growing(
     let store = open_embedded(options, config, metrics).await?;
     let own = own_member(&store).await?;
     let dialer = Dialer { tls: Some(seat.tls.clone()), ..dialer };
-    let members = Members::growing(own.clone(), Growth::new(seat, &store, own, listener), dialer);
+    let members = Members::growing(own.clone(), MemberAdmission::new(seat, &store, own, listener), dialer);
     Ok((store, members))
 }
 
 /// The name and the addresses that this server has as a joined member. If `record` already has a name and a URL, they
 /// stay unchanged, because the other members know them. Only a member without others follows its machine, or
 /// `--advertise`, to a new address.
-pub(super) fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> Seat {
+pub(super) fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> MemberSettings {
     let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
     let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
     let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));
     let api = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
-    let is_alone = growth::noted_others(dir).is_some_and(|others| others.is_empty());
+    let is_alone = joining::saved_peer_urls(dir).is_some_and(|others| others.is_empty());
 
     if record.url.is_empty() || (is_alone && moved::is_outdated(&record.url, &config.advertise)) {
         let has_own_address = !listen.ip().is_unspecified() && config.advertise.is_empty();
@@ -133,7 +133,7 @@ pub(super) fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identi
 
     let client_urls = vec![config.store_listen.as_ref().map_or_else(|| format!("https://{api}"), StoreListen::url)];
     let takes_both_families = config.serves_both_families;
-    Seat { dir: dir.to_owned(), record, listen, takes_both_families, client_urls, tls: PeerTls::unset() }
+    MemberSettings { dir: dir.to_owned(), record, listen, takes_both_families, client_urls, tls: PeerTls::unset() }
 }
 
 /// Opens an embedded store, and serves it to clients if the configuration says so.

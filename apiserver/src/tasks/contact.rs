@@ -15,7 +15,7 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::outage::{self, CONNECTED};
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
-use minipod_apiserver_tunnels::sessions::{Ending, SessionLocation, Sessions};
+use minipod_apiserver_tunnels::sessions::{CloseReason, SessionLocation, Sessions};
 use minipod_apiserver_write::{
     events::Recorder,
     registry::{Registry, UpdateDecision, delete::ORPHAN_GRACE},
@@ -149,7 +149,7 @@ impl ContactTask {
             if registry.cache.unhealthy_reason().is_some() {
                 if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {
                     // This makes agents and watchers connect to another API server, which may still reach the store.
-                    sessions.end_all(Ending::NoStore);
+                    sessions.end_all(CloseReason::NoStore);
                     registry.cache.disconnect_watchers();
                 }
                 continue;
@@ -161,7 +161,7 @@ impl ContactTask {
                 sessions.reset_contacts();
             }
 
-            for gone in sessions.tell_servers() {
+            for gone in sessions.broadcast_servers() {
                 let own = &sessions.identity().secure;
                 let message = format!("the API server at {gone} has stopped or is silent, as seen from {own}");
                 tracing::warn!(server = gone, "another API server has stopped or is silent");
@@ -196,7 +196,7 @@ impl ContactTask {
         let ContactTask { registry, sessions, .. } = self;
         sessions.end_revoked();
         sessions.forget(|name| registry.cache.has(Kind::Node, name));
-        sessions.tell_deleted(|name| !registry.cache.has(Kind::Node, name), ORPHAN_GRACE);
+        sessions.notify_deleted(|name| !registry.cache.has(Kind::Node, name), ORPHAN_GRACE);
         for (node, revision) in registry.cache.orphaned_sessions() {
             let is_held = registry.cache.has_replica(|seen| seen.nodes.contains(&node));
             if is_held || sessions.locate(&node) == SessionLocation::Here {
@@ -299,7 +299,7 @@ impl ContactTask {
         let mut silent_seconds = None;
         let written = registry.modify_without_admission(Kind::Node, name, |object| {
             let marked = object.as_node().filter(|node| self.has_outdated_mark(name, node));
-            silent_seconds = marked.and_then(|node| outage::end(node, registry.now()));
+            silent_seconds = marked.and_then(|node| outage::unreachable_seconds(node, registry.now()));
             Ok(marked.map_or(UpdateDecision::Keep, |node| {
                 let mut node = node.clone();
                 if is_marked_silent(&node) {
@@ -310,7 +310,7 @@ impl ContactTask {
             }))
         });
         match written.await {
-            Ok(written) => outage::tell_end(&self.recorder, written.object.meta(), silent_seconds),
+            Ok(written) => outage::record_reconnect(&self.recorder, written.object.meta(), silent_seconds),
             Err(ApiError::NotFound { .. }) => {}
             Err(error) => return Err(error),
         }

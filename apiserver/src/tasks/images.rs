@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_claim_data::runner::LeaderElection;
-use minipod_apiserver_images::ImageUpkeep;
+use minipod_apiserver_images::ImageReconciler;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::cluster_images::{HolderState, OLD_VERSION_GRACE};
 use minipod_proto::Kind;
@@ -17,7 +17,7 @@ const COPIES_AT_ONCE: usize = 2;
 
 /// Only the leader works, so that two servers do not make the same copy.
 pub(crate) struct ImageController {
-    pub upkeep: ImageUpkeep,
+    pub upkeep: ImageReconciler,
     pub cache: Arc<Cache>,
     pub leader: Arc<Leader>,
 }
@@ -65,7 +65,7 @@ impl Controller for ImageController {
     async fn reconcile(&self, task: &ImageTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let pause = match task {
             ImageTask::Copies(_) if !self.leader.confirm().await => return Ok(TaskOutcome::Failed { refusal: None }),
-            ImageTask::Copies(name) => self.upkeep.tend(name).await?,
+            ImageTask::Copies(name) => self.upkeep.reconcile(name).await?,
             ImageTask::OldVersions => self.upkeep.drop_old_versions().await?.then_some(OLD_VERSION_GRACE),
         };
         Ok(pause.map_or(TaskOutcome::DONE, TaskOutcome::again_after))

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_pki::kubeconfigs;
 use tokio::sync::watch;
 
@@ -10,7 +10,7 @@ use tokio::sync::watch;
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 
 /// Runs for ever. `running` changes when an API server comes or goes.
-pub async fn run(keeper: Arc<Keeper>, mut running: watch::Receiver<Vec<String>>) {
+pub async fn run(keeper: Arc<KeyManager>, mut running: watch::Receiver<Vec<String>>) {
     let pki = keeper.slot.wait().await;
     loop {
         // The records in the store count, not `running`. A server that is cut off hears none of the others, and just

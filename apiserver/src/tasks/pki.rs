@@ -7,8 +7,8 @@ use std::{
 };
 
 use super::{data_facts::OwnFailures, retry::retry, snapshots::Snapshotter};
-use minipod_apiserver_members::cluster_keys::Keeper;
-use minipod_apiserver_nodes::moving_addresses::AddressLists;
+use minipod_apiserver_members::cluster_keys::KeyManager;
+use minipod_apiserver_nodes::virtual_ips::VirtualIpLists;
 use minipod_apiserver_pki::{Pki, kubeconfigs};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::settings::SettingsSlot;
@@ -24,10 +24,10 @@ const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
 /// `own_hosts` returns the present names and addresses of the server. `moving` may have one more address. `url` is the
 /// server's address for users; `None` without a TLS port.
 pub async fn run(
-    keeper: Arc<Keeper>,
+    keeper: Arc<KeyManager>,
     settings: SettingsSlot,
     own_hosts: impl Fn() -> Vec<String> + Send + Sync,
-    mut moving: AddressLists,
+    mut moving: VirtualIpLists,
     url: Option<String>,
     failures: Arc<OwnFailures>,
 ) {
@@ -93,7 +93,7 @@ fn is_due(issued: SystemTime, now: SystemTime) -> bool {
 }
 
 /// Fetches the keys for Secrets that this server lacks, and takes part in rotations.
-pub async fn follow_keys(keeper: Arc<Keeper>, snapshots: Option<Arc<Snapshotter>>) {
+pub async fn follow_keys(keeper: Arc<KeyManager>, snapshots: Option<Arc<Snapshotter>>) {
     loop {
         keeper.cache.encryption_changed().await;
         retry("this server is behind with the encryption of Secrets", || keeper.follow(purge(snapshots.as_deref())))

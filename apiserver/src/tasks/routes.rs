@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use minipod_apiserver_nodes::{RouteTable, holders::AddressHolders, moving_addresses::AddressLists, peers};
+use minipod_apiserver_nodes::{RouteTable, peers, vip_owners::VipOwners, virtual_ips::VirtualIpLists};
 use minipod_apiserver_write::registry::Registry;
 use minipod_decisions::exposure;
 use minipod_proto::{
@@ -19,13 +19,13 @@ const SETTLE: Duration = Duration::from_millis(50);
 const SETTLE_PER_NODE: Duration = Duration::from_micros(200);
 
 /// Keeps the table up to date. It sends nothing before the cache has caught up with the store.
-pub async fn run(registry: Arc<Registry>, mut lists: AddressLists, table: watch::Sender<Option<Arc<RouteTable>>>) {
+pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watch::Sender<Option<Arc<RouteTable>>>) {
     super::retry::caught_up(&registry).await;
     let cache = &registry.cache;
     let follower = cache.follow(|kind, _| kind == Kind::Node);
     let mut known_stage = None;
     let mut routes = BTreeMap::<String, Route>::new();
-    let mut holders = AddressHolders::default();
+    let mut holders = VipOwners::default();
 
     loop {
         // All arms are cancel safe.
@@ -39,7 +39,7 @@ pub async fn run(registry: Arc<Registry>, mut lists: AddressLists, table: watch:
         let is_same_stage = known_stage.replace(stage) == Some(stage);
         let changes = follower.take().filter(|_| is_same_stage).unwrap_or_else(|| {
             routes.clear();
-            holders = AddressHolders::default();
+            holders = VipOwners::default();
             cache.all(Kind::Node).into_iter().map(|node| (None, Some(node))).collect()
         });
 

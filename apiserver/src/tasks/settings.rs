@@ -7,7 +7,7 @@ use minipod_apiserver_storage::{
     CommitOutcome, Guard, Item, KeyWrite, Storage, StoreError,
     keys::{self, ParsedKey},
 };
-use minipod_apiserver_tunnels::sessions::{Ending, Sessions};
+use minipod_apiserver_tunnels::sessions::{CloseReason, Sessions};
 use minipod_apiserver_write::{
     events::Recorder,
     registry::{Registry, addresses::API_SERVICE},
@@ -94,7 +94,7 @@ impl SettingsTask {
         }
         // An agent learns the ranges when it registers, which it does before each session.
         if before.is_some_and(|before| before.pods != settings.pods || before.services != settings.services) {
-            self.sessions.end_all(Ending::NewRanges);
+            self.sessions.end_all(CloseReason::NewRanges);
         }
     }
 

@@ -36,21 +36,21 @@ use relay::{Dialer, RelayError};
 pub use tenant::Tenant;
 
 /// Time limit for an agent to open its stream.
-const ARRIVAL: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of frames that wait to be sent to an agent. A frame has up to 64 KiB, so the queue holds up to 1 MiB.
-const FRAMES: usize = 16;
+const MAX_QUEUED_FRAMES: usize = 16;
 /// How long a request waits for a node without a session. An agent whose API server has died opens its next session in
 /// a fraction of this time.
 const SESSION_WAIT: Duration = Duration::from_secs(3);
 /// How long a request waits for a node that this server's cache lacks. The node may have just registered.
 const CACHE_DELAY: Duration = Duration::from_millis(500);
 /// Pause between two attempts to find the node's session.
-const PAUSE: Duration = Duration::from_millis(50);
+const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of requests that wait for agents at the same time.
-const WAITING: usize = 1_024;
-/// So many requests of each party may wait even beyond [`WAITING`]. One party's requests to a node that hangs then
+const MAX_WAITING: usize = 1_024;
+/// So many requests of each party may wait even beyond [`MAX_WAITING`]. One party's requests to a node that hangs then
 /// lock nobody else out.
-const WAITING_FOR_EACH: usize = 128;
+const RESERVED_PER_TENANT: usize = 128;
 
 /// A stream from an agent, with both directions.
 #[derive(Debug)]
@@ -68,11 +68,11 @@ pub struct Tunnels {
     cache: Arc<Cache>,
     dialer: Dialer,
     /// The requests that wait for an agent's stream, by the id with which the stream begins.
-    waiting: Mutex<HashMap<String, Expected>>,
+    waiting: Mutex<HashMap<String, PendingTunnel>>,
 }
 
 /// A stream that an agent is about to open.
-struct Expected {
+struct PendingTunnel {
     node: String,
     tenant: String,
     /// Passes the stream to the request.
@@ -80,17 +80,18 @@ struct Expected {
 }
 
 /// Whether one more request of this party may wait.
-fn has_room(waiting: &HashMap<String, Expected>, tenant: &str) -> bool {
-    waiting.len() < WAITING || waiting.values().filter(|expected| expected.tenant == tenant).count() < WAITING_FOR_EACH
+fn has_capacity(waiting: &HashMap<String, PendingTunnel>, tenant: &str) -> bool {
+    waiting.len() < MAX_WAITING
+        || waiting.values().filter(|expected| expected.tenant == tenant).count() < RESERVED_PER_TENANT
 }
 
 /// Removes the id of a request when dropped, so that the agent's stream is refused if it comes too late.
-struct Waiting<'a> {
+struct PendingTunnelGuard<'a> {
     tunnels: &'a Tunnels,
     id: String,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingTunnelGuard<'_> {
     fn drop(&mut self) {
         lock(&self.tunnels.waiting).remove(&self.id);
     }
@@ -153,7 +154,7 @@ impl Tunnels {
                 if started.elapsed() >= self.session_wait(node) {
                     return Err(ApiError::Unavailable(format!("node {node} has no session: {reason}")));
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(SESSION_POLL_INTERVAL).await;
             }
         })
     }
@@ -176,23 +177,26 @@ impl Tunnels {
         let (sender, receiver) = oneshot::channel();
         {
             let mut waiting = lock(&self.waiting);
-            if !has_room(&waiting, &open.party) {
-                return Err(ApiError::TooLarge(format!("{WAITING} requests wait for nodes already; try again later")));
+            if !has_capacity(&waiting, &open.party) {
+                return Err(ApiError::TooLarge(format!(
+                    "{MAX_WAITING} requests wait for nodes already; try again later"
+                )));
             }
-            waiting.insert(id.clone(), Expected { node: node.to_owned(), tenant: open.party.clone(), sender });
+            waiting.insert(id.clone(), PendingTunnel { node: node.to_owned(), tenant: open.party.clone(), sender });
         }
 
-        let _registration = Waiting { tunnels: self, id: id.clone() };
+        let _registration = PendingTunnelGuard { tunnels: self, id: id.clone() };
         let open = OpenStream { stream_id: id, ..open };
-        if !self.sessions.ask(node, open).await {
+        if !self.sessions.request_stream(node, open).await {
             return Ok(None);
         }
 
-        match tokio::time::timeout(ARRIVAL, receiver).await {
+        match tokio::time::timeout(OPEN_TIMEOUT, receiver).await {
             Ok(Ok(tunnel)) => Ok(Some(tunnel)),
-            _ => {
-                Err(ApiError::Unavailable(format!("node {node} did not open a stream within {} s", ARRIVAL.as_secs())))
-            }
+            _ => Err(ApiError::Unavailable(format!(
+                "node {node} did not open a stream within {} s",
+                OPEN_TIMEOUT.as_secs()
+            ))),
         }
     }
 
@@ -201,12 +205,12 @@ impl Tunnels {
     ///
     /// # Errors
     /// When no request waits for the stream, or the request is for another node.
-    pub async fn arrive(
+    pub async fn accept(
         &self,
         mut inbound: Streaming<TunnelFrame>,
         caller: Option<&str>,
     ) -> Result<ReceiverStream<Result<TunnelFrame, Status>>, ApiError> {
-        let first = tokio::time::timeout(ARRIVAL, inbound.message()).await;
+        let first = tokio::time::timeout(OPEN_TIMEOUT, inbound.message()).await;
         let Ok(Ok(Some(TunnelFrame { frame: Some(Frame::Open(id)) }))) = first else {
             return Err(ApiError::Invalid("frame: a tunnel begins with open and the id of the OpenStream".into()));
         };
@@ -220,9 +224,9 @@ impl Tunnels {
         }
 
         let unexpected = || ApiError::Precondition("open: nobody waits for this stream (any more)".into());
-        let Expected { node, sender, .. } = waiting.remove(&id).ok_or_else(unexpected)?;
+        let PendingTunnel { node, sender, .. } = waiting.remove(&id).ok_or_else(unexpected)?;
 
-        let (outbound, receiver) = mpsc::channel(FRAMES);
+        let (outbound, receiver) = mpsc::channel(MAX_QUEUED_FRAMES);
         sender.send(Tunnel { inbound, outbound, node }).map_err(|_| unexpected())?;
         Ok(ReceiverStream::new(receiver))
     }
@@ -252,16 +256,16 @@ impl Tunnel {
         }
     }
 
-    /// Reads all frames, and returns the last answer that `answer_in` finds in one.
+    /// Reads all frames, and returns the last answer that `extract` finds in one.
     ///
     /// # Errors
     /// As [`Tunnel::next`].
-    pub async fn last_answer<T>(mut self, answer_in: fn(Frame) -> Option<T>) -> Result<Option<T>, Status> {
-        let mut answer = None;
+    pub async fn last_response<T>(mut self, extract: fn(Frame) -> Option<T>) -> Result<Option<T>, Status> {
+        let mut response = None;
         while let Some(frame) = self.next().await? {
-            answer = answer_in(frame).or(answer);
+            response = extract(frame).or(response);
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -275,12 +279,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_waiting_requests_of_one_party_lock_no_other_party_out() {
+    fn one_tenant_cannot_starve_the_others() {
         let mut waiting = HashMap::new();
-        for (tenant, wanted) in [("ann", WAITING), ("bob", WAITING_FOR_EACH), ("ann", 0), ("", WAITING_FOR_EACH)] {
+        for (tenant, wanted) in
+            [("ann", MAX_WAITING), ("bob", RESERVED_PER_TENANT), ("ann", 0), ("", RESERVED_PER_TENANT)]
+        {
             let before = waiting.len();
-            while has_room(&waiting, tenant) && waiting.len() - before <= wanted {
-                let expected = Expected { node: "a".into(), tenant: tenant.into(), sender: oneshot::channel().0 };
+            while has_capacity(&waiting, tenant) && waiting.len() - before <= wanted {
+                let expected = PendingTunnel { node: "a".into(), tenant: tenant.into(), sender: oneshot::channel().0 };
                 waiting.insert(waiting.len().to_string(), expected);
             }
             assert_eq!(waiting.len() - before, wanted, "{tenant:?}");

@@ -31,13 +31,13 @@ use tonic::{
 };
 
 use crate::sessions::Identity;
-use crate::{ARRIVAL, FRAMES, Tunnel, Tunnels};
+use crate::{MAX_QUEUED_FRAMES, OPEN_TIMEOUT, Tunnel, Tunnels};
 
 /// Time limit for a connection to another server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between pings, and time limit for their answers. So a dead server is noticed within twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(4);
-/// The other server waits up to [`ARRIVAL`] for its agent. This server waits longer by this margin.
+/// The other server waits up to [`OPEN_TIMEOUT`] for its agent. This server waits longer by this margin.
 const MARGIN: Duration = Duration::from_secs(3);
 
 /// Connects to other API servers.
@@ -78,7 +78,7 @@ impl Dialer {
             key: record.key.clone(),
         };
 
-        let (outbound, frames) = mpsc::channel::<Result<TunnelFrame, Status>>(FRAMES);
+        let (outbound, frames) = mpsc::channel::<Result<TunnelFrame, Status>>(MAX_QUEUED_FRAMES);
         let frame = |frame| RelayFrame { frame: Some(frame) };
 
         // No caller sends an error into this channel. An error would end the stream.
@@ -86,7 +86,7 @@ impl Dialer {
             ReceiverStream::new(frames).map_while(Result::ok).map(move |tunnel| frame(Relayed::Tunnel(tunnel)));
         let frames = tokio_stream::once(frame(Relayed::Start(start))).chain(frames);
         let mut client = RelaysClient::new(channel);
-        let answer = tokio::time::timeout(ARRIVAL + MARGIN, client.relay(frames)).await;
+        let answer = tokio::time::timeout(OPEN_TIMEOUT + MARGIN, client.relay(frames)).await;
 
         match answer {
             Ok(Ok(answer)) => Ok(Tunnel { inbound: answer.into_inner(), outbound, node: node.to_owned() }),
@@ -94,7 +94,7 @@ impl Dialer {
             Ok(Err(status)) => Err(RelayError::Failed(status)),
             Err(_) => {
                 let relay = &record.relay;
-                let seconds = (ARRIVAL + MARGIN).as_secs();
+                let seconds = (OPEN_TIMEOUT + MARGIN).as_secs();
                 let text = format!(
                     "the API server at {relay}, which holds the session of node {node}, has not answered in {seconds} s"
                 );
@@ -178,7 +178,7 @@ grpc_service! {
 impl RelayApi {
     async fn relay(&self, request: Request<Streaming<RelayFrame>>) -> Result<Response<RelayStream>, Status> {
         let mut inbound = request.into_inner();
-        let first = tokio::time::timeout(ARRIVAL, inbound.message()).await;
+        let first = tokio::time::timeout(OPEN_TIMEOUT, inbound.message()).await;
         let Ok(Ok(Some(RelayFrame { frame: Some(Relayed::Start(mut start)) }))) = first else {
             return Err(Status::invalid_argument("frame: a relay begins with start"));
         };
@@ -193,7 +193,7 @@ impl RelayApi {
         let tunnel = self.tunnels.open_here(&start.node, open).await?;
         let tunnel =
             tunnel.ok_or_else(|| Status::not_found(format!("node {} has no session here (any more)", start.node)))?;
-        let (out, receiver) = mpsc::channel(FRAMES);
+        let (out, receiver) = mpsc::channel(MAX_QUEUED_FRAMES);
         tokio::spawn(carry(tunnel, inbound, out));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }

@@ -12,12 +12,12 @@ use crate::sessions::Identity;
 
 /// Each API server writes its addresses into the store at least every five seconds. A server counts as gone when it has
 /// not done so for this long.
-const SILENCE: Duration = Duration::from_secs(15);
+const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The addresses of the secure ports of all running API servers. This server's address comes first.
 pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
     let is_other = |address: &String| *address != own.secure;
-    let fresh = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SILENCE);
+    let fresh = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT);
     let others: BTreeSet<String> = fresh.map(|seen| seen.secure).filter(is_other).collect();
     std::iter::once(own.secure.clone()).chain(others).filter(|address| !address.is_empty()).collect()
 }
@@ -25,7 +25,7 @@ pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
 /// The last summary of each other API server that runs. A server that has restarted counts once.
 pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ObservedReplica> {
     let mut fresh = Vec::from_iter(cache.replicas().into_values());
-    fresh.retain(|seen| seen.at.elapsed() < SILENCE && seen.relay != own.relay);
+    fresh.retain(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT && seen.relay != own.relay);
     fresh.sort_by(|one, other| (&one.relay, other.revision).cmp(&(&other.relay, one.revision)));
     fresh.dedup_by(|later, first| later.relay == first.relay);
     fresh
@@ -53,7 +53,8 @@ pub fn second_addresses(own: &Identity, cache: &Cache) -> BTreeMap<String, Strin
 /// The addresses of the running API servers whose release has neither the encryption between nodes nor tokens for a
 /// machine.
 pub fn without_encryption(cache: &Cache) -> Vec<String> {
-    let old = cache.replicas().into_values().filter(|seen| !seen.knows_encryption && seen.at.elapsed() < SILENCE);
+    let old =
+        cache.replicas().into_values().filter(|seen| !seen.knows_encryption && seen.at.elapsed() < SUMMARY_TIMEOUT);
     let addresses: BTreeSet<String> = old.map(|seen| shown(seen.secure, seen.address)).collect();
     addresses.into_iter().collect()
 }
@@ -67,7 +68,7 @@ fn shown(secure: String, address: String) -> String {
 pub fn flags_of_running(own: &Identity, cache: &Cache) -> Vec<ServerFlags> {
     let mut others = BTreeMap::new();
     // A server that was killed and has started again has two summaries for a while. The newer one counts.
-    let mut fresh: Vec<_> = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SILENCE).collect();
+    let mut fresh: Vec<_> = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT).collect();
     fresh.sort_by_key(|seen| seen.revision);
     for seen in fresh {
         others.insert(shown(seen.secure, seen.address), seen.flags);

@@ -19,7 +19,7 @@ use crate::servers;
 
 /// Maximum number of acknowledgements and other messages that wait to be sent to one agent. A burst of status reports
 /// needs many acknowledgements. Messages about pods have a queue of their own.
-const CONTROL: usize = 256;
+const CONTROL_QUEUE_CAPACITY: usize = 256;
 
 /// How clients and other API servers find this API server.
 #[derive(Debug, Clone)]
@@ -91,18 +91,18 @@ struct Handle {
     /// The revision at which the session began. The next session of the node has a higher one.
     revision: i64,
     /// Whether the agent knows that its Node object was deleted.
-    is_told_deleted: bool,
+    knows_deletion: bool,
     /// The time before which the node's certificates were revoked ([`Cache::revoked_before_us`]), as read when the
     /// session began. If that time changes, the session must end. `None`: the agent has shown no node certificate.
     revoked_before_us: Option<i64>,
     control: mpsc::Sender<Box<ServerMessage>>,
     /// Receives the reason when the session must end.
-    end: watch::Sender<Option<Ending>>,
+    end: watch::Sender<Option<CloseReason>>,
 }
 
 /// Why this server ends a session whose agent is still connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum CloseReason {
     /// Another session of the node has begun here.
     Replaced,
     /// This server cannot reach the store. Another API server may reach it.
@@ -126,7 +126,7 @@ pub struct SessionSlot {
     /// The sender for `control`.
     pub sender: mpsc::Sender<Box<ServerMessage>>,
     /// Gets the reason when the session must end.
-    pub end: watch::Receiver<Option<Ending>>,
+    pub end: watch::Receiver<Option<CloseReason>>,
 }
 
 impl Sessions {
@@ -159,25 +159,25 @@ impl Sessions {
         revision: i64,
         revoked_before_us: Option<i64>,
     ) -> Result<SessionSlot, ApiError> {
-        let (sender, control) = mpsc::channel(CONTROL);
+        let (sender, control) = mpsc::channel(CONTROL_QUEUE_CAPACITY);
         let (end, receiver) = watch::channel(None);
-        let handle = Handle { revision, is_told_deleted: false, revoked_before_us, control: sender.clone(), end };
+        let handle = Handle { revision, knows_deletion: false, revoked_before_us, control: sender.clone(), end };
         let mut open = lock(&self.open);
         if open.get(node).is_some_and(|other| other.revision > revision) {
             return Err(ApiError::Overtaken(format!("another session of node {node} has begun")));
         }
         if let Some(old) = open.insert(node.to_owned(), handle) {
-            old.end.send_replace(Some(Ending::Replaced));
+            old.end.send_replace(Some(CloseReason::Replaced));
         }
 
         self.count.set(i64::try_from(open.len()).unwrap_or(i64::MAX));
         drop(open);
-        self.note_contact(node);
+        self.record_contact(node);
         Ok(SessionSlot { sessions: Arc::clone(self), node: node.to_owned(), revision, control, sender, end: receiver })
     }
 
     /// Notes a contact with the node.
-    pub fn note_contact(&self, node: &str) {
+    pub fn record_contact(&self, node: &str) {
         let mut contacts = lock(&self.contacts);
         match contacts.get_mut(node) {
             Some(at) => *at = Instant::now(),
@@ -212,7 +212,7 @@ impl Sessions {
     }
 
     /// Ends all sessions, so that their agents connect to other API servers.
-    pub fn end_all(&self, why: Ending) {
+    pub fn end_all(&self, why: CloseReason) {
         for handle in lock(&self.open).values() {
             handle.end.send_replace(Some(why));
         }
@@ -222,7 +222,7 @@ impl Sessions {
     pub fn end_revoked(&self) {
         for (node, handle) in lock(&self.open).iter() {
             if handle.revoked_before_us.is_some_and(|then| then != self.cache.revoked_before_us(node)) {
-                handle.end.send_replace(Some(Ending::Revoked));
+                handle.end.send_replace(Some(CloseReason::Revoked));
             }
         }
     }
@@ -239,7 +239,7 @@ impl Sessions {
 
     /// If the set of running API servers has changed, sends it to all agents with a session here. Returns the addresses
     /// of the servers that are no longer running.
-    pub fn tell_servers(&self) -> Vec<String> {
+    pub fn broadcast_servers(&self) -> Vec<String> {
         let running = self.running_servers();
         if *self.servers.borrow() == running {
             return Vec::new();
@@ -269,14 +269,13 @@ impl Sessions {
     }
 
     /// If the Node object of an agent with a session here was deleted, tells that agent, once in each session.
-    pub fn tell_deleted(&self, is_deleted: impl Fn(&str) -> bool, pods_removed_after: Duration) {
+    pub fn notify_deleted(&self, is_deleted: impl Fn(&str) -> bool, pods_removed_after: Duration) {
         let mut open = lock(&self.open);
-        for (node, handle) in open.iter_mut().filter(|(node, handle)| !handle.is_told_deleted && is_deleted(node)) {
+        for (node, handle) in open.iter_mut().filter(|(node, handle)| !handle.knows_deletion && is_deleted(node)) {
             let seconds = i64::try_from(pods_removed_after.as_secs()).unwrap_or(i64::MAX);
             let deleted = server_message::Message::NodeDeleted(NodeDeleted { pods_removed_after_seconds: seconds });
             // If the channel is full, the next call tries again.
-            handle.is_told_deleted =
-                handle.control.try_send(Box::new(ServerMessage { message: Some(deleted) })).is_ok();
+            handle.knows_deletion = handle.control.try_send(Box::new(ServerMessage { message: Some(deleted) })).is_ok();
             tracing::warn!(node, "the Node object was deleted while its agent is connected");
         }
     }
@@ -289,7 +288,7 @@ impl Sessions {
     }
 
     /// Asks a node's agent to open a stream. Returns `false` if the node has no session here.
-    pub async fn ask(&self, node: &str, open: OpenStream) -> bool {
+    pub async fn request_stream(&self, node: &str, open: OpenStream) -> bool {
         let Some(control) = lock(&self.open).get(node).map(|handle| handle.control.clone()) else { return false };
         let message = ServerMessage { message: Some(server_message::Message::OpenStream(open)) };
         control.send(Box::new(message)).await.is_ok()

@@ -13,9 +13,9 @@ use crate::{Tunnel, frame};
 
 /// Maximum number of messages that wait for a user in this server. Additional messages wait in the buffers of the
 /// connections, and finally on the node.
-pub const READY: usize = 16;
+pub const OUTPUT_QUEUE_CAPACITY: usize = 16;
 /// Time limit for the first message of a user's stream. That message must be the `start` message.
-pub const FIRST_MESSAGE: Duration = Duration::from_secs(10);
+pub const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes of a user's input that the agent has not passed on to the program yet. The agent's stream
 /// buffers more than this (1 MiB). So the end of the stream reaches the agent even if the program reads nothing.
 const INPUT_BYTES: usize = 256 << 10;
@@ -133,7 +133,7 @@ pub fn connect<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>) -> Output<T> {
 /// As [`connect`], for an attach. If the container's input stays open, the user gets `end` soon after the container has
 /// got all of the user's input.
 pub fn connect_with_end<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>, end: Option<T>) -> Output<T> {
-    let (out, receiver) = mpsc::channel(READY);
+    let (out, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
     tokio::spawn(pump(tunnel, input, out, end));
     ReceiverStream::new(receiver)
 }

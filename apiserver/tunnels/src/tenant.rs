@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_service_accounts_make_no_more_parties() {
+    fn the_service_accounts_of_a_namespace_are_one_tenant() {
         let account = |namespace, name| Tenant::user(&User::service_account(namespace, name));
         assert_eq!(account("shop", "a"), account("shop", "b"));
         let person = |name: &str| Tenant::user(&User::new(name, []));
@@ -55,8 +55,8 @@ mod tests {
             Tenant::blobs(),
             Tenant::SERVER,
         ];
-        for party in &all {
-            assert_eq!(all.iter().filter(|other| *other == party).count(), 1, "{party:?}");
+        for tenant in &all {
+            assert_eq!(all.iter().filter(|other| *other == tenant).count(), 1, "{tenant:?}");
         }
     }
 }

@@ -80,6 +80,9 @@ impl Tunnels {
     async fn measure_node(&self, node: &str, request: MeasureRequest) -> Result<NodeUsage, Status> {
         let tunnel = self.open(node, open_stream::Request::Measure(request), "").await?;
         let usage_in = |frame| if let Frame::Usage(usage) = frame { Some(usage) } else { None };
-        tunnel.last_answer(usage_in).await?.ok_or_else(|| Status::unavailable("its stream has ended without an answer"))
+        tunnel
+            .last_response(usage_in)
+            .await?
+            .ok_or_else(|| Status::unavailable("its stream has ended without an answer"))
     }
 }

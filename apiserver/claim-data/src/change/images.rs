@@ -90,6 +90,6 @@ impl ImagePuller<'_> {
     /// Waits for the end of a request, and returns the agent's error.
     async fn refusal(&self, node: &str, request: Request) -> JobResult<Option<Status>> {
         let tunnel = self.cluster.tunnels.open_for(Tenant::claims(self.namespace), node, request, "").await?;
-        Ok(tunnel.last_answer(|_| Some(())).await.err())
+        Ok(tunnel.last_response(|_| Some(())).await.err())
     }
 }

@@ -23,7 +23,7 @@ const NODES_AT_ONCE: usize = 32;
 /// Maximum size of one node's answer, in bytes.
 const NODE_BYTES: usize = 8 << 20;
 /// Maximum size of all entries of the merged answer, in bytes. gRPC limits a message to 4 MiB.
-const ANSWER_BYTES: usize = 2 << 20;
+const MAX_RESPONSE_BYTES: usize = 2 << 20;
 /// Maximum length of a cursor, in bytes. The cursor travels in the node's session, which a large message would end.
 const CURSOR_BYTES: usize = 200;
 
@@ -62,7 +62,7 @@ pub(super) async fn collect(
             if !node.is_ready {
                 return (node.name, Err("it is not ready".to_owned()));
             }
-            let answer = match timeout_at(deadline, ask(&tunnels, &node.name, &question)).await {
+            let answer = match timeout_at(deadline, query_node(&tunnels, &node.name, &question)).await {
                 Ok(answer) => answer.map_err(|status| status.message().to_owned()),
                 Err(_) => Err(format!("it did not answer within {} s", TIMEOUT.as_secs())),
             };
@@ -71,12 +71,12 @@ pub(super) async fn collect(
     }
 
     let mut answers = stream::iter(questions).buffer_unordered(NODES_AT_ONCE);
-    let mut newest = Newest::default();
+    let mut newest = NewestEntries::default();
     let mut problems = BTreeMap::new();
     while let Some((node, answer)) = answers.next().await {
         match answer {
             Ok(log) => {
-                newest.add(&node, log.entries, ANSWER_BYTES);
+                newest.add(&node, log.entries, MAX_RESPONSE_BYTES);
                 cursors.insert(node, log.cursor);
             }
             Err(problem) => drop(problems.insert(node, problem)),
@@ -89,7 +89,7 @@ pub(super) async fn collect(
     Ok(AccessLogResponse { entries: newest.entries.into_values().collect(), cursors, problems })
 }
 
-async fn ask(tunnels: &Tunnels, node: &str, question: &GatewayQuery) -> Result<AccessLog, Status> {
+async fn query_node(tunnels: &Tunnels, node: &str, question: &GatewayQuery) -> Result<AccessLog, Status> {
     let question = serde_json::to_vec(question).map_err(|error| Status::internal(error.to_string()))?;
     let mut tunnel = tunnels.open(node, open_stream::Request::GatewayQuestion(question.into()), "").await?;
     let mut json = Vec::new();
@@ -110,7 +110,7 @@ async fn ask(tunnels: &Tunnels, node: &str, question: &GatewayQuery) -> Result<A
 
 /// The newest entries of several nodes, as JSON.
 #[derive(Default)]
-struct Newest {
+struct NewestEntries {
     /// By the time, the node, and the position in the node's answer.
     entries: BTreeMap<(u64, Arc<str>, usize), Bytes>,
     bytes: usize,
@@ -118,7 +118,7 @@ struct Newest {
     left_out: BTreeMap<String, usize>,
 }
 
-impl Newest {
+impl NewestEntries {
     fn add(&mut self, node: &str, entries: Vec<AccessLogEntry>, max_bytes: usize) {
         let shared: Arc<str> = node.into();
         for (position, entry) in entries.into_iter().enumerate() {
@@ -146,7 +146,7 @@ mod tests {
     fn the_newest_entries_of_all_nodes_stay_in_the_order_of_time() {
         let entry = |time_ms| AccessLogEntry { time_ms, node: "x".into(), ..AccessLogEntry::default() };
         let max_bytes = 4 * serde_json::to_vec(&entry(1)).expect("JSON").len();
-        let mut newest = Newest::default();
+        let mut newest = NewestEntries::default();
         newest.add("b", [1, 4, 4].map(entry).into(), max_bytes);
         newest.add("a", [2, 3, 5].map(entry).into(), max_bytes);
         let read =

@@ -87,28 +87,28 @@ impl GatewayApi {
         // In a large cluster, the explanation reads thousands of objects.
         let answer = tokio::task::spawn_blocking(move || {
             let may_read = |kind: Kind, key: &str| {
-                let right = match Source::parse(key).filter(|_| kind == Kind::Custom) {
+                let permission = match Source::parse(key).filter(|_| kind == Kind::Custom) {
                     Some(Source { kind, namespace, name }) => {
                         Permission { namespace, name, ..Permission::new("get", GROUP, kind.plural()) }
                     }
                     None => {
                         let (namespace, name) = key.split_once('/').unwrap_or(("", key));
-                        let right = Permission::new("get", kind.group(), kind.plural());
-                        Permission { namespace: namespace.to_owned(), name: name.to_owned(), ..right }
+                        let permission = Permission::new("get", kind.group(), kind.plural());
+                        Permission { namespace: namespace.to_owned(), name: name.to_owned(), ..permission }
                     }
                 };
-                chain.access.check(&user, &[right]).is_ok()
+                chain.access.check(&user, &[permission]).is_ok()
             };
 
             let view = &*chain.registry.cache;
-            let facts =
+            let context =
                 ExplanationInputs { view, table: &table, now: minipod_clock::now().into(), may_read: &may_read };
             let steps = match (source, ingress) {
-                (Some(source), _) => explain::api_object(&facts, &source),
-                (None, Some(ingress)) => explain::ingress(&facts, &IngressSummary::read(&ingress)),
+                (Some(source), _) => explain::api_object(&context, &source),
+                (None, Some(ingress)) => explain::ingress(&context, &IngressSummary::read(&ingress)),
                 (None, None) => {
                     let url = RequestUrl::parse(&url).map_err(|error| ApiError::Invalid(error.to_string()));
-                    return url.map(|url| explain::url(&facts, &url));
+                    return url.map(|url| explain::url(&context, &url));
                 }
             };
             Ok(RouteExplanation { steps, addresses: Vec::new() })

@@ -19,8 +19,8 @@ const URL_ATTRIBUTES: &str =
     "action background cite classid codebase data formaction href icon longdesc manifest poster profile src usemap";
 
 /// Rewrites an answer. `prefix` is the path of the proxy, without a final slash.
-pub async fn rewrite(answer: HttpResponse, prefix: &str, is_head: bool) -> Result<HttpResponse, HttpError> {
-    let (mut head, body) = answer.into_parts();
+pub async fn rewrite(response: HttpResponse, prefix: &str, is_head: bool) -> Result<HttpResponse, HttpError> {
+    let (mut head, body) = response.into_parts();
     let location = head.headers.get(header::LOCATION).and_then(|url| rewritten(url.as_bytes(), prefix));
     if let Some(Ok(location)) = location.map(HeaderValue::try_from) {
         head.headers.insert(header::LOCATION, location);
@@ -165,10 +165,10 @@ mod tests {
 
     #[test]
     fn any_page_stays_the_same_but_for_the_prefix() {
-        let pieces = ["<", ">", "<a ", "href", "=", "\"", "'", "/", " ", "<!--", "-->", "<script", "</script", "é"];
+        let chunks = ["<", ">", "<a ", "href", "=", "\"", "'", "/", " ", "<!--", "-->", "<script", "</script", "é"];
         let mut random = fastrand::Rng::with_seed(35);
         for _ in 0..20_000 {
-            let page: String = (0..random.usize(..16)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+            let page: String = (0..random.usize(..16)).map(|_| chunks[random.usize(..chunks.len())]).collect();
             assert_eq!(String::from_utf8_lossy(&rewritten_page(page.as_bytes(), "/P")).replace("/P", ""), page);
         }
     }

@@ -56,10 +56,10 @@ impl KubernetesApi {
 
         // The relative links of a page work only if its URL ends with a slash.
         if call.rest.is_empty() && protocol.is_none() && matches!(*request.method(), Method::GET | Method::HEAD) {
-            let mut answer = response::text(301, "");
+            let mut response = response::text(301, "");
             let location = HeaderValue::try_from(format!("{prefix}/{}", query_of(&request)));
-            answer.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
-            return Ok(answer);
+            response.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
+            return Ok(response);
         }
 
         let (pod, port) = match Pod::try_from(target) {
@@ -87,7 +87,7 @@ impl KubernetesApi {
         if let Some(protocol) = protocol {
             let refused = until_refused(&request);
             let switch = |request| async move {
-                upgrade::pass_on(connection, request, protocol, refused)
+                upgrade::forward(connection, request, protocol, refused)
                     .await
                     .map_err(|error| unreachable(error.to_string()))
             };
@@ -146,11 +146,11 @@ where
         return Ok(for_client(send(request).await?).map(Body::new));
     };
     // Dropping the first arm closes the connection to the pod.
-    let answer = tokio::select! {
-        answer = send(request.map(|body| recheck.wrap_body(body))) => answer?,
+    let response = tokio::select! {
+        response = send(request.map(|body| recheck.wrap_body(body))) => response?,
         refusal = recheck.clone().until_refused() => return Err(refusal.into()),
     };
-    Ok(for_client(answer).map(|body| recheck.wrap_body(Body::new(body))))
+    Ok(for_client(response).map(|body| recheck.wrap_body(Body::new(body))))
 }
 
 /// The request as a pod gets it: with HTTP/1.1, with this path, and without the caller's login.
@@ -168,12 +168,12 @@ fn query_of(request: &Request) -> String {
     request.uri().query().map(|query| format!("?{query}")).unwrap_or_default()
 }
 
-fn for_client(mut answer: Response<Incoming>) -> Response<Incoming> {
-    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        dial::keep_headers(answer.headers_mut(), |_| true);
+fn for_client(mut response: Response<Incoming>) -> Response<Incoming> {
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        dial::keep_headers(response.headers_mut(), |_| true);
     }
     // In a browser, a page of the pod must not be able to act with the user's login at the API server.
     let policy = HeaderValue::from_static("sandbox allow-scripts allow-forms");
-    answer.headers_mut().append(header::CONTENT_SECURITY_POLICY, policy);
-    answer
+    response.headers_mut().append(header::CONTENT_SECURITY_POLICY, policy);
+    response
 }

@@ -18,7 +18,7 @@ use tonic::{Code, Status, codegen::http::Method};
 use crate::{KubernetesApi, Request, user};
 
 /// Time limit for each piece of a page.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl KubernetesApi {
     /// `port` is the port in the URL; empty if the URL has none.
@@ -38,22 +38,22 @@ impl KubernetesApi {
 
         let query = request.uri().query().unwrap_or_default().to_owned();
         let opening = open_stream::Request::Page(NodePageRequest { path: page.path().to_owned(), query });
-        let party = Tenant::user(&*user(&request)?);
-        let mut tunnel = self.tunnels.open_for(party, node.name(), opening, "").await?;
+        let tenant = Tenant::user(&*user(&request)?);
+        let mut tunnel = self.tunnels.open_for(tenant, node.name(), opening, "").await?;
 
         // The HTTP code depends on the first frame, which may be the agent's refusal.
-        let first = next_piece(&mut tunnel).await.map_err(|status| failure_of(node.name(), status))?;
+        let first = next_chunk(&mut tunnel).await.map_err(|status| failure_of(node.name(), status))?;
         let Some(first) = first.filter(|_| request.method() == Method::GET) else {
             return Ok(response::buffered(200, page.media_type(), ""));
         };
 
         let rest = stream::try_unfold(tunnel, |mut tunnel| async move {
-            Ok(next_piece(&mut tunnel).await?.map(|piece| (piece, tunnel)))
+            Ok(next_chunk(&mut tunnel).await?.map(|chunk| (chunk, tunnel)))
         });
-        let answer = response::streamed(page.media_type(), stream::iter([Ok(first)]).chain(rest));
+        let response = response::streamed(page.media_type(), stream::iter([Ok(first)]).chain(rest));
         Ok(match request.extensions_mut().remove::<Recheck>() {
-            Some(recheck) => answer.map(|body| recheck.wrap_body(body)),
-            None => answer,
+            Some(recheck) => response.map(|body| recheck.wrap_body(body)),
+            None => response,
         })
     }
 }
@@ -71,12 +71,12 @@ fn check_port(node: &Node, port: &str) -> Result<(), HttpError> {
     ))
 }
 
-async fn next_piece(tunnel: &mut Tunnel) -> Result<Option<Bytes>, Status> {
-    let Ok(frame) = tokio::time::timeout(PIECE_TIMEOUT, tunnel.next()).await else {
-        return Err(Status::deadline_exceeded(format!("its agent is silent for {} s", PIECE_TIMEOUT.as_secs())));
+async fn next_chunk(tunnel: &mut Tunnel) -> Result<Option<Bytes>, Status> {
+    let Ok(frame) = tokio::time::timeout(CHUNK_TIMEOUT, tunnel.next()).await else {
+        return Err(Status::deadline_exceeded(format!("its agent is silent for {} s", CHUNK_TIMEOUT.as_secs())));
     };
     match frame? {
-        Some(Frame::Data(piece)) => Ok(Some(piece)),
+        Some(Frame::Data(chunk)) => Ok(Some(chunk)),
         Some(_) => Err(Status::internal("its agent has sent something that is no page")),
         None => Ok(None),
     }

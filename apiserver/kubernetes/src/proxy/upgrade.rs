@@ -18,7 +18,7 @@ pub fn wanted(request: &Request) -> Option<HeaderValue> {
 
 /// Sends the request. If the pod switches, a task copies the bytes in both directions, until one side closes or
 /// `refused` completes.
-pub async fn pass_on(
+pub async fn forward(
     connection: impl Connection,
     mut request: Request,
     protocol: HeaderValue,
@@ -27,9 +27,9 @@ pub async fn pass_on(
     let client = hyper::upgrade::on(&mut request);
     request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     request.headers_mut().insert(header::UPGRADE, protocol);
-    let mut answer = dial::send(connection, request).await?;
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-        let pod = hyper::upgrade::on(&mut answer);
+    let mut response = dial::send(connection, request).await?;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let pod = hyper::upgrade::on(&mut response);
         let copy = async move {
             let (client, pod) = tokio::try_join!(client, pod).ok()?;
             tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(pod)).await.ok()
@@ -37,5 +37,5 @@ pub async fn pass_on(
         tokio::spawn(futures_util::future::select(Box::pin(copy), refused));
     }
 
-    Ok(answer)
+    Ok(response)
 }

@@ -24,7 +24,7 @@ pub enum Content {
 pub async fn download<F>(
     mut request: Request,
     content: Content,
-    answer: impl FnOnce(Request) -> F,
+    response: impl FnOnce(Request) -> F,
 ) -> Result<HttpResponse, HttpError>
 where
     F: Future<Output = Result<HttpResponse, HttpError>>,
@@ -43,14 +43,14 @@ where
 async fn send(mut body: Body, content: Content, Link { incoming, outgoing }: Link) {
     drop(incoming);
     while let Some(Ok(frame)) = body.frame().await {
-        let mut piece = frame.into_data().unwrap_or_default();
-        while !piece.is_empty() {
+        let mut chunk = frame.into_data().unwrap_or_default();
+        while !chunk.is_empty() {
             let length = match content {
                 // A piece of a watch has only whole lines.
-                Content::Events => piece.iter().position(|byte| *byte == b'\n').map_or(piece.len(), |at| at + 1),
-                Content::Log => piece.len().min(OUTPUT_BYTES),
+                Content::Events => chunk.iter().position(|byte| *byte == b'\n').map_or(chunk.len(), |at| at + 1),
+                Content::Log => chunk.len().min(OUTPUT_BYTES),
             };
-            if outgoing.send(piece.split_to(length)).await.is_err() {
+            if outgoing.send(chunk.split_to(length)).await.is_err() {
                 return;
             }
         }

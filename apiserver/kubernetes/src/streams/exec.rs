@@ -75,15 +75,15 @@ impl KubernetesApi {
             (Channel::Resize, tty),
         ];
         let channels = channels.into_iter().filter_map(|(channel, is_used)| is_used.then_some(channel)).collect();
-        let program = Program {
+        let process = Process {
             channels,
             output,
             is_attached: call.subresource == "attach",
             input: Input { to_node, sizes: Vec::new() },
         };
         Ok(match upgrade.websocket {
-            Some(protocol) => upgrade.then(move |link| program.over_websocket(link, protocol)),
-            None => upgrade.then(|link| program.over_spdy(link)),
+            Some(protocol) => upgrade.then(move |link| process.over_websocket(link, protocol)),
+            None => upgrade.then(|link| process.over_spdy(link)),
         })
     }
 }
@@ -95,7 +95,7 @@ struct Failed {
 }
 
 /// The program that runs in the container, with its input and output.
-struct Program {
+struct Process {
     /// The channels that the client has asked for.
     channels: Vec<Channel>,
     output: Output<ExecFrame>,
@@ -104,10 +104,10 @@ struct Program {
     input: Input,
 }
 
-impl Program {
+impl Process {
     async fn over_websocket(self, Link { mut incoming, outgoing }: Link, protocol: &'static str) {
         let is_first_version = FIRST_VERSIONS.contains(&protocol);
-        let Program { channels, mut output, is_attached, mut input } = self;
+        let Process { channels, mut output, is_attached, mut input } = self;
         let read = async {
             while let Some(message) = incoming.recv().await {
                 match message[..] {
@@ -150,7 +150,7 @@ impl Program {
     }
 
     async fn over_spdy(self, link: Link) {
-        let Program { channels, mut output, is_attached, mut input } = self;
+        let Process { channels, mut output, is_attached, mut input } = self;
         let outgoing = link.outgoing.clone();
         let mut reader = SpdyReader::new(link);
         let Ok(Some(streams)) = tokio::time::timeout(OPEN_TIMEOUT, open_streams(&mut reader, &channels)).await else {

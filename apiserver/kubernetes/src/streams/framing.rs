@@ -12,7 +12,7 @@ pub const OUTPUT_BYTES: usize = 32 << 10;
 
 /// The messages that carry some output on a channel.
 pub fn on_channel(channel: u8, output: &[u8]) -> Vec<Bytes> {
-    output.chunks(OUTPUT_BYTES).map(|piece| [&[channel], piece].concat().into()).collect()
+    output.chunks(OUTPUT_BYTES).map(|chunk| [&[channel], chunk].concat().into()).collect()
 }
 
 /// The way in which bytes become a message.

@@ -7,7 +7,7 @@ use futures_util::{SinkExt, StreamExt, future::BoxFuture};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use minipod_apiserver_http::{HttpError, HttpResponse};
-use minipod_apiserver_tunnels::streams::READY;
+use minipod_apiserver_tunnels::streams::OUTPUT_QUEUE_CAPACITY;
 use minipod_proto::base64;
 use minipod_spdy::{self as spdy, Frame};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -52,7 +52,7 @@ pub struct Upgrade {
     /// The protocol within WebSocket; `None` for SPDY.
     pub websocket: Option<&'static str>,
     pub framing: Framing,
-    answer: HttpResponse,
+    response: HttpResponse,
     connection: OnUpgrade,
     refused: BoxFuture<'static, Status>,
 }
@@ -67,19 +67,22 @@ impl Upgrade {
     ) -> Result<Upgrade, HttpError> {
         let headers = request.headers();
         let wanted = offers(headers, header::UPGRADE.as_str()).next().unwrap_or_default();
-        let answer = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS).header(header::CONNECTION, "Upgrade");
-        let (websocket, answer) = if wants_websocket(headers) {
+        let response =
+            Response::builder().status(StatusCode::SWITCHING_PROTOCOLS).header(header::CONNECTION, "Upgrade");
+        let (websocket, response) = if wants_websocket(headers) {
             let name = header::SEC_WEBSOCKET_PROTOCOL;
             let protocol = choose(headers, name.as_str(), in_websocket)?;
             let key = offers(headers, header::SEC_WEBSOCKET_KEY.as_str()).next().unwrap_or_default();
             let proof =
                 base64::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{WEBSOCKET_GUID}").as_bytes()).as_ref());
-            let answer = answer.header(header::UPGRADE, "websocket").header(header::SEC_WEBSOCKET_ACCEPT, proof);
-            (Some(protocol), if protocol == UNNAMED { answer } else { answer.header(name, protocol) })
+            let response = response.header(header::UPGRADE, "websocket").header(header::SEC_WEBSOCKET_ACCEPT, proof);
+            (Some(protocol), if protocol == UNNAMED { response } else { response.header(name, protocol) })
         } else if wanted.eq_ignore_ascii_case(SPDY) {
             (
                 None,
-                answer.header(header::UPGRADE, SPDY).header(SPDY_PROTOCOL, choose(headers, SPDY_PROTOCOL, &[in_spdy])?),
+                response
+                    .header(header::UPGRADE, SPDY)
+                    .header(SPDY_PROTOCOL, choose(headers, SPDY_PROTOCOL, &[in_spdy])?),
             )
         } else {
             return Err(HttpError::found("Upgrade", wanted, format!("websocket or {SPDY}, with HTTP/1.1")));
@@ -89,11 +92,11 @@ impl Upgrade {
             return Err(HttpError::bad_request("WebSocket and SPDY need the secure port: use a kubeconfig"));
         }
 
-        let answer = answer.body(Body::empty()).map_err(|error| HttpError::bad_request(error.to_string()))?;
+        let response = response.body(Body::empty()).map_err(|error| HttpError::bad_request(error.to_string()))?;
         Ok(Upgrade {
             websocket,
             framing: Framing::of(websocket.unwrap_or_default()),
-            answer,
+            response,
             refused: until_refused(request),
             connection: hyper::upgrade::on(request),
         })
@@ -105,8 +108,9 @@ impl Upgrade {
     where
         F: Future<Output = ()> + Send,
     {
-        let Upgrade { websocket, framing, answer, connection, refused } = self;
-        let ((received, incoming), (outgoing, to_send)) = (mpsc::channel(READY), mpsc::channel(READY));
+        let Upgrade { websocket, framing, response, connection, refused } = self;
+        let ((received, incoming), (outgoing, to_send)) =
+            (mpsc::channel(OUTPUT_QUEUE_CAPACITY), mpsc::channel(OUTPUT_QUEUE_CAPACITY));
         let run = async move {
             let Ok(connection) = connection.await.map(TokioIo::new) else { return };
             let carry = async {
@@ -127,7 +131,7 @@ impl Upgrade {
             }
         };
         tokio::spawn(run);
-        answer
+        response
     }
 }
 

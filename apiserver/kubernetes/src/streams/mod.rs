@@ -11,7 +11,7 @@ mod ports;
 
 pub use download::{Content, download};
 pub use link::MayUpgrade;
-use minipod_apiserver_tunnels::streams::READY;
+use minipod_apiserver_tunnels::streams::OUTPUT_QUEUE_CAPACITY;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -21,6 +21,6 @@ type ToNode<T> = mpsc::Sender<Result<T, Status>>;
 
 /// Makes a channel for messages to a node. The receiving end is for the service that opens the tunnel.
 fn to_node<T>() -> (ToNode<T>, ReceiverStream<Result<T, Status>>) {
-    let (sender, receiver) = mpsc::channel(READY);
+    let (sender, receiver) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
     (sender, ReceiverStream::new(receiver))
 }

@@ -173,7 +173,7 @@ impl Pod {
         let mut output = self.api.pods.open_port(&self.user, start, input).await.map_err(|error| error.to_string())?;
         while let Some(next) = output.next().await {
             let messages: Vec<Bytes> = match next.map_err(|status| status.message().to_owned())?.frame {
-                Some(Frame::Data(data)) => data.chunks(OUTPUT_BYTES).filter_map(|piece| encode(Some(piece))).collect(),
+                Some(Frame::Data(data)) => data.chunks(OUTPUT_BYTES).filter_map(|chunk| encode(Some(chunk))).collect(),
                 Some(Frame::Closed(_)) => {
                     let Some(message) = encode(None) else {
                         // This protocol cannot close only one direction, so the whole connection ends.
@@ -195,8 +195,8 @@ impl Pod {
 
 async fn send_data(to_node: &ToNode<PortFrame>, mut bytes: Bytes) {
     while !bytes.is_empty() {
-        let piece = bytes.split_to(bytes.len().min(INPUT_BYTES));
+        let chunk = bytes.split_to(bytes.len().min(INPUT_BYTES));
         // Sending fails when the connection has ended. The connection's task reports that to the client.
-        let _ = to_node.send(Ok(PortFrame { frame: Some(Frame::Data(piece)) })).await;
+        let _ = to_node.send(Ok(PortFrame { frame: Some(Frame::Data(chunk)) })).await;
     }
 }

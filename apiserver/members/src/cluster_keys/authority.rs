@@ -12,7 +12,7 @@ use minipod_apiserver_storage::{CommitOutcome, Encryption, Guard, KeyWrite, erro
 use minipod_identity::{authority::CertificateAuthority, tls::fingerprint, token::TokenKey};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
-use super::{Keeper, keys_of, warn_unsaved};
+use super::{KeyManager, keys_of, warn_unsaved};
 
 /// The next step of a server. It depends on the server's own files and on the CA in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ fn next_step(own: Option<[u8; 32]>, stored: Option<[u8; 32]>) -> Step {
     }
 }
 
-impl Keeper {
+impl KeyManager {
     /// Returns the cluster's shared files. If the cluster has none yet, this server's files become the cluster's. The
     /// server creates them first if necessary.
     ///

@@ -30,7 +30,7 @@ use crate::Members;
 const PURGED: &str = "purged";
 
 /// Keeps this server's keys equal to those of the cluster.
-pub struct Keeper {
+pub struct KeyManager {
     /// The store.
     pub storage: Storage,
     /// Knows the other API servers, and the Secrets that this one cannot decrypt.
@@ -55,7 +55,7 @@ fn keys_of(files: &SharedFiles) -> Result<Keyring, PkiError> {
     Ok(files.secrets_keys.parse()?)
 }
 
-impl Keeper {
+impl KeyManager {
     /// The directory of the shared files.
     pub fn directory(&self) -> PkiDirectory {
         PkiDirectory(self.settings.dir.clone())

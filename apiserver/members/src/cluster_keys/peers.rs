@@ -17,13 +17,13 @@ use minipod_proto::v1::{
 use prost::Message as _;
 use tonic::{Code, Response, Status, transport::Channel};
 
-use super::Keeper;
-use crate::peers::OLDER;
+use super::KeyManager;
+use crate::peers::OLD_VERSION_PROBLEM;
 
 /// Time limit for a call. The other server answers from memory.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// A running server writes its summary at least three times in this period, whatever its flags are.
-const LONGEST_SILENCE: Duration = Duration::from_secs(15);
+const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Another API server.
 pub(super) struct Peer {
@@ -36,7 +36,7 @@ impl Peer {
         SharedFilesRequest { replica: self.id.clone(), key: self.seen.key.clone() }
     }
 
-    fn is_of_first_release(&self) -> bool {
+    fn is_v0_1_0(&self) -> bool {
         self.seen.relay.is_empty()
     }
 }
@@ -47,7 +47,7 @@ fn too_old(server: &str) -> ApiError {
     ))
 }
 
-impl Keeper {
+impl KeyManager {
     fn peers(&self) -> Vec<Peer> {
         let others = self.cache.replicas().into_iter().filter(|(id, _)| *id != self.identity.id);
         others.map(|(id, seen)| Peer { id, seen }).collect()
@@ -97,11 +97,11 @@ impl Keeper {
         self.check_sessions().await?;
         let mut running = Vec::new();
         for peer in self.peers() {
-            if peer.is_of_first_release() {
+            if peer.is_v0_1_0() {
                 let url = format!("http://{}", peer.seen.address);
                 // With an embedded store, `absent_members` detects servers of version 0.1.0 instead.
-                if !self.members.is_own()
-                    && (self.answers_as_first_release(&url).await || self.writes_summaries(&peer).await)
+                if !self.members.is_embedded()
+                    && (self.responds_as_v0_1_0(&url).await || self.writes_summaries(&peer).await)
                 {
                     return Err(too_old(&peer.seen.address));
                 }
@@ -136,8 +136,8 @@ impl Keeper {
             .collect();
 
         // With an embedded store, `absent_members` checks these servers instead.
-        for relay in unknown.iter().filter(|_| !self.members.is_own()) {
-            if self.answers_as_first_release(relay).await {
+        for relay in unknown.iter().filter(|_| !self.members.is_embedded()) {
+            if self.responds_as_v0_1_0(relay).await {
                 return Err(too_old(relay));
             }
         }
@@ -145,7 +145,7 @@ impl Keeper {
         Ok(())
     }
 
-    async fn answers_as_first_release(&self, url: &str) -> bool {
+    async fn responds_as_v0_1_0(&self, url: &str) -> bool {
         let ask = |channel| async { IdentitiesClient::new(channel).who_am_i(WhoAmIRequest {}).await };
         let answer = self.call(url, ask).await;
         answer.is_err_and(|status| status.code() == Code::Unimplemented)
@@ -158,7 +158,7 @@ impl Keeper {
         loop {
             match self.cache.replicas().get(&peer.id) {
                 Some(seen) if seen.revision != peer.seen.revision => return true,
-                Some(seen) if seen.at.elapsed() < self.grace.min(LONGEST_SILENCE) => {}
+                Some(seen) if seen.at.elapsed() < self.grace.min(SUMMARY_TIMEOUT) => {}
                 _ => return false,
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -167,8 +167,8 @@ impl Keeper {
 
     /// The names of the embedded store's members that do not answer. Fails if a member is of version 0.1.0.
     pub(super) async fn absent_members(&self) -> Result<Vec<String>, ApiError> {
-        let members = if self.members.is_own() { self.members.report().await? } else { Vec::new() };
-        if let Some(old) = members.iter().find(|member| member.problem == OLDER) {
+        let members = if self.members.is_embedded() { self.members.report().await? } else { Vec::new() };
+        if let Some(old) = members.iter().find(|member| member.problem == OLD_VERSION_PROBLEM) {
             return Err(too_old(&old.name));
         }
         Ok(members.into_iter().filter(|member| member.status.is_none()).map(|member| member.name).collect())

@@ -12,7 +12,7 @@ use minipod_apiserver_storage::{
 use minipod_proto::v1::{KeyStateResponse, RotateKeyResponse};
 use minipod_store::replica::run::with_causes;
 
-use super::{Keeper, peers::Peer};
+use super::{KeyManager, peers::Peer};
 
 /// Time limit for the other servers to fetch the new key.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -27,7 +27,7 @@ const NEW_AUTHORITY: &str =
 const LOG_OF_ETCD: &str = "an etcd keeps former values in its write-ahead log (member/wal) until it has written five more files of 64 MB; \
     to remove them now, restore the etcd from a new snapshot";
 
-impl Keeper {
+impl KeyManager {
     /// Makes a new key, gives it to all servers, encrypts all Secrets with it, and removes their former values.
     /// `discard_lost`: see [`minipod_proto::v1::RotateKeyRequest`].
     ///
@@ -162,7 +162,7 @@ impl Keeper {
     /// Has the compacted values removed from the store's files, and waits for that. Returns a warning for each place
     /// where such values remain.
     async fn purge_all(&self, peers: &[Peer], revision: i64) -> Vec<String> {
-        if !self.members.is_own() {
+        if !self.members.is_embedded() {
             let failed = self.members.defragment().await.into_iter();
             let failed = failed.map(|error| format!("{}; run `etcdctl defrag` for this member", with_causes(&error)));
             return failed.chain([LOG_OF_ETCD.to_owned()]).collect();

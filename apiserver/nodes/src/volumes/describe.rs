@@ -22,7 +22,7 @@ pub const TOKENS_ATTRIBUTE: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 /// A description without the tokens and the attachment, which the caller adds.
 #[derive(Debug, Default)]
-pub struct Described {
+pub struct DescribedVolume {
     /// The answer for the node.
     pub volume: VolumeDescription,
     /// The tokens of the pod's service account that the driver asks for.
@@ -35,19 +35,19 @@ pub struct Described {
 ///
 /// # Errors
 /// The message for users, if the volume cannot be mounted now.
-pub fn describe(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<Described, String> {
+pub fn describe(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<DescribedVolume, String> {
     let volume = pod.spec().volumes.iter().find(|volume| volume.name == name);
     let volume = volume.ok_or_else(|| format!("pod {} has no volume {name:?}", pod.key()))?;
     let inline = VolumeDescription { name: name.to_owned(), ..VolumeDescription::default() };
     match (claims::of_volume(pod, volume), &volume.nfs, &volume.csi) {
         (Some(claim), ..) => of_claim(view, pod, &claim),
-        (_, Some(nfs), _) => Ok(Described { volume: with_share(inline, nfs), ..Described::default() }),
+        (_, Some(nfs), _) => Ok(DescribedVolume { volume: with_share(inline, nfs), ..DescribedVolume::default() }),
         (.., Some(csi)) => with_driver(view, pod, inline, &inline_source(pod, name, csi)),
         _ => Err(format!("volume {name:?} is no claim, no NFS share and no volume of a driver")),
     }
 }
 
-fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<Described, String> {
+fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<DescribedVolume, String> {
     let object = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
     let claim = object.as_ref().and_then(|object| object.as_claim());
     let claim = claim.ok_or_else(|| format!("persistentvolumeclaim {name:?} not found"))?;
@@ -97,7 +97,7 @@ fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<Described, 
             return Err(format!("persistentvolume {:?}: found the type {found}: want {wanted}", base.name));
         }
     };
-    Ok(Described { volume, ..Described::default() })
+    Ok(DescribedVolume { volume, ..DescribedVolume::default() })
 }
 
 /// Anybody can write a volume's name into a claim. So the volume must name the claim too.
@@ -157,7 +157,7 @@ fn with_driver(
     pod: &Pod,
     volume: VolumeDescription,
     source: &CSIPersistentVolumeSource,
-) -> Result<Described, String> {
+) -> Result<DescribedVolume, String> {
     let driver = view.get_typed::<CSIDriver>(&source.driver).map(|driver| driver.spec.clone()).unwrap_or_default();
     let is_inline = volume.claim.is_empty();
     let mode = if is_inline { "Ephemeral" } else { "Persistent" };
@@ -199,7 +199,7 @@ fn with_driver(
         ..DriverVolume::default()
     };
     let volume = VolumeDescription { csi: Some(csi), read_only, fs_type: source.fs_type.clone(), ..volume };
-    Ok(Described {
+    Ok(DescribedVolume {
         volume,
         are_tokens_secrets: driver.service_account_token_in_secrets(),
         tokens: driver.token_requests,

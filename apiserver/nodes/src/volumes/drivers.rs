@@ -16,7 +16,7 @@ const MAX_NODE_ID_BYTES: usize = 256;
 
 /// The result of a node's report.
 #[derive(Debug)]
-pub struct Recorded {
+pub struct AppliedReport {
     /// The Node with the labels of its drivers and with the volumes in use. Labels stay when their driver goes.
     pub node: Node,
     /// The reasons for the drivers that are left out, by name.
@@ -25,7 +25,7 @@ pub struct Recorded {
 
 /// Applies a report to its Node. A refused driver does not keep the rest of the report from counting.
 #[must_use]
-pub fn record(stored: &Node, report: &NodeVolumesReport) -> Recorded {
+pub fn record(stored: &Node, report: &NodeVolumesReport) -> AppliedReport {
     let mut node = stored.clone();
     let mut refused = BTreeMap::new();
     let mut ids = BTreeMap::new();
@@ -43,7 +43,7 @@ pub fn record(stored: &Node, report: &NodeVolumesReport) -> Recorded {
         _ => node.meta_mut().annotations.remove(NODE_IDS),
     };
     node.status_mut().volumes_in_use.clone_from(&report.volumes_in_use);
-    Recorded { node, refused }
+    AppliedReport { node, refused }
 }
 
 fn refusal(node: &Node, driver: &NodeDriver) -> Option<String> {

@@ -20,7 +20,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_nodes::copies::AGENT;
+use minipod_apiserver_nodes::duplicates::AGENT;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::{
     Tunnels,

@@ -1,6 +1,6 @@
 //! Decides from the answers of the store's members which of them are away.
 
-use minipod_apiserver_members::peers::OLDER;
+use minipod_apiserver_members::peers::OLD_VERSION_PROBLEM;
 use minipod_apiserver_problems::data::{OngoingFailure, StoreMemberFacts};
 use minipod_proto::v1::{StoreMember, Time};
 
@@ -18,7 +18,7 @@ pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Ti
         let name = if asked.name.is_empty() { format!("{:x}", member.id) } else { asked.name.clone() };
         let reason = match &asked.status {
             Some(status) => (has_leader && status.leader_id == 0).then(|| "it knows no leader".to_owned()),
-            None => Some(asked.problem.clone()).filter(|problem| !problem.is_empty() && problem != OLDER),
+            None => Some(asked.problem.clone()).filter(|problem| !problem.is_empty() && problem != OLD_VERSION_PROBLEM),
         };
 
         let known = before.iter().find(|known| known.name == name).and_then(|known| known.absence.as_ref());
@@ -49,7 +49,7 @@ mod tests {
         let not_asked = || member(2, "b", None, "");
         for (report, want) in [
             (vec![leader(), member(2, "b", Some(1), "")], ""),
-            (vec![leader(), not_asked(), member(3, "c", None, OLDER)], ""),
+            (vec![leader(), not_asked(), member(3, "c", None, OLD_VERSION_PROBLEM)], ""),
             (vec![leader(), member(2, "b", None, "no answer")], "a; b: no answer since 5"),
             (vec![leader(), member(2, "", Some(0), "")], "a; 2: it knows no leader since 5"),
             (vec![member(1, "a", Some(0), ""), member(2, "b", Some(0), "")], ""),

@@ -108,7 +108,7 @@ impl DataFactsTask {
     async fn are_all_members_healthy(&self) -> bool {
         let cache = &self.registry.cache;
         let own = self.sessions.identity();
-        let member_count = self.members.own_count().await;
+        let member_count = self.members.embedded_member_count().await;
 
         cache.unhealthy_reason().is_none() && member_count == Some(others_running(own, cache).len() + 1)
     }

@@ -2,7 +2,7 @@
 //! heartbeats and restarts raise it in an idle cluster too.
 
 use minipod_apiserver_cache::{NodeIdentity, entry::CachedObject};
-use minipod_apiserver_nodes::copies::AGENT;
+use minipod_apiserver_nodes::duplicates::AGENT;
 use minipod_apiserver_storage::{
     Item, PREFIX, Storage, StoreError,
     keys::{self, ParsedKey},

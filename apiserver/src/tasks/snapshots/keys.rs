@@ -3,7 +3,7 @@
 //! An administrator who names key files by flags may keep them away from the data on purpose. So a snapshot that nobody
 //! has asked for does not copy them.
 
-use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_pki::{PkiError, keyring::Keyring};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::cluster_keys;
@@ -23,7 +23,7 @@ pub(super) struct KeyFile {
 }
 
 impl KeyFile {
-    pub fn export(keeper: &Keeper, timing: Timing) -> Result<Self, ApiError> {
+    pub fn export(keeper: &KeyManager, timing: Timing) -> Result<Self, ApiError> {
         let all = keeper.export()?;
         let Some(given) = keeper.settings.given.as_ref().filter(|_| timing.is_automatic()) else {
             return Ok(KeyFile { suffix: ALL_KEYS, text: cluster_keys::backup(&all) });

@@ -16,7 +16,7 @@ mod tests;
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
-use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
 use minipod_apiserver_write::events::Recorder;
 use minipod_proto::v1::Time;
@@ -75,7 +75,7 @@ enum SnapshotError {
 /// Takes the snapshots of one API server.
 pub struct Snapshotter {
     schedule: Schedule,
-    keeper: Arc<Keeper>,
+    keeper: Arc<KeyManager>,
     /// The embedded datastore; `None` with an etcd.
     replica: Option<Replica>,
     /// The lock also lets only one task work in the directory.
@@ -99,7 +99,7 @@ struct Inventory {
 
 impl Snapshotter {
     /// `replica` is the embedded datastore, if the server has one.
-    pub fn new(schedule: Schedule, keeper: Arc<Keeper>, replica: Option<Replica>) -> Arc<Self> {
+    pub fn new(schedule: Schedule, keeper: Arc<KeyManager>, replica: Option<Replica>) -> Arc<Self> {
         Arc::new(Self { schedule, keeper, replica, progress: Mutex::default() })
     }
 

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use minipod_apiserver_nodes::copies::AGENT;
+use minipod_apiserver_nodes::duplicates::AGENT;
 use minipod_apiserver_storage::{Item, keys};
 use minipod_proto::{
     Kind, Resource as _,

@@ -18,21 +18,21 @@ use minipod_decisions::cluster_images::{
 use minipod_proto::{Kind, sidecars, templates, v1::ObjectMeta};
 use tonic::Status;
 
-use crate::ImageKeepers;
+use crate::ImageReplicas;
 
 /// The memory of the controller of images.
-pub struct ImageUpkeep {
-    keepers: ImageKeepers,
+pub struct ImageReconciler {
+    replicas: ImageReplicas,
     recorder: Recorder,
     node_grace: Duration,
     began: Instant,
     timers: Mutex<ImageTimers>,
 }
 
-impl ImageUpkeep {
+impl ImageReconciler {
     /// `node_grace` is the time after which a silent node is not ready.
-    pub fn new(keepers: ImageKeepers, recorder: Recorder, node_grace: Duration) -> ImageUpkeep {
-        ImageUpkeep { keepers, recorder, node_grace, began: Instant::now(), timers: Mutex::default() }
+    pub fn new(replicas: ImageReplicas, recorder: Recorder, node_grace: Duration) -> ImageReconciler {
+        ImageReconciler { replicas, recorder, node_grace, began: Instant::now(), timers: Mutex::default() }
     }
 
     /// Forgets how long a node has been unfit, because its state has changed.
@@ -41,15 +41,15 @@ impl ImageUpkeep {
     }
 
     fn states(&self) -> HolderStates {
-        let states = self.keepers.states();
+        let states = self.replicas.states();
         lock(&self.timers).mark_overdue(states, self.node_grace, self.began.elapsed())
     }
 
     /// Makes the missing copies of an image, and writes its conditions. Returns the pause after which that is due again
     /// without any change.
-    pub fn tend<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Duration>, ApiError>> {
+    pub fn reconcile<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Duration>, ApiError>> {
         Box::pin(async move {
-            let image = self.keepers.image(name).unwrap_or_default();
+            let image = self.replicas.image(name).unwrap_or_default();
             if image.status.versions.is_empty() {
                 return Ok(None);
             }
@@ -62,8 +62,8 @@ impl ImageUpkeep {
                     continue;
                 }
 
-                match self.keepers.copy(version, (nodes, 1), None).await {
-                    (nodes, _) if !nodes.is_empty() => self.keepers.record_copy(name, version, &nodes[0]).await?,
+                match self.replicas.copy(version, (nodes, 1), None).await {
+                    (nodes, _) if !nodes.is_empty() => self.replicas.record_copy(name, version, &nodes[0]).await?,
                     (_, failure) => {
                         let error = failure.as_ref().map(Status::message);
                         tracing::warn!(image = image.spec.image, version = version.id, error, "no copy was made");
@@ -74,14 +74,14 @@ impl ImageUpkeep {
 
             let states = self.states();
             let image = self.write_conditions(name, &states).await?;
-            let mut keepers = image.status.versions.iter().flat_map(ImageVersion::replica_holders);
-            let waits = keepers.any(|node| states.get(node).is_some_and(|state| state.is_temporary()));
+            let mut replicas = image.status.versions.iter().flat_map(ImageVersion::replica_holders);
+            let waits = replicas.any(|node| states.get(node).is_some_and(|state| state.is_temporary()));
             Ok((has_failed || waits).then_some(self.node_grace * 4))
         })
     }
 
     async fn write_conditions(&self, name: &str, states: &HolderStates) -> Result<ClusterImage, ApiError> {
-        let now = self.keepers.registry.now();
+        let now = self.replicas.registry.now();
         let mut was_lost = false;
         let mut update = |image: &mut ClusterImage| {
             was_lost = image.false_condition(AVAILABLE).is_some();
@@ -89,13 +89,13 @@ impl ImageUpkeep {
                 reconcile_status(&mut image.status, states, now);
             }
         };
-        let image = self.keepers.edit(name, &mut update).await?;
+        let image = self.replicas.edit(name, &mut update).await?;
 
-        if let Some(lack) = image.false_condition(AVAILABLE).filter(|_| !was_lost) {
+        if let Some(condition) = image.false_condition(AVAILABLE).filter(|_| !was_lost) {
             // The events of objects without a namespace are in this one.
             let meta = ObjectMeta { namespace: "default".to_owned(), ..image.metadata.clone() };
-            let message = format!("no node can give {}: {}", image.spec.image, lack.message);
-            self.recorder.of_controlled(Kind::ClusterImage, &meta, ("Warning", &lack.reason, message));
+            let message = format!("no node can give {}: {}", image.spec.image, condition.message);
+            self.recorder.of_controlled(Kind::ClusterImage, &meta, ("Warning", &condition.reason, message));
         }
 
         Ok(image)
@@ -105,22 +105,22 @@ impl ImageUpkeep {
     /// had older versions.
     pub fn drop_old_versions(&self) -> BoxFuture<'_, Result<bool, ApiError>> {
         Box::pin(async move {
-            self.keepers.registry.catch_up().await?;
-            let images = self.keepers.images();
+            self.replicas.registry.catch_up().await?;
+            let images = self.replicas.images();
             if images.iter().flat_map(|image| &image.status.versions).all(|version| version.current) {
                 // This ends the timers of versions that are current again.
                 lock(&self.timers).due_versions(&images, &HashSet::new(), self.began.elapsed());
                 return Ok(false);
             }
 
-            let cache = Arc::clone(&self.keepers.registry.cache);
+            let cache = Arc::clone(&self.replicas.registry.cache);
             // The search decodes every pod.
             let named = tokio::task::spawn_blocking(move || named_digests(&cache)).await;
             let named = named.map_err(|_| ApiError::Unavailable("the API server is ending".to_owned()))?;
             let due = lock(&self.timers).due_versions(&images, &named, self.began.elapsed());
             for name in BTreeSet::from_iter(due.iter().map(|(name, ..)| name)) {
                 let stays = |version: &ImageVersion| version.current || !due.contains(&version_key(name, version));
-                self.keepers.edit(name, &mut |image| image.status.versions.retain(stays)).await?;
+                self.replicas.edit(name, &mut |image| image.status.versions.retain(stays)).await?;
             }
             Ok(true)
         })
@@ -133,23 +133,23 @@ fn named_digests(cache: &Cache) -> HashSet<String> {
     entries.flat_map(|entry| digests_in(&entry.object.peek())).collect()
 }
 
-impl ImageKeepers {
+impl ImageReplicas {
     /// Asks a node for all blobs that it should have, and marks its incomplete copies as damaged. The controller then
     /// repairs them.
     pub fn check_copies_on<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<(), Status>> {
         Box::pin(async move {
             self.registry.catch_up().await?;
             let images = self.images();
-            let is_keeper = |version: &ImageVersion| version.nodes.iter().any(|keeper| keeper == node);
-            let versions = images.iter().flat_map(|image| &image.status.versions).filter(|version| is_keeper(version));
+            let is_holder = |version: &ImageVersion| version.nodes.iter().any(|holder| holder == node);
+            let versions = images.iter().flat_map(|image| &image.status.versions).filter(|version| is_holder(version));
             let blobs = Vec::from_iter(BTreeSet::from_iter(versions.flat_map(ImageVersion::blobs)));
-            let missing: HashSet<ImageBlob> = self.stock(node, &blobs).await?.missing.into_iter().collect();
+            let missing: HashSet<ImageBlob> = self.inventory(node, &blobs).await?.missing.into_iter().collect();
             let is_damaged = |version: &ImageVersion| {
-                is_keeper(version) && version.blobs().iter().any(|blob| missing.contains(blob))
+                is_holder(version) && version.blobs().iter().any(|blob| missing.contains(blob))
             };
             let mut mark = |image: &mut ClusterImage| {
                 for version in image.status.versions.iter_mut().filter(|version| is_damaged(version)) {
-                    version.nodes.retain(|keeper| keeper != node);
+                    version.nodes.retain(|holder| holder != node);
                     version.damaged_nodes.push(node.to_owned());
                 }
             };

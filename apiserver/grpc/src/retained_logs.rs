@@ -1,14 +1,14 @@
-//! The service KeptLogs: the logs of pods that are gone. [`GonePods`] carries the calls out.
+//! The service KeptLogs: the logs of pods that are gone. [`DeletedPodLogs`] carries the calls out.
 
 use minipod_apiserver_auth::Caller;
-use minipod_apiserver_nodes::gone_pods::GonePods;
+use minipod_apiserver_nodes::deleted_pods::DeletedPodLogs;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{FindGonePodsRequest, GonePodList, GonePodLogsRequest, LogChunk, kept_logs_server::KeptLogs};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 /// The service KeptLogs.
-pub struct KeptLogsApi(pub GonePods);
+pub struct KeptLogsApi(pub DeletedPodLogs);
 
 type LogsStream = ReceiverStream<Result<LogChunk, Status>>;
 

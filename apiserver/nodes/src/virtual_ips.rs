@@ -5,10 +5,10 @@ use minipod_proto::v1::{MovingAddresses, ServerMessage, server_message};
 use tokio::sync::watch;
 
 /// The newest list; `None` until this server knows it.
-pub type AddressLists = watch::Receiver<Option<MovingAddresses>>;
+pub type VirtualIpLists = watch::Receiver<Option<MovingAddresses>>;
 
 /// Waits for a list that `lists` has not seen, and returns the message for it. Cancel safe.
-pub(super) async fn next(lists: &mut AddressLists) -> EncodedMessage {
+pub(super) async fn next(lists: &mut VirtualIpLists) -> EncodedMessage {
     // The sender of the lists is dropped only when the server shuts down.
     while lists.changed().await.is_ok() {
         if let Some(list) = lists.borrow_and_update().clone() {

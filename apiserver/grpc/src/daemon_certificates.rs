@@ -18,13 +18,13 @@ use tonic::Status;
 const ATTEMPTS: usize = 5;
 
 /// A daemon's request for a certificate.
-pub(crate) struct Signing<'a> {
+pub(crate) struct SigningRequest<'a> {
     pub authority: &'a CertificateAuthority,
     /// The certificate signing request, PEM.
     pub request: &'a str,
 }
 
-impl Signing<'_> {
+impl SigningRequest<'_> {
     /// Returns the certificate of a scheduler or an API server, as PEM.
     pub fn for_daemon(&self, name: &str, group: &str, lifetime: Duration) -> Result<String, Status> {
         let subject = Subject { name: name.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime };
@@ -47,17 +47,17 @@ impl Signing<'_> {
     }
 
     /// Returns the successor of `shown`, which the guard has admitted.
-    pub async fn renew(&self, registry: &Registry, shown: &Certificate) -> Result<String, Status> {
-        if shown.user.name == SCHEDULER {
+    pub async fn renew(&self, registry: &Registry, presented: &Certificate) -> Result<String, Status> {
+        if presented.user.name == SCHEDULER {
             // If the clock is far behind, a certificate for one year would be over when the clock is right again.
-            let left = shown.not_after.duration_since(minipod_clock::now()).unwrap_or_default();
+            let left = presented.not_after.duration_since(minipod_clock::now()).unwrap_or_default();
             return self.for_daemon(SCHEDULER, "", YEAR.max(left));
         }
 
-        let Some(node) = shown.user.node_name() else {
+        let Some(node) = presented.user.node_name() else {
             return Err(Status::permission_denied(format!(
                 "user {:?} is neither a node nor a scheduler; only their certificates are renewed",
-                shown.user.name
+                presented.user.name
             )));
         };
 
@@ -66,42 +66,42 @@ impl Signing<'_> {
             record.offer_key(&new.key_hash, new.issued_us());
             Ok(pem)
         };
-        record_login(registry, node, shown, offer).await
+        update_node_identity(registry, node, presented, offer).await
     }
 }
 
 /// Records the key of a node that has registered, unless the cache has it. After a failure the node can work all the
 /// same, and its next registration or renewal records the key.
-pub(crate) async fn note_key(registry: &Registry, shown: &Certificate) {
-    if let Some(node) = shown.user.node_name()
-        && registry.cache.node_identity(node).use_key(&shown.key_hash, shown.issued_us())
-        && let Err(error) = record_login(registry, node, shown, |_| Ok(())).await
+pub(crate) async fn record_node_key(registry: &Registry, presented: &Certificate) {
+    if let Some(node) = presented.user.node_name()
+        && registry.cache.node_identity(node).use_key(&presented.key_hash, presented.issued_us())
+        && let Err(error) = update_node_identity(registry, node, presented, |_| Ok(())).await
     {
         tracing::warn!(node, error = error.message(), "the key of the node's login is not recorded");
     }
 }
 
 /// Stores that the node has the key of `shown`, together with the effect of `change`.
-async fn record_login<T>(
+async fn update_node_identity<T>(
     registry: &Registry,
     node: &str,
-    shown: &Certificate,
+    presented: &Certificate,
     change: impl Fn(&mut NodeIdentity) -> Result<T, Status>,
 ) -> Result<T, Status> {
     for _ in 0..ATTEMPTS {
         let (mut record, unchanged) = NodeIdentity::read(&registry.storage, node).await?;
         // The guard has asked the cache, which may lack a removal or a new key.
-        if shown.issued_us() <= record.revoked_before_us {
+        if presented.issued_us() <= record.revoked_before_us {
             return Err(revoked(node));
         }
-        if !shown.is_valid_at(minipod_clock::now()) && !record.has_key(&shown.key_hash) {
+        if !presented.is_valid_at(minipod_clock::now()) && !record.has_key(&presented.key_hash) {
             return Err(Status::unauthenticated(format!("node {node} has another key by now")));
         }
 
         // The random serial number of another tool can give the greatest time. Its revocation would cover every later
         // certificate of this node's name.
-        let issued_us = if shown.issued_us() == i64::MAX { 0 } else { shown.issued_us() };
-        record.use_key(&shown.key_hash, issued_us);
+        let issued_us = if presented.issued_us() == i64::MAX { 0 } else { presented.issued_us() };
+        record.use_key(&presented.key_hash, issued_us);
         let result = change(&mut record)?;
         let write = KeyWrite::Put(keys::node_identity(node), record.encode_to_vec());
         if let CommitOutcome::Done { .. } =

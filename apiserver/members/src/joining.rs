@@ -55,7 +55,7 @@ pub struct MemberRecord {
 
 /// Why a server cannot work as a joined member.
 #[derive(Debug, thiserror::Error)]
-pub enum GrowthError {
+pub enum MembershipError {
     /// The record cannot be read or written.
     #[error("{}: {source}", path.display())]
     Record {
@@ -98,22 +98,22 @@ impl MemberRecord {
     ///
     /// # Errors
     /// When the file exists and cannot be read.
-    pub fn read(dir: &Path) -> Result<Option<MemberRecord>, GrowthError> {
+    pub fn read(dir: &Path) -> Result<Option<MemberRecord>, MembershipError> {
         let path = dir.join(RECORD_FILE);
         if !path.exists() {
             return Ok(None);
         }
         let record = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        record.map(Some).map_err(|source| GrowthError::Record { path, source })
+        record.map(Some).map_err(|source| MembershipError::Record { path, source })
     }
 
     /// Writes the record durably.
     ///
     /// # Errors
     /// When the file cannot be written.
-    pub fn write(&self, dir: &Path) -> Result<(), GrowthError> {
+    pub fn write(&self, dir: &Path) -> Result<(), MembershipError> {
         let path = dir.join(RECORD_FILE);
-        write_json(&path, self, Fsync::ContentAndName).map_err(|source| GrowthError::Record { path, source })
+        write_json(&path, self, Fsync::ContentAndName).map_err(|source| MembershipError::Record { path, source })
     }
 }
 
@@ -123,7 +123,7 @@ fn write_json(path: &Path, value: &impl Serialize, fsync: Fsync) -> io::Result<(
 
 /// The URLs of the other members when this member last ran; `None` if it has not noted them.
 #[must_use]
-pub fn noted_others(dir: &Path) -> Option<Vec<String>> {
+pub fn saved_peer_urls(dir: &Path) -> Option<Vec<String>> {
     serde_json::from_slice(&fs::read(dir.join(OTHERS_FILE)).ok()?).ok()
 }
 
@@ -135,7 +135,7 @@ pub fn has_log(dir: &Path) -> bool {
 }
 
 /// This server's settings as a member of the store. They are known before the store is open.
-pub struct Seat {
+pub struct MemberSettings {
     /// The data directory.
     pub dir: PathBuf,
     /// The member's name and URL.
@@ -146,23 +146,25 @@ pub struct Seat {
     pub takes_both_families: bool,
     /// The URLs that the member publishes for clients. If the store has them, it knows that the member has run before.
     pub client_urls: Vec<String>,
-    /// The member's certificates. [`Seat::take`] fills them in.
+    /// The member's certificates. [`MemberSettings::take`] fills them in.
     pub tls: PeerTls,
 }
 
-impl Seat {
+impl MemberSettings {
     /// Binds the port, makes the member's certificate, and saves the record. `cluster_key` is the key of the cluster's
     /// CA.
     ///
     /// # Errors
     /// When one of these steps fails.
-    pub async fn take(&self, cluster_key: &str) -> Result<TcpListener, GrowthError> {
+    pub async fn take(&self, cluster_key: &str) -> Result<TcpListener, MembershipError> {
         let listener = ip::listen(self.listen, self.takes_both_families);
-        let listener = listener.map_err(|source| GrowthError::Listen { address: self.listen, source })?;
+        let listener = listener.map_err(|source| MembershipError::Listen { address: self.listen, source })?;
         let host = host_and_port(&self.record.url).map_or("", |(host, _)| host);
         let issued = members::issue(cluster_key, host);
-        let issued = issued.map_err(|error| GrowthError::Certificate(error.to_string()))?;
-        self.tls.set(&issued.own, &issued.authority).map_err(|error| GrowthError::Certificate(error.to_string()))?;
+        let issued = issued.map_err(|error| MembershipError::Certificate(error.to_string()))?;
+        self.tls
+            .set(&issued.own, &issued.authority)
+            .map_err(|error| MembershipError::Certificate(error.to_string()))?;
         self.record.write(&self.dir)?;
         Ok(listener)
     }
@@ -180,8 +182,8 @@ pub struct NamedMember {
 }
 
 /// An open store that can get more members.
-pub struct Growth {
-    seat: Seat,
+pub struct MemberAdmission {
+    settings: MemberSettings,
     replica: Replica,
     server: PeerServer,
     status: MemberClient,
@@ -189,11 +191,11 @@ pub struct Growth {
     is_serving: OnceCell<()>,
 }
 
-impl Growth {
-    /// `listener` is the result of [`Seat::take`] if the server is a joined member already. `status` is a client of the
+impl MemberAdmission {
+    /// `listener` is the result of [`MemberSettings::take`] if the server is a joined member already. `status` is a client of the
     /// store in this process.
     pub fn new(
-        seat: Seat,
+        settings: MemberSettings,
         store: &minipod_store::service::Store,
         status: MemberClient,
         listener: Option<TcpListener>,
@@ -201,12 +203,16 @@ impl Growth {
         let replica = store.replica().clone();
         let server = store.peer_server();
         let is_serving = OnceCell::new_with(listener.as_ref().map(drop));
-        let growth = Growth { seat, replica, server, status, is_serving };
+        let growth = MemberAdmission { settings, replica, server, status, is_serving };
         if let Some(listener) = listener {
             growth.serve(listener);
         }
-        if !growth.seat.record.join_at.is_empty() {
-            tokio::spawn(note_vote(growth.replica.clone(), growth.seat.record.clone(), growth.seat.dir.clone()));
+        if !growth.settings.record.join_at.is_empty() {
+            tokio::spawn(record_promotion(
+                growth.replica.clone(),
+                growth.settings.record.clone(),
+                growth.settings.dir.clone(),
+            ));
         }
 
         growth
@@ -215,13 +221,13 @@ impl Growth {
     fn serve(&self, listener: TcpListener) {
         let status = Routes::new(StorePeersServer::new(PeersApi(self.status.clone())));
         tokio::spawn(self.server.clone().serve(listener, status));
-        tokio::spawn(note_others(self.replica.clone(), self.seat.dir.clone()));
+        tokio::spawn(save_peer_urls(self.replica.clone(), self.settings.dir.clone()));
     }
 
     /// The name and the URLs of each member. A lone member appears as it will once another one joins.
     pub fn named_members(&self) -> Vec<NamedMember> {
         let own_id = self.replica.identity().member_id;
-        let MemberRecord { name, url, .. } = &self.seat.record;
+        let MemberRecord { name, url, .. } = &self.settings.record;
         let own = NamedMember { name: name.clone(), urls: vec![url.clone()], is_own: true };
 
         let others = self.replica.members().into_iter().filter(|member| member.id != own_id);
@@ -235,14 +241,14 @@ impl Growth {
     ///
     /// # Errors
     /// When the port cannot be opened, or the store cannot change.
-    pub async fn admit(&self, cluster_key: &str) -> Result<Vec<String>, GrowthError> {
-        let open = || async { self.seat.take(cluster_key).await.map(|listener| self.serve(listener)) };
+    pub async fn admit(&self, cluster_key: &str) -> Result<Vec<String>, MembershipError> {
+        let open = || async { self.settings.take(cluster_key).await.map(|listener| self.serve(listener)) };
         self.is_serving.get_or_try_init(open).await?;
-        let (id, Seat { record, client_urls, .. }) = (self.replica.identity().member_id, &self.seat);
+        let (id, MemberSettings { record, client_urls, .. }) = (self.replica.identity().member_id, &self.settings);
         let peer_urls = vec![record.url.clone()];
         if self.replica.members().iter().any(|member| member.id == id && member.peer_urls != peer_urls) {
             let changed = self.replica.change_members(MemberChange::Update { id, peer_urls }).await;
-            changed.map_err(|error| GrowthError::Store(error.to_string()))?;
+            changed.map_err(|error| MembershipError::Store(error.to_string()))?;
         }
 
         self.replica.publish(&record.name, client_urls.clone()).await;
@@ -256,10 +262,10 @@ impl Growth {
 }
 
 /// Keeps the file with the other members up to date, until the store ends.
-async fn note_others(replica: Replica, dir: PathBuf) {
+async fn save_peer_urls(replica: Replica, dir: PathBuf) {
     let id = replica.identity().member_id;
     let path = dir.join(OTHERS_FILE);
-    let mut noted = noted_others(&dir);
+    let mut saved = saved_peer_urls(&dir);
     loop {
         // Both arms are cancel safe.
         tokio::select! {
@@ -271,11 +277,11 @@ async fn note_others(replica: Replica, dir: PathBuf) {
         let urls: Vec<String> = others.into_iter().flat_map(|member| member.peer_urls).collect();
 
         // A new member that still copies the log does not know the present members.
-        if own.is_empty() || noted.as_ref() == Some(&urls) {
+        if own.is_empty() || saved.as_ref() == Some(&urls) {
             continue;
         }
         match write_json(&path, &urls, Fsync::Content) {
-            Ok(()) => noted = Some(urls),
+            Ok(()) => saved = Some(urls),
             Err(error) => tracing::debug!(%error, "the other members are not noted yet"),
         }
     }
@@ -283,7 +289,7 @@ async fn note_others(replica: Replica, dir: PathBuf) {
 
 /// Waits until this new member votes, and then clears `join_at` in its record. At its next start, the member then need
 /// not wait for another member.
-async fn note_vote(replica: Replica, record: MemberRecord, dir: PathBuf) {
+async fn record_promotion(replica: Replica, record: MemberRecord, dir: PathBuf) {
     let id = replica.identity().member_id;
     while !replica.members().iter().any(|member| member.id == id && !member.is_learner) {
         tokio::time::sleep(VOTE_CHECK).await;

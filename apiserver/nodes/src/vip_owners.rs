@@ -6,7 +6,7 @@ use minipod_proto::v1::{MovingAddresses, Node};
 
 /// The nodes that say that they hold moving addresses.
 #[derive(Debug, Default)]
-pub struct AddressHolders(BTreeMap<String, HeldAddresses>);
+pub struct VipOwners(BTreeMap<String, HeldAddresses>);
 
 #[derive(Debug)]
 struct HeldAddresses {
@@ -15,7 +15,7 @@ struct HeldAddresses {
     rank: (bool, i64),
 }
 
-impl AddressHolders {
+impl VipOwners {
     /// Takes a node's state, with the revision of its last write. `None`: the node is gone.
     pub fn set(&mut self, name: &str, state: Option<(&Node, i64)>) {
         let held = state.and_then(|(node, revision)| {
@@ -65,7 +65,7 @@ mod tests {
             ..MovingAddresses::default()
         };
 
-        let mut holders = AddressHolders::default();
+        let mut holders = VipOwners::default();
         // A node, its condition Ready or `None` if it is deleted, and its addresses; then the holders of 1 and 2.
         for (revision, (name, ready, held, want)) in (1..).zip([
             ("b", Some("True"), "1 3 4", ["b", ""]),

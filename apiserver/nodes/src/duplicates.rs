@@ -13,7 +13,7 @@ pub const AGENT: &str = "minipod.dev/agent";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgentContact {
     /// Whether this or another API server has got a message from the agent within the last two heartbeat intervals.
-    pub lately: bool,
+    pub is_recent: bool,
     /// Whether the agent has an open session on this server. The session closes at once when the agent ends, but not
     /// when its machine loses power.
     pub has_session: bool,
@@ -21,11 +21,11 @@ pub struct AgentContact {
 
 /// The reason why the agent that sends `request` may not register as this node now; `None` if it may. `known` is the
 /// Node in the store.
-pub fn refusal(known: &Node, request: &RegisterRequest, contact: AgentContact) -> Option<String> {
+pub fn rejection_reason(known: &Node, request: &RegisterRequest, contact: AgentContact) -> Option<String> {
     let given = request.node.as_ref()?;
     let other_ids = have_different_ids(known, given);
     let other_agent = is_other_agent(known, request, contact);
-    if !contact.lately || !(other_ids || other_agent) {
+    if !contact.is_recent || !(other_ids || other_agent) {
         return None;
     }
 
@@ -88,26 +88,26 @@ mod tests {
     /// registers; the last contact; and a part of the expected refusal.
     #[test]
     fn a_node_has_one_machine() {
-        let lately = AgentContact { lately: true, has_session: false };
-        let connected = AgentContact { lately: true, has_session: true };
-        let silent = AgentContact { lately: false, has_session: true };
+        let is_recent = AgentContact { is_recent: true, has_session: false };
+        let connected = AgentContact { is_recent: true, has_session: true };
+        let silent = AgentContact { is_recent: false, has_session: true };
         let here = "10.0.0.3";
         let there = "10.0.0.5";
 
         for (holder, id, former, machine, address, contact, refused) in [
             ("a1", "a1", &[][..], "m", here, connected, None),
-            ("a1", "a2", &["a1"], "m", here, lately, None),
-            ("a1", "a3", &["a2", "a1"], "m", there, lately, None),
-            ("a1", "b1", &["a0"], "m", there, lately, Some("as a copy has it")),
-            ("a1", "b1", &[], "m", there, lately, Some("as a copy has it")),
+            ("a1", "a2", &["a1"], "m", here, is_recent, None),
+            ("a1", "a3", &["a2", "a1"], "m", there, is_recent, None),
+            ("a1", "b1", &["a0"], "m", there, is_recent, Some("as a copy has it")),
+            ("a1", "b1", &[], "m", there, is_recent, Some("as a copy has it")),
             ("a1", "b1", &["a1"], "m", there, connected, Some("as a copy has it")),
             ("a1", "b1", &["a1"], "m", there, silent, None),
             ("a1", "a2", &["a1"], "m", here, connected, Some("some seconds")),
-            ("a1", "b1", &[], "other", there, lately, Some("has the same name: start")),
+            ("a1", "b1", &[], "other", there, is_recent, Some("has the same name: start")),
             // One of the agents is of version 0.1.0.
             ("", "b1", &[], "m", there, connected, None),
             ("a1", "", &[], "m", there, connected, None),
-            ("a1", "", &[], "other", there, lately, Some("has the same name: start")),
+            ("a1", "", &[], "other", there, is_recent, Some("has the same name: start")),
         ] {
             let request = RegisterRequest {
                 node: Some(node(machine, address, "")),
@@ -115,7 +115,7 @@ mod tests {
                 former_agents: former.iter().map(|&id| id.to_owned()).collect(),
                 ..RegisterRequest::default()
             };
-            let said = refusal(&node("m", here, holder), &request, contact);
+            let said = rejection_reason(&node("m", here, holder), &request, contact);
             let what = format!("{holder} {id} {former:?} {machine} {contact:?}: {said:?}");
             match (refused, &said) {
                 (None, None) => {}

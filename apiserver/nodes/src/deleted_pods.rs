@@ -34,20 +34,20 @@ const MAX_REQUEST_BYTES: usize = 2_000;
 const MAX_REASON_CHARS: usize = 200;
 
 /// Serves the calls about pods that are gone.
-pub struct GonePods {
+pub struct DeletedPodLogs {
     /// The cluster's objects.
     pub registry: Arc<Registry>,
     /// Requests reach the agents through these.
     pub tunnels: Arc<Tunnels>,
 }
 
-impl GonePods {
+impl DeletedPodLogs {
     /// Asks all nodes that keep logs.
     ///
     /// # Errors
     /// When the request is invalid, its namespace does not exist, or the store cannot be read.
     pub fn find(&self, user: &User, request: FindGonePodsRequest) -> BoxFuture<'_, Result<GonePodList, ApiError>> {
-        let party = Tenant::user(user);
+        let tenant = Tenant::user(user);
         Box::pin(async move {
             let question = self.question(&request.namespace, Question::Find(request.clone())).await?;
             let nodes = self.registry.cache.all(Kind::Node);
@@ -55,13 +55,13 @@ impl GonePods {
                 nodes.iter().filter(|node| keeps_logs(node)).map(|node| node.key.clone()).collect();
             let nodes_without_keeping = u32::try_from(nodes.len() - keeping.len()).unwrap_or(u32::MAX);
             let deadline = Instant::now() + TIMEOUT;
-            let questions = keeping.into_iter().map(|node| self.ask(party.clone(), node, question.clone(), deadline));
+            let questions = keeping.into_iter().map(|node| self.ask(tenant.clone(), node, question.clone(), deadline));
             let mut answers = stream::iter(questions.collect::<Vec<_>>()).buffer_unordered(NODES_AT_ONCE);
             let mut all = GonePodList { nodes_without_keeping, ..GonePodList::default() };
 
             while let Some((node, answer)) = answers.next().await {
                 match answer {
-                    Ok(list) => add_answer(&mut all, &request, &node, list),
+                    Ok(list) => merge_response(&mut all, &request, &node, list),
                     Err(reason) => drop(all.silent_nodes.insert(node, reason.chars().take(MAX_REASON_CHARS).collect())),
                 }
             }
@@ -96,14 +96,14 @@ impl GonePods {
         Ok(KeptLogsQuestion { namespace_uid: found.summary.uid.to_string(), question: Some(question) })
     }
 
-    async fn open(&self, party: Tenant, node: &str, question: KeptLogsQuestion) -> Result<Tunnel, ApiError> {
-        self.tunnels.open_for(party, node, open_stream::Request::KeptLogs(question), "").await
+    async fn open(&self, tenant: Tenant, node: &str, question: KeptLogsQuestion) -> Result<Tunnel, ApiError> {
+        self.tunnels.open_for(tenant, node, open_stream::Request::KeptLogs(question), "").await
     }
 
     /// Returns the node's name with its answer, or with the reason why there is none.
     async fn ask(
         &self,
-        party: Tenant,
+        tenant: Tenant,
         node: String,
         question: KeptLogsQuestion,
         deadline: Instant,
@@ -114,7 +114,7 @@ impl GonePods {
 
         let answer = async {
             let list_in = |frame| if let Frame::GonePods(list) = frame { Some(list) } else { None };
-            let list = self.open(party, &node, question).await?.last_answer(list_in).await?;
+            let list = self.open(tenant, &node, question).await?.last_response(list_in).await?;
             list.ok_or_else(|| Status::unavailable("its stream has ended without an answer"))
         };
         let answer = match timeout_at(deadline.min(Instant::now() + NODE_TIMEOUT), Box::pin(answer)).await {
@@ -126,7 +126,7 @@ impl GonePods {
 }
 
 /// A node must not answer in the name of another node, with other pods than the wanted ones, or with too much.
-fn add_answer(all: &mut GonePodList, request: &FindGonePodsRequest, node: &str, answer: GonePodList) {
+fn merge_response(all: &mut GonePodList, request: &FindGonePodsRequest, node: &str, answer: GonePodList) {
     for mut pod in answer.pods {
         node.clone_into(&mut pod.node);
         if pod.namespace == request.namespace && request.selects(&pod) && pod.encoded_len() <= MAX_RECORD_BYTES {
@@ -162,7 +162,12 @@ mod tests {
                 GonePod { message: "x".repeat(MAX_RECORD_BYTES), ..pod.clone() },
                 pod,
             ];
-            add_answer(&mut all, &request, &number.to_string(), GonePodList { pods, omitted: 1, ..Default::default() });
+            merge_response(
+                &mut all,
+                &request,
+                &number.to_string(),
+                GonePodList { pods, omitted: 1, ..Default::default() },
+            );
         }
 
         let nodes: Vec<String> = all.pods.into_iter().map(|pod| pod.node).collect();

@@ -10,7 +10,7 @@ use minipod_proto::{
 };
 
 /// The agent names this volume in the pod's events.
-const OBSTACLE: &str = "this-pod-needs-a-newer-agent";
+const BLOCKING_VOLUME: &str = "this-pod-needs-a-newer-agent";
 
 pub(crate) fn convert(message: EncodedMessage) -> EncodedMessage {
     let pod_of = |entry: &CachedObject| entry.object.as_pod().cloned().map(without_additions);
@@ -29,7 +29,7 @@ fn without_additions(mut pod: Pod) -> Pod {
     let Some(spec) = &mut pod.spec else { return pod };
     let is_mounted_elsewhere = token_volume::remove(spec).is_some();
     if is_mounted_elsewhere || runtime::missing_handler(spec).is_some() || runtime::other_system(spec).is_some() {
-        spec.volumes.insert(0, Volume { name: OBSTACLE.to_owned(), ..Volume::default() });
+        spec.volumes.insert(0, Volume { name: BLOCKING_VOLUME.to_owned(), ..Volume::default() });
     }
     pod
 }
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn an_old_agent_gets_no_token_volume_and_runs_no_other_runtime() {
-        for (handler, expected) in [("", None), ("runc", None), ("gvisor", Some(OBSTACLE))] {
+        for (handler, expected) in [("", None), ("runc", None), ("gvisor", Some(BLOCKING_VOLUME))] {
             let mut pod = Pod::default();
             let spec = pod.spec_mut();
             spec.containers.push(Container::default());
