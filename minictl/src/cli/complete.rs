@@ -11,7 +11,7 @@ use minipod_proto::Kind;
 use minipod_proto::data_kinds::PLAN_KINDS;
 use minipod_proto::v1::Pod;
 
-use crate::commands::completion::VARIABLE;
+use crate::commands::completion::COMPLETE_ENV_VAR;
 use crate::commands::rollout;
 use crate::connection::config_file::ConfigFile;
 use crate::connection::{self, Connection, ConnectionArgs};
@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The values that an argument takes.
 #[derive(Debug, Clone, Copy)]
-enum Values {
+enum CompletionSource {
     Kinds,
     /// A kind and then names, or `KIND/NAME`.
     Targets,
@@ -40,31 +40,33 @@ enum Values {
 
 /// Which values an argument takes. `id` is the argument's id in clap, and `command` the top-level command, such as
 /// `get`.
-fn values_of(command: &str, id: &str) -> Option<Values> {
+fn values_of(command: &str, id: &str) -> Option<CompletionSource> {
     Some(match (command, id) {
         ("up", _) => return None,
-        (_, "targets" | "about") | ("label" | "annotate" | "taint", "words") => Values::Targets,
-        (_, "pod" | "pods") => Values::Names(Kind::Pod),
-        (_, "node" | "nodes") => Values::Names(Kind::Node),
-        ("volume" | "backup", "claim" | "claims" | "exclude_claim") => Values::Names(Kind::PersistentVolumeClaim),
-        ("backup", "destination" | "name") => Values::Destinations,
-        ("alarms", "target") => Values::Names(Kind::AlarmTarget),
-        ("alarms", "namespaces") => Values::Names(Kind::Namespace),
-        ("backup", "plan") => Values::BackupPlans,
-        ("backup", "namespaces" | "exclude_namespace" | "into_namespace") => Values::Names(Kind::Namespace),
-        (_, "namespace") | ("gateway", "owner") => Values::Names(Kind::Namespace),
-        (_, "container") | ("logs", "named") | ("debug", "target") => Values::Containers,
-        (_, "context") | ("config", "name") => Values::Contexts,
-        ("rollout", "object") => Values::Rollouts,
-        ("auth", "resource") | ("explain", "path") => Values::Kinds,
-        ("down", "clusters") => Values::LocalClusters,
+        (_, "targets" | "about") | ("label" | "annotate" | "taint", "words") => CompletionSource::Targets,
+        (_, "pod" | "pods") => CompletionSource::Names(Kind::Pod),
+        (_, "node" | "nodes") => CompletionSource::Names(Kind::Node),
+        ("volume" | "backup", "claim" | "claims" | "exclude_claim") => {
+            CompletionSource::Names(Kind::PersistentVolumeClaim)
+        }
+        ("backup", "destination" | "name") => CompletionSource::Destinations,
+        ("alarms", "target") => CompletionSource::Names(Kind::AlarmTarget),
+        ("alarms", "namespaces") => CompletionSource::Names(Kind::Namespace),
+        ("backup", "plan") => CompletionSource::BackupPlans,
+        ("backup", "namespaces" | "exclude_namespace" | "into_namespace") => CompletionSource::Names(Kind::Namespace),
+        (_, "namespace") | ("gateway", "owner") => CompletionSource::Names(Kind::Namespace),
+        (_, "container") | ("logs", "named") | ("debug", "target") => CompletionSource::Containers,
+        (_, "context") | ("config", "name") => CompletionSource::Contexts,
+        ("rollout", "object") => CompletionSource::Rollouts,
+        ("auth", "resource") | ("explain", "path") => CompletionSource::Kinds,
+        ("down", "clusters") => CompletionSource::LocalClusters,
         _ => return None,
     })
 }
 
 /// Prints the completions if a shell has asked for them. Returns whether this call of minictl was such a request.
-pub(super) fn answer_shell(definition: fn() -> Command, words: &[OsString]) -> bool {
-    if std::env::var_os(VARIABLE).is_none() {
+pub(super) fn complete_if_requested(definition: fn() -> Command, words: &[OsString]) -> bool {
+    if std::env::var_os(COMPLETE_ENV_VAR).is_none() {
         return false;
     }
 
@@ -73,12 +75,12 @@ pub(super) fn answer_shell(definition: fn() -> Command, words: &[OsString]) -> b
     // it is the last word.
     let line = words.get(2..).unwrap_or_default();
     let cursor = std::env::var("_CLAP_COMPLETE_INDEX").ok().and_then(|index| index.parse().ok());
-    let typed = Arc::new(Typed::read(definition(), line, cursor.unwrap_or(line.len().saturating_sub(1))));
+    let typed = Arc::new(PartialCommandLine::read(definition(), line, cursor.unwrap_or(line.len().saturating_sub(1))));
     let command = || with_completers(definition(), "", &typed);
-    let asked = CompleteEnv::with_factory(command).var(VARIABLE);
+    let completer = CompleteEnv::with_factory(command).var(COMPLETE_ENV_VAR);
 
     // An error means that there is no completion. An error message would only disturb the user's command line.
-    asked.try_complete(words.clone(), std::env::current_dir().ok().as_deref()).unwrap_or(true)
+    completer.try_complete(words.clone(), std::env::current_dir().ok().as_deref()).unwrap_or(true)
 }
 
 /// bash splits `--flag=value` into three words. This function replaces them by `--flag=value --flag value`, which means
@@ -95,7 +97,7 @@ fn join_flags(words: &[OsString]) -> Vec<OsString> {
     words
 }
 
-fn with_completers(command: Command, top: &str, typed: &Arc<Typed>) -> Command {
+fn with_completers(command: Command, top: &str, typed: &Arc<PartialCommandLine>) -> Command {
     let command = command.mut_args(|argument| {
         let Some(values) = values_of(top, argument.get_id().as_str()) else { return argument };
         let typed = Arc::clone(typed);
@@ -117,15 +119,15 @@ fn with_completers(command: Command, top: &str, typed: &Arc<Typed>) -> Command {
 
 /// The arguments that the user has already typed.
 #[derive(Debug, Default)]
-struct Typed {
+struct PartialCommandLine {
     connection: ConnectionArgs,
     /// The kinds and names of a command such as `get`.
     targets: Vec<String>,
     pod: Option<String>,
 }
 
-impl Typed {
-    fn read(command: Command, line: &[OsString], cursor: usize) -> Typed {
+impl PartialCommandLine {
+    fn read(command: Command, line: &[OsString], cursor: usize) -> PartialCommandLine {
         // The flag just before the cursor is left out, because its value may still be missing.
         let is_open_flag = |at: usize, word: &OsStr| {
             at + 1 == cursor && word.to_str().is_some_and(|word| word.starts_with('-') && !word.contains('='))
@@ -133,11 +135,11 @@ impl Typed {
         let others = line.iter().enumerate().filter(|(at, word)| *at != cursor && !is_open_flag(*at, word));
         let parsed =
             command.ignore_errors(true).args_override_self(true).try_get_matches_from(others.map(|(_, word)| word));
-        let Ok(matches) = parsed else { return Typed::default() };
+        let Ok(matches) = parsed else { return PartialCommandLine::default() };
         let last =
             std::iter::successors(Some(&matches), |above| Some(above.subcommand()?.1)).last().unwrap_or(&matches);
         let texts = |id| last.try_get_many::<String>(id).ok().flatten().into_iter().flatten().cloned();
-        Typed {
+        PartialCommandLine {
             connection: ConnectionArgs::from_arg_matches(&matches).unwrap_or_default(),
             targets: texts("targets").chain(texts("words")).chain(texts("object")).collect(),
             pod: texts("pod").next(),
@@ -145,43 +147,50 @@ impl Typed {
     }
 
     /// The possible values. `start` is the part of the word that the user has typed.
-    fn values(&self, values: Values, start: &str) -> Option<Vec<String>> {
+    fn values(&self, values: CompletionSource, start: &str) -> Option<Vec<String>> {
         let kind_of = |word: &str| Some(targets::parse(&[word.to_owned()]).ok()?.first()?.kind);
         match values {
-            Values::Kinds => Some(Kind::ALL.iter().map(|kind| kind.plural().to_owned()).collect()),
-            Values::Rollouts if self.targets.is_empty() && !start.contains('/') => {
+            CompletionSource::Kinds => Some(Kind::ALL.iter().map(|kind| kind.plural().to_owned()).collect()),
+            CompletionSource::Rollouts if self.targets.is_empty() && !start.contains('/') => {
                 Some(rollout::KINDS.iter().map(|kind| kind.name().to_ascii_lowercase()).collect())
             }
-            Values::Rollouts => self.values(Values::Targets, start),
-            Values::Targets => match (start.split_once('/'), self.targets.first().filter(|word| !word.contains('/'))) {
-                (Some((kind, _)), _) => {
-                    Some(self.names(kind_of(kind)?)?.iter().map(|name| format!("{kind}/{name}")).collect())
+            CompletionSource::Rollouts => self.values(CompletionSource::Targets, start),
+            CompletionSource::Targets => {
+                match (start.split_once('/'), self.targets.first().filter(|word| !word.contains('/'))) {
+                    (Some((kind, _)), _) => {
+                        Some(self.names(kind_of(kind)?)?.iter().map(|name| format!("{kind}/{name}")).collect())
+                    }
+                    (None, Some(kind)) => Some(
+                        self.names(kind_of(kind)?)?
+                            .into_iter()
+                            .filter(|name| !self.targets[1..].contains(name))
+                            .collect(),
+                    ),
+                    (None, None) => self.values(CompletionSource::Kinds, start),
                 }
-                (None, Some(kind)) => Some(
-                    self.names(kind_of(kind)?)?.into_iter().filter(|name| !self.targets[1..].contains(name)).collect(),
-                ),
-                (None, None) => self.values(Values::Kinds, start),
-            },
-            Values::Names(_) if start.contains('/') => self.values(Values::Targets, start),
-            Values::Names(kind) => self.names(kind),
-            Values::Destinations => self.names(Kind::BackupDestination).or_else(|| {
-                self.ask(async |cluster| cluster.client.backup_destinations(&cluster.namespace).await.ok())
+            }
+            CompletionSource::Names(_) if start.contains('/') => self.values(CompletionSource::Targets, start),
+            CompletionSource::Names(kind) => self.names(kind),
+            CompletionSource::Destinations => self.names(Kind::BackupDestination).or_else(|| {
+                self.query_cluster(async |cluster| cluster.client.backup_destinations(&cluster.namespace).await.ok())
             }),
-            Values::BackupPlans => Some(PLAN_KINDS.into_iter().filter_map(|kind| self.names(kind)).flatten().collect()),
-            Values::Containers => {
+            CompletionSource::BackupPlans => {
+                Some(PLAN_KINDS.into_iter().filter_map(|kind| self.names(kind)).flatten().collect())
+            }
+            CompletionSource::Containers => {
                 let word = self.pod.as_deref()?;
-                let pod: Pod = self.ask(async |cluster| {
+                let pod: Pod = self.query_cluster(async |cluster| {
                     let name = pod_choice::name(cluster, word, None).await.ok()?;
                     cluster.client.get(&cluster.namespace, &name).await.ok()
                 })?;
                 let added = pod.spec().ephemeral_containers.iter().map(|container| container.name.clone());
                 Some(pod.spec().all_containers().map(|container| container.name.clone()).chain(added).collect())
             }
-            Values::Contexts => {
+            CompletionSource::Contexts => {
                 let file = ConfigFile::load(self.connection.config.as_deref()).ok()?;
                 Some(file.contexts.into_iter().map(|context| context.name).collect())
             }
-            Values::LocalClusters => {
+            CompletionSource::LocalClusters => {
                 let handle = |known: local::KnownCluster| {
                     if known.name.is_empty() { known.number.to_string() } else { known.name }
                 };
@@ -192,15 +201,16 @@ impl Typed {
 
     fn names(&self, kind: Kind) -> Option<Vec<String>> {
         let every = SelectArgs::default();
-        let list = self.ask(async |cluster| cluster.client.list_objects(kind, &every.query(cluster, kind)).await.ok());
+        let list = self
+            .query_cluster(async |cluster| cluster.client.list_objects(kind, &every.query(cluster, kind)).await.ok());
         Some(list?.items.iter().map(|object| object.meta().name.clone()).collect())
     }
 
-    fn ask<T>(&self, question: impl AsyncFnOnce(&Connection) -> Option<T>) -> Option<T> {
+    fn query_cluster<T>(&self, request: impl AsyncFnOnce(&Connection) -> Option<T>) -> Option<T> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
         let answer = runtime.block_on(async {
             let cluster = connection::open_within(&self.connection, TIMEOUT).ok()?;
-            tokio::time::timeout(TIMEOUT, question(&cluster)).await.ok()?
+            tokio::time::timeout(TIMEOUT, request(&cluster)).await.ok()?
         });
         // Shuts down without waiting, because a thread may still be blocked in a DNS lookup.
         runtime.shutdown_background();

@@ -3,9 +3,9 @@
 //! A new command needs a variant of [`Command`], whose comment is the help text, a line in [`run`], and a file in
 //! `commands`. It also needs a group in `help.rs` and an example in `examples.txt`.
 
+mod bool_flags;
 mod complete;
 mod help;
-mod switches;
 #[cfg(test)]
 mod tests;
 mod tips;
@@ -224,14 +224,14 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
     if words.get(1).is_some_and(|word| word == local::FORWARDER) {
         return local::forward(&words[2..]);
     }
-    if complete::answer_shell(Cli::command, &words) {
+    if complete::complete_if_requested(Cli::command, &words) {
         return ExitCode::SUCCESS;
     }
 
     // Only the help needs examples and groups, and clap returns the help as an error. So the first parse leaves them
     // out, and a second parse with them follows only after an error.
-    let parsed = switches::parse(Cli::command(), words.clone());
-    let cli: Cli = match parsed.or_else(|_| switches::parse(help::with_groups(command()), words.clone())) {
+    let parsed = bool_flags::parse(Cli::command(), words.clone());
+    let cli: Cli = match parsed.or_else(|_| bool_flags::parse(help::with_groups(command()), words.clone())) {
         Ok(cli) => cli,
         Err(mut error) => {
             tips::add(&mut error);

@@ -13,7 +13,7 @@ fn the_definitions_are_sound() {
 /// `create secret docker-registry --docker-server` once changed the address of the API server.
 #[test]
 fn no_argument_has_the_name_of_a_global_one_above_it() {
-    fn look(command: &clap::Command, above: &[String], found: &mut Vec<String>) {
+    fn find_shadowed(command: &clap::Command, above: &[String], found: &mut Vec<String>) {
         let mut globals = above.to_vec();
         for argument in command.get_arguments() {
             let name = argument.get_id().to_string();
@@ -25,11 +25,11 @@ fn no_argument_has_the_name_of_a_global_one_above_it() {
             }
         }
 
-        command.get_subcommands().for_each(|command| look(command, &globals, found));
+        command.get_subcommands().for_each(|command| find_shadowed(command, &globals, found));
     }
 
     let mut found = Vec::new();
-    look(&Cli::command(), &[], &mut found);
+    find_shadowed(&Cli::command(), &[], &mut found);
     assert_eq!(found, ["fit namespace"], "there it is meant to be so");
 }
 
@@ -66,7 +66,7 @@ fn a_switch_may_have_a_value() {
         ("a --tail=true", None),
     ] {
         let words = ["minictl", "logs"].into_iter().chain(words.split(' ')).map(OsString::from);
-        let found = match switches::parse(Cli::command(), words.collect()).map(|cli: Cli| cli.command) {
+        let found = match bool_flags::parse(Cli::command(), words.collect()).map(|cli: Cli| cli.command) {
             Ok(Command::Logs(options)) => Some((options.all_containers, options.prefix)),
             _ => None,
         };
@@ -111,7 +111,7 @@ fn each_command_has_examples_that_minictl_accepts() {
     assert!(all.is_empty(), "examples.txt has no line for {all:?}");
     for (_, example) in help::examples_of("") {
         let words = example.split(" |").next().unwrap_or_default().replace("TOKEN", &token).replace('\'', "");
-        let parsed = switches::parse::<Cli>(Cli::command(), words.split(' ').map(OsString::from).collect());
+        let parsed = bool_flags::parse::<Cli>(Cli::command(), words.split(' ').map(OsString::from).collect());
         assert!(parsed.is_ok(), "{example}: {}", parsed.expect_err("refused"));
     }
 }

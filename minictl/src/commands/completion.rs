@@ -11,7 +11,7 @@ use crate::console::print_bytes;
 use crate::error::CliError;
 
 /// The script sets this variable to the shell's name when it asks for completions.
-pub const VARIABLE: &str = "MINICTL_COMPLETE";
+pub const COMPLETE_ENV_VAR: &str = "MINICTL_COMPLETE";
 
 #[derive(Debug, Args)]
 pub struct CompletionArgs {
@@ -32,6 +32,8 @@ pub fn run(options: &CompletionArgs, called: Option<&OsString>) -> Result<(), Cl
     let shell =
         shells.completer(&name).ok_or_else(|| CliError::usage(format!("there is no script for {name}"), "use bash"))?;
     let mut script = Vec::new();
-    shell.write_registration(VARIABLE, "minictl", "minictl", &program, &mut script).map_err(CliError::output)?;
+    shell
+        .write_registration(COMPLETE_ENV_VAR, "minictl", "minictl", &program, &mut script)
+        .map_err(CliError::output)?;
     print_bytes(&script)
 }

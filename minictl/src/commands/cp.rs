@@ -26,19 +26,19 @@ use crate::{pod_choice, waiting};
 const FRAMES: usize = 4;
 
 /// Pause before a broken copy starts again.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct CopyArgs {
     /// [NAMESPACE/]POD:PATH, KIND/NAME:PATH for the best pod of a workload or Service, or a file or directory here.
     /// PATH begins at the container's working directory unless it begins with a slash. A file here whose name has a
     /// colon is written ./FILE.
-    #[arg(value_name = "FROM", value_parser = Side::parse)]
-    pub from: Side,
+    #[arg(value_name = "FROM", value_parser = CopyLocation::parse)]
+    pub from: CopyLocation,
     /// The target. A directory that exists gets the copy under its own name. If FROM ends in /. only the content of the
     /// directory is copied.
-    #[arg(value_name = "TO", value_parser = Side::parse)]
-    pub to: Side,
+    #[arg(value_name = "TO", value_parser = CopyLocation::parse)]
+    pub to: CopyLocation,
     /// The container [default: as with logs].
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub container: String,
@@ -57,7 +57,7 @@ pub struct CopyArgs {
 
 /// One side of a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Side {
+pub enum CopyLocation {
     /// A path on this machine.
     Local(PathBuf),
     /// A path in a container.
@@ -71,7 +71,7 @@ pub enum Side {
     },
 }
 
-impl Side {
+impl CopyLocation {
     /// Parses `[NAMESPACE/]POD:PATH` or a local path. A local path with a colon must begin with `.` or `/`.
     ///
     /// # Errors
@@ -105,7 +105,7 @@ pub async fn run(connection: &Connection, options: &CopyArgs) -> Result<(), CliE
         };
         left = left.saturating_sub(1).max(-1);
         print_stderr!("{}; copying again", text::line(&error.sentence()));
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -119,7 +119,7 @@ fn is_temporary(error: &CliError) -> bool {
 
 async fn copy_once(connection: &Connection, options: &CopyArgs) -> Result<(), CliError> {
     match (&options.from, &options.to) {
-        (Side::Local(from), Side::Remote { namespace, pod, path }) if options.volume => {
+        (CopyLocation::Local(from), CopyLocation::Remote { namespace, pod, path }) if options.volume => {
             let namespace = if namespace.is_empty() { &connection.namespace } else { namespace };
             if !upload_to_volume(&connection.client, namespace, pod, path, from).await? {
                 print_stderr!("nothing was copied: volume {} has its first content already", text::line(path));
@@ -129,13 +129,13 @@ async fn copy_once(connection: &Connection, options: &CopyArgs) -> Result<(), Cl
         _ if options.volume => {
             Err(CliError::usage("--volume copies from here into a pod", "minictl cp --volume DIRECTORY POD:VOLUME"))
         }
-        (Side::Local(from), Side::Remote { namespace, pod, path }) => {
+        (CopyLocation::Local(from), CopyLocation::Remote { namespace, pod, path }) => {
             let mut start = start(connection, (namespace, pod, path), &options.container).await?;
             (start.upload, start.name) = (true, copy_name(from.as_os_str().as_bytes()).to_vec().into());
             start.fresh = options.no_preserve;
             upload(&connection.client, from.clone(), start).await.map(drop)
         }
-        (Side::Remote { namespace, pod, path }, Side::Local(to)) => {
+        (CopyLocation::Remote { namespace, pod, path }, CopyLocation::Local(to)) => {
             let start = start(connection, (namespace, pod, path), &options.container).await?;
             let own = UnpackPolicy::out_of_container();
             let policy = if options.no_preserve {
@@ -220,7 +220,7 @@ async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool
         })
     });
 
-    let mut left_out = LeftOutEntries::default();
+    let mut left_out = SkippedEntries::default();
     // Sends the files and reads the answers at the same time, because the container's side may end the copy early.
     let (read, done) = tokio::join!(reading, async {
         loop {
@@ -264,7 +264,7 @@ async fn download(
     let mut copy = connection.client.copy(start).await?;
     let (sender, mut frames) = mpsc::channel::<Frame>(FRAMES);
     let writing = tokio::task::spawn_blocking(move || {
-        let mut left_out = LeftOutEntries::default();
+        let mut left_out = SkippedEntries::default();
         // Without a first frame there is nothing to copy, so no local file is created.
         let Some(first) = frames.blocking_recv() else { return Err(TransferError::Disconnected) };
         let mut unpack = Unpacker::begin(&PathRoot::Process, to.as_os_str().as_bytes(), &name, policy)?;
@@ -297,9 +297,9 @@ async fn download(
 
 /// Reports each file or directory that was left out of the copy, and counts them.
 #[derive(Debug, Default)]
-struct LeftOutEntries(usize);
+struct SkippedEntries(usize);
 
-impl LeftOutEntries {
+impl SkippedEntries {
     fn report(&mut self, entry: &CopyLeft) {
         self.0 += 1;
         let path = String::from_utf8_lossy(&entry.path).into_owned();
@@ -319,23 +319,23 @@ mod tests {
 
     #[test]
     fn sides_are_read() {
-        let remote = |namespace: &str, pod: &str, path: &str| Side::Remote {
+        let remote = |namespace: &str, pod: &str, path: &str| CopyLocation::Remote {
             namespace: namespace.into(),
             pod: pod.into(),
             path: path.into(),
         };
-        assert_eq!(Side::parse("web:/a/b"), Ok(remote("", "web", "/a/b")));
-        assert_eq!(Side::parse("web:a/b"), Ok(remote("", "web", "a/b")));
-        assert_eq!(Side::parse("ns/web:/a:b"), Ok(remote("ns", "web", "/a:b")));
+        assert_eq!(CopyLocation::parse("web:/a/b"), Ok(remote("", "web", "/a/b")));
+        assert_eq!(CopyLocation::parse("web:a/b"), Ok(remote("", "web", "a/b")));
+        assert_eq!(CopyLocation::parse("ns/web:/a:b"), Ok(remote("ns", "web", "/a:b")));
 
         for here in ["a", "/a", "./a:b", "../a:b", "/a:b", "."] {
-            assert_eq!(Side::parse(here), Ok(Side::Local(here.into())), "{here}");
+            assert_eq!(CopyLocation::parse(here), Ok(CopyLocation::Local(here.into())), "{here}");
         }
 
         for (wrong, part) in
             [("", "empty"), (":/a", "no [NAMESPACE/]POD"), ("web:", "has no path"), ("a/b/c:/d", "no [NAME")]
         {
-            assert!(Side::parse(wrong).is_err_and(|error| error.contains(part)), "{wrong}");
+            assert!(CopyLocation::parse(wrong).is_err_and(|error| error.contains(part)), "{wrong}");
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::view::text;
 use crate::{manifests, waiting};
 
 /// Pause between two reads of a deleted custom resource that still has finalizers.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
@@ -111,7 +111,7 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
 
     let all = objects.len() + custom.len();
     let mut errors = Vec::new();
-    let mut ending = Vec::new();
+    let mut terminating = Vec::new();
 
     // Custom resources are deleted first, because their finalizers need an operator that the same manifests may
     // describe.
@@ -130,7 +130,7 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
                 let how = if options.force { " (force)" } else { "" };
                 let what = format!("{} {:?}", kind.name().to_ascii_lowercase(), text::line(&chosen.name));
                 print(&format!("{what} deleted{how}{}\n", dry_run_note(options.dry_run)))?;
-                ending.extend(left.map(|object| (kind, object)));
+                terminating.extend(left.map(|object| (kind, object)));
             }
             Err(CliError::Client(error)) if error.is_not_found() && options.ignore_not_found => {}
             Err(error) => errors.push(error),
@@ -138,7 +138,7 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
     }
 
     if options.waits() {
-        wait(connection, options, ending).await?;
+        wait(connection, options, terminating).await?;
     }
     console::report_all(errors, all)
 }
@@ -265,7 +265,7 @@ async fn delete_custom(
             });
         }
 
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         left = if_found(resource.get(connection, &namespace, name).await)?.unwrap_or_default();
     }
 
@@ -273,10 +273,10 @@ async fn delete_custom(
 }
 
 /// Waits until all of these objects are gone.
-async fn wait(connection: &Connection, options: &DeleteArgs, ending: Vec<(Kind, Object)>) -> Result<(), CliError> {
+async fn wait(connection: &Connection, options: &DeleteArgs, terminating: Vec<(Kind, Object)>) -> Result<(), CliError> {
     let deadline = waiting::deadline(options.timeout);
-    warn_of_silent_nodes(connection, &ending).await;
-    for (kind, object) in ending {
+    warn_of_unreachable_nodes(connection, &terminating).await;
+    for (kind, object) in terminating {
         let meta = object.meta();
         if let Some(last) = waiting::for_deletion(connection, kind, meta, deadline).await? {
             let what = format!("the end of {} {:?}", kind.name().to_ascii_lowercase(), meta.name);
@@ -288,8 +288,8 @@ async fn wait(connection: &Connection, options: &DeleteArgs, ending: Vec<(Kind, 
 }
 
 /// Warns about nodes that have to end pods but do not answer, because the wait may then never end.
-async fn warn_of_silent_nodes(connection: &Connection, ending: &[(Kind, Object)]) {
-    let nodes: BTreeSet<&str> = ending.iter().filter_map(|(_, object)| object.as_pod()?.node_name()).collect();
+async fn warn_of_unreachable_nodes(connection: &Connection, terminating: &[(Kind, Object)]) {
+    let nodes: BTreeSet<&str> = terminating.iter().filter_map(|(_, object)| object.as_pod()?.node_name()).collect();
     for name in nodes {
         // An error does not matter here, because this is only a warning. The wait that follows asks the server again
         // and reports errors.
@@ -307,7 +307,7 @@ mod tests {
     use crate::args;
 
     #[test]
-    fn the_table_of_graces() {
+    fn flags_determine_the_grace_period() {
         for (words, expected) in [
             ("", Some(None)),
             ("--grace-period=5", Some(Some(5))),

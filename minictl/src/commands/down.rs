@@ -50,8 +50,8 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
     }
 
     let kept: Vec<&KnownCluster> = known.iter().filter(|known| known.is_kept()).collect();
-    let has_person = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-    if asks_first(options, kept.len(), has_person) && !confirm(&kept) {
+    let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    if asks_first(options, kept.len(), is_interactive) && !confirm(&kept) {
         return Err(CliError::usage("no cluster was ended", "end one of them: minictl down NAME"));
     }
 
@@ -76,9 +76,9 @@ fn note_data(cluster: &KnownCluster) {
 }
 
 /// Whether `down` without a name asks for confirmation before it ends this many clusters. It asks only on a terminal
-/// (`has_person`), not in a script.
-fn asks_first(options: &DownArgs, clusters: usize, has_person: bool) -> bool {
-    has_person && !options.all && clusters > 1
+/// (`is_interactive`), not in a script.
+fn asks_first(options: &DownArgs, clusters: usize, is_interactive: bool) -> bool {
+    is_interactive && !options.all && clusters > 1
 }
 
 /// Finds the cluster with this name or number.
@@ -127,11 +127,15 @@ mod tests {
 
     #[test]
     fn only_a_person_with_several_clusters_is_asked() {
-        for (all, clusters, has_person, asks) in
+        for (all, clusters, is_interactive, asks) in
             [(false, 2, true, true), (false, 1, true, false), (false, 2, false, false), (true, 2, true, false)]
         {
             let options = DownArgs { clusters: Vec::new(), all, delete_data: false };
-            assert_eq!(asks_first(&options, clusters, has_person), asks, "all: {all}, {clusters}, {has_person}");
+            assert_eq!(
+                asks_first(&options, clusters, is_interactive),
+                asks,
+                "all: {all}, {clusters}, {is_interactive}"
+            );
         }
     }
 }

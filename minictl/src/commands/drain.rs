@@ -14,7 +14,7 @@ use minipod_volume_binding::LEAVE_CLAIMS;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::cordon::{NodesArgs, chosen_nodes, set_cordoned};
-use super::drain_claims::Moves;
+use super::drain_claims::VolumeMoves;
 use super::drain_sleep::wake_owners_of_claims;
 use crate::args::{dry_run, duration_or_unlimited};
 use crate::connection::Connection;
@@ -24,7 +24,7 @@ use crate::view::text;
 use crate::{loaded_images, waiting};
 
 /// Pause before `drain` lists the pods again and retries the evictions that a budget has refused.
-const ROUND: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default, Args)]
 pub struct DrainArgs {
@@ -69,9 +69,9 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
         wake_owners_of_claims(connection, &nodes, options.dry_run).await?;
     }
 
-    let (before_cordon, ending, last_reason) = Default::default();
-    let moves = Moves::new(connection, options.leave_claims);
-    let mut drain = Drain { connection, options, nodes, moves, before_cordon, ending, last_reason };
+    let (before_cordon, terminating, last_reason) = Default::default();
+    let moves = VolumeMoves::new(connection, options.leave_claims);
+    let mut drain = Drain { connection, options, nodes, moves, before_cordon, terminating, last_reason };
     let pods = drain.pods().await?;
     drain.before_cordon = pods.iter().map(|pod| pod.uid().to_owned()).collect();
     check_data(&pods, options, "nothing was changed")?;
@@ -128,11 +128,11 @@ struct Drain<'a> {
     connection: &'a Connection,
     options: &'a DrainArgs,
     nodes: Vec<String>,
-    moves: Moves<'a>,
+    moves: VolumeMoves<'a>,
     /// Uids of the pods that were on the nodes before the cordon.
     before_cordon: BTreeSet<String>,
     /// Evicted pods that are not gone yet. The key is the uid, and the value is `namespace/name`.
-    ending: BTreeMap<String, String>,
+    terminating: BTreeMap<String, String>,
     /// The last printed reason why pods are still there.
     last_reason: String,
 }
@@ -148,7 +148,7 @@ impl Drain<'_> {
                 // The API server may be unreachable for a moment, so the drain retries.
                 Err(CliError::Client(error)) if error.is_transient() => {
                     self.report(&error.to_string());
-                    sleep(ROUND).await;
+                    sleep(ROUND_INTERVAL).await;
                     error.to_string()
                 }
                 Err(error) => return Err(error),
@@ -161,7 +161,7 @@ impl Drain<'_> {
     }
 
     /// Tries to evict every pod, so that a pod that a budget protects does not delay the others. Then waits for the end
-    /// of one evicted pod, at most for [`ROUND`]. Returns why pods are left, or `None` if the nodes had no more pods to
+    /// of one evicted pod, at most for [`ROUND_INTERVAL`]. Returns why pods are left, or `None` if the nodes had no more pods to
     /// evict.
     async fn round(&mut self, deadline: Instant) -> Result<Option<String>, CliError> {
         // Lists the pods again in each round: a pod that was bound just before the node was cordoned may appear late.
@@ -181,7 +181,7 @@ impl Drain<'_> {
 
         let mut refused = None;
         for pod in &pods {
-            if !self.ending.contains_key(pod.uid()) && !self.moves.evicts(pod) {
+            if !self.terminating.contains_key(pod.uid()) && !self.moves.evicts(pod) {
                 refused = self.evict(pod).await?.or(refused);
             }
         }
@@ -190,8 +190,8 @@ impl Drain<'_> {
             self.report(reason);
         }
 
-        let round_end = deadline.min(Instant::now() + ROUND);
-        let ending = match pods.iter().find(|pod| self.ending.contains_key(pod.uid())) {
+        let round_end = deadline.min(Instant::now() + ROUND_INTERVAL);
+        let terminating = match pods.iter().find(|pod| self.terminating.contains_key(pod.uid())) {
             Some(pod) => {
                 let status = waiting::for_deletion(self.connection, Kind::Pod, pod.meta(), round_end).await?;
                 status.map(|status| format!("pod {} is {status}", pod.key()))
@@ -201,7 +201,7 @@ impl Drain<'_> {
                 None
             }
         };
-        Ok(Some(refused.or(moving).or(ending).unwrap_or_default()))
+        Ok(Some(refused.or(moving).or(terminating).unwrap_or_default()))
     }
 
     /// The pods on the nodes that match `--pod-selector`, except the pods of DaemonSets.
@@ -237,7 +237,7 @@ impl Drain<'_> {
         match self.connection.client.evict(pod.namespace(), pod.name(), &how).await {
             Ok(_) => {
                 print(&format!("pod {:?} evicted\n", text::line(&pod.key())))?;
-                self.ending.insert(pod.uid().to_owned(), pod.key());
+                self.terminating.insert(pod.uid().to_owned(), pod.key());
                 Ok(None)
             }
             // The pod is gone, or another pod has its name. The next round lists the pods again.
@@ -249,7 +249,7 @@ impl Drain<'_> {
 
     /// Reports the evicted pods that are no longer among `pods`.
     fn report_gone(&mut self, pods: &[Pod]) -> Result<(), CliError> {
-        let mut gone = self.ending.extract_if(.., |uid, _| pods.iter().all(|pod| pod.uid() != uid));
+        let mut gone = self.terminating.extract_if(.., |uid, _| pods.iter().all(|pod| pod.uid() != uid));
         gone.try_for_each(|(_, key)| print(&format!("pod {:?} gone\n", text::line(&key))))
     }
 

@@ -20,7 +20,7 @@ const NO_NODE_FITS: &str = "no node fits";
 
 /// Claims that move together, because pods share them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Group {
+struct ClaimGroup {
     namespace: String,
     node: String,
     claims: BTreeSet<String>,
@@ -28,7 +28,7 @@ struct Group {
     host_path_obstacle: Option<String>,
 }
 
-impl Group {
+impl ClaimGroup {
     fn is_used_by(&self, pod: &Pod) -> bool {
         !pod.is_terminal()
             && pod.namespace() == self.namespace
@@ -47,9 +47,9 @@ impl Group {
 
 /// Groups the claims that have their data on the node of one of these pods. A pod without a node waits for that of its
 /// claims. The claim of an ephemeral volume ends with its pod, so it does not move.
-fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<Group> {
+fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<ClaimGroup> {
     let by_name: BTreeMap<_, _> = all.iter().map(|claim| ((claim.namespace(), claim.name()), claim)).collect();
-    let mut groups: Vec<Group> = Vec::new();
+    let mut groups: Vec<ClaimGroup> = Vec::new();
     for pod in pods.iter().filter(|pod| !pod.is_terminal()) {
         let own = claims::of_pod(pod).into_iter().filter_map(|name| by_name.get(&(pod.namespace(), name)));
         let own: Vec<_> = own.collect();
@@ -61,7 +61,7 @@ fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<Group> {
         if !claims.is_empty() {
             claims.extend(groups.extract_if(.., |group| group.is_used_by(pod)).flat_map(|group| group.claims));
             let namespace = pod.namespace().to_owned();
-            groups.push(Group { namespace, node: node.to_owned(), claims, host_path_obstacle: None });
+            groups.push(ClaimGroup { namespace, node: node.to_owned(), claims, host_path_obstacle: None });
         }
     }
 
@@ -72,7 +72,7 @@ fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<Group> {
 }
 
 /// The API server refuses such a move too, but one of release 0.1.2 does not, and a dry run does not ask it.
-fn host_path_obstacle(group: &Group, pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Option<String> {
+fn host_path_obstacle(group: &ClaimGroup, pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Option<String> {
     let members = all.iter().filter(|claim| group.contains(claim));
     let users: Vec<Pod> = pods.iter().copied().filter(|pod| group.is_used_by(pod)).cloned().collect();
     let anchor = HostPathAnchor::among(members, &users)?;
@@ -82,7 +82,7 @@ fn host_path_obstacle(group: &Group, pods: &[&Pod], all: &[PersistentVolumeClaim
 
 /// The claims on a node that belong to services with its host paths. Deleting the node would make them `Lost`.
 pub struct AnchoredClaims {
-    groups: Vec<Group>,
+    groups: Vec<ClaimGroup>,
 }
 
 impl AnchoredClaims {
@@ -105,7 +105,7 @@ impl AnchoredClaims {
 
         for group in &anchored {
             if let Some(why) = &group.host_path_obstacle {
-                return Err(removal_refusal(group, why, "nothing was changed"));
+                return Err(removal_error(group, why, "nothing was changed"));
             }
         }
         Ok(AnchoredClaims { groups: anchored })
@@ -116,7 +116,7 @@ impl AnchoredClaims {
         for group in &self.groups {
             if claims_on(connection, &group.node).await?.iter().any(|claim| group.contains(claim)) {
                 let why = "the data could not follow the copied host paths";
-                return Err(removal_refusal(group, why, "the node stays cordoned"));
+                return Err(removal_error(group, why, "the node stays cordoned"));
             }
         }
         Ok(())
@@ -129,37 +129,37 @@ async fn claims_on(connection: &Connection, node: &str) -> Result<Vec<Persistent
     Ok(all)
 }
 
-fn removal_refusal(group: &Group, why: &str, state: &str) -> CliError {
+fn removal_error(group: &ClaimGroup, why: &str, state: &str) -> CliError {
     CliError::failed(
         format!("removing node {} would lose {}: {why}", group.node, group.names()),
         format!("{state}. To give that data up, first remove the services with `minictl compose down`"),
     )
 }
 
-struct Running {
-    group: Group,
+struct RunningMove {
+    group: ClaimGroup,
     meta: ObjectMeta,
     meter: Meter,
 }
 
 /// The moves of one `drain`.
-pub struct Moves<'a> {
+pub struct VolumeMoves<'a> {
     connection: &'a Connection,
     /// Whether the user wants no moves.
     leaves_claims: bool,
     /// The claims whose pods all wait for a drained node, as after a drain that could not move them.
-    stranded: Vec<Group>,
-    running: Vec<Running>,
+    stranded: Vec<ClaimGroup>,
+    running: Vec<RunningMove>,
     /// The claims for which no move is possible.
-    staying: Vec<Group>,
+    staying: Vec<ClaimGroup>,
     /// The uids of the pods whose claims were looked at.
     seen: BTreeSet<String>,
 }
 
-impl<'a> Moves<'a> {
-    pub fn new(connection: &'a Connection, leaves_claims: bool) -> Moves<'a> {
+impl<'a> VolumeMoves<'a> {
+    pub fn new(connection: &'a Connection, leaves_claims: bool) -> VolumeMoves<'a> {
         let (stranded, running, staying, seen) = Default::default();
-        Moves { connection, leaves_claims, stranded, running, staying, seen }
+        VolumeMoves { connection, leaves_claims, stranded, running, staying, seen }
     }
 
     /// Whether a running move evicts this pod.
@@ -253,7 +253,7 @@ impl<'a> Moves<'a> {
     }
 
     /// Why a group cannot leave its node.
-    async fn obstacle(&self, group: &Group) -> Result<Option<String>, ClientError> {
+    async fn obstacle(&self, group: &ClaimGroup) -> Result<Option<String>, ClientError> {
         if group.host_path_obstacle.is_some() {
             return Ok(group.host_path_obstacle.clone());
         }
@@ -268,7 +268,7 @@ impl<'a> Moves<'a> {
         Ok((!can_send).then(|| "the node's agent is too old to move data".to_owned()))
     }
 
-    async fn start(&mut self, group: Group) -> Result<(), CliError> {
+    async fn start(&mut self, group: ClaimGroup) -> Result<(), CliError> {
         if let Some(why) = self.obstacle(&group).await? {
             self.leave(group, &why);
             return Ok(());
@@ -278,7 +278,7 @@ impl<'a> Moves<'a> {
         match operations::start_move(self.connection, &group.namespace, &spec).await {
             Ok(started) => {
                 let meter = Meter::new(&format!("volumemove/{}", started.metadata.name), false);
-                self.running.push(Running { group, meta: started.metadata, meter });
+                self.running.push(RunningMove { group, meta: started.metadata, meter });
             }
             Err(error) if waiting::is_temporary(&error) => return Err(error.into()),
             Err(error) => self.leave(group, &error.to_string()),
@@ -288,7 +288,7 @@ impl<'a> Moves<'a> {
     }
 
     async fn poll(&mut self, index: usize) -> Result<(), CliError> {
-        let Running { group, meta, .. } = &self.running[index];
+        let RunningMove { group, meta, .. } = &self.running[index];
         let found = operations::find(self.connection, Kind::VolumeMove, meta).await?;
         let Some(object) = found.filter(|object| object.meta().uid == meta.uid) else {
             let message = format!("the move of {} was deleted before its end", group.names());
@@ -324,13 +324,13 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    fn leave(&mut self, group: Group, why: &str) {
+    fn leave(&mut self, group: ClaimGroup, why: &str) {
         warn(&group, why);
         self.staying.push(group);
     }
 }
 
-fn warn(group: &Group, why: &str) {
+fn warn(group: &ClaimGroup, why: &str) {
     print_warning!("the data of {} stays on {}, and its pods wait for that node: {why}", group.names(), group.node);
 }
 

@@ -19,7 +19,7 @@ use crate::waking::{self, Want};
 
 /// The time for the pods of all woken workloads to become ready. The drain then goes on without them. The first
 /// workload must stay awake for as long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAKE_TIMEOUT: Duration = Duration::from_secs(60);
 const PURPOSE: &str = "a drain";
 
 /// Call this before the cordon, which would keep the pods from their data. Leaves out the workloads that
@@ -57,7 +57,7 @@ pub async fn wake_owners_of_claims(
 
     let begun = Instant::now();
     for owner in woken {
-        let left = PATIENCE.saturating_sub(begun.elapsed());
+        let left = WAKE_TIMEOUT.saturating_sub(begun.elapsed());
         if let Err(error) = waking::until_awake(connection, &owner, Want::All, left).await {
             print_warning!("{}", error.sentence());
         }
@@ -68,7 +68,7 @@ pub async fn wake_owners_of_claims(
 
 /// Returns whether the workload wakes.
 async fn wake(connection: &Connection, owner: &Sleeper) -> Result<bool, CliError> {
-    let result = match waking::request(connection, owner, PATIENCE, PURPOSE).await {
+    let result = match waking::request(connection, owner, WAKE_TIMEOUT, PURPOSE).await {
         Err(ClientError::Denied { .. } | ClientError::Unsupported { .. }) => wake_by_status(connection, owner).await,
         result => result,
     };

@@ -58,7 +58,7 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         };
 
         if let Some((live, edited)) = live.as_pod().zip(after.first().and_then(Object::as_pod)) {
-            for title in edited_helpers(live, edited).map(helpers::title) {
+            for title in edited_sidecars(live, edited).map(helpers::title) {
                 print_warning!("the {title} stays as it is: edit its Sidecar instead");
             }
         }
@@ -79,7 +79,7 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
 }
 
 /// The helpers whose containers the user has changed or removed. The API server ignores these changes.
-fn edited_helpers<'a>(live: &'a Pod, edited: &'a Pod) -> impl Iterator<Item = &'a PodHelper> {
+fn edited_sidecars<'a>(live: &'a Pod, edited: &'a Pod) -> impl Iterator<Item = &'a PodHelper> {
     let container = |pod: &Pod, name: &str| serde_json::to_value(pod.spec().container(name)).ok();
     live.spec().current_helpers().filter(move |it| container(live, it.name()) != container(edited, it.name()))
 }
@@ -136,13 +136,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_edit_of_a_helper_is_noticed() {
+    fn an_edit_of_an_injected_sidecar_is_noticed() {
         let live = helpers::tests::pod_in_handover();
         let mut edited = live.clone();
         edited.spec_mut().containers[0].image = "other".into();
-        assert_eq!(edited_helpers(&live, &edited).count(), 0);
+        assert_eq!(edited_sidecars(&live, &edited).count(), 0);
         edited.spec_mut().init_containers[0].image = "other".into();
-        assert_eq!(edited_helpers(&live, &edited).count(), 1);
+        assert_eq!(edited_sidecars(&live, &edited).count(), 1);
     }
 
     #[test]

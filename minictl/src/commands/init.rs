@@ -9,7 +9,7 @@ use minipod_identity::join::{JoinToken, TokenError};
 use minipod_proto::Resource;
 use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
-use super::join::{MachineArgs, join_as_node, node_login, node_name, own_server, saved_node_name};
+use super::join::{MachineArgs, join_as_node, node_kubeconfig, node_name, own_server, saved_node_name};
 use super::network::{self, EncryptOutcome};
 use super::store;
 use crate::console::{print, print_stderr, print_warning};
@@ -69,7 +69,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
         restore(snapshot, &mut server_options)?;
         // The journal of an earlier recovery does not describe this store. Most machines have none.
         let _ = std::fs::remove_dir_all(StoreDir::of(&server_options).recovery());
-    } else if node_login(&OptionsFile::read(Service::Agent)?).exists() && !login.exists() {
+    } else if node_kubeconfig(&OptionsFile::read(Service::Agent)?).exists() && !login.exists() {
         return Err(CliError::usage(
             "this machine is a node of a cluster already",
             "to add an API server to that cluster: minictl join TOKEN; to leave it: minictl uninstall",
@@ -99,7 +99,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     if new_cluster::is_unfinished() {
         encrypt_new_cluster(&client).await.inspect_err(|_| remind_of_encryption())?;
     } else if !options.no_encryption {
-        network::warn_if_plain(&client).await;
+        network::warn_if_unencrypted(&client).await;
     }
 
     if options.restore.is_some() || address_before.is_some_and(|before| before != client.servers()) {
@@ -116,8 +116,8 @@ async fn encrypt_new_cluster(client: &Client) -> Result<(), CliError> {
     // With other nodes, the cluster is in use: it is older than this machine, or `init` has failed long ago.
     let own = saved_node_name(&OptionsFile::read(Service::Agent)?);
     if client.list::<Node>(&Query::all()).await?.items.iter().any(|node| Some(node.name()) != own.as_deref()) {
-        network::warn_if_plain(client).await;
-    } else if let EncryptOutcome::Plain(why) = network::turn_on(client).await? {
+        network::warn_if_unencrypted(client).await;
+    } else if let EncryptOutcome::Unencrypted(why) = network::turn_on(client).await? {
         print_warning!("the network between the nodes is not encrypted: {why}");
         print_stderr!("when that is mended: minictl network encrypt");
     }

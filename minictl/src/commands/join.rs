@@ -91,7 +91,7 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
 /// Never fails: the node has joined, and scripts rely on the exit code for that.
 async fn report_paths(node: &str) -> Result<(), CliError> {
     let reported: Result<(), CliError> = async {
-        let client = client_at(&node_login(&OptionsFile::read(Service::Agent)?), &[])?;
+        let client = client_at(&node_kubeconfig(&OptionsFile::read(Service::Agent)?), &[])?;
         network::report_paths(&client, node).await
     }
     .await;
@@ -140,7 +140,7 @@ pub fn node_name(machine: &MachineArgs) -> Result<String, CliError> {
 }
 
 /// The file with the login of this machine's agent.
-pub fn node_login(options: &OptionsFile) -> PathBuf {
+pub fn node_kubeconfig(options: &OptionsFile) -> PathBuf {
     options.flag("--kubeconfig").map_or_else(|| options.agent_data_dir().join("node.conf"), PathBuf::from)
 }
 
@@ -175,7 +175,7 @@ pub fn describe_machine(machine: &MachineArgs) -> Result<JoiningMachine, CliErro
     }
 
     joining.peer_url = StoreDir::of(&server).member().unwrap_or_default().url;
-    joining.node_machine = daemon::saved_machine_id(&node_login(&agent)).unwrap_or_default();
+    joining.node_machine = daemon::saved_machine_id(&node_kubeconfig(&agent)).unwrap_or_default();
     Ok(joining)
 }
 
@@ -184,7 +184,7 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     Service::Agent.require()?;
     let mut options = OptionsFile::read(Service::Agent)?;
     let name = node_name(machine)?;
-    let login = node_login(&options);
+    let login = node_kubeconfig(&options);
     DaemonLogin::join_as(&login, token, &name, describe_machine(machine)?).await?;
 
     // The node's certificate contains the name. So the name is saved, and stays the same when the host name changes.

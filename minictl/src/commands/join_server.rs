@@ -13,7 +13,7 @@ use minipod_store::members::host_and_port;
 
 use super::init::join_own_node;
 use super::join::{
-    MachineArgs, client_at, describe_machine, name_or_host, node_login, node_name, own_server, saved_node_name,
+    MachineArgs, client_at, describe_machine, name_or_host, node_kubeconfig, node_name, own_server, saved_node_name,
 };
 use crate::console::{print, print_warning};
 use crate::error::CliError;
@@ -89,7 +89,7 @@ pub async fn join_as_server(
         ..describe_machine(machine)?
     };
     if !joining.node_machine.is_empty() {
-        options.set("MINIPOD_NODE_KUBECONFIG", &node_login(&OptionsFile::read(Service::Agent)?).to_string_lossy());
+        options.set("MINIPOD_NODE_KUBECONFIG", &node_kubeconfig(&OptionsFile::read(Service::Agent)?).to_string_lossy());
     }
     daemon::check_names(&dir.join_login(), token, joining).await?;
 

@@ -68,6 +68,6 @@ pub mod why;
 mod why_claims;
 mod why_nodes;
 mod why_placement;
-mod why_release;
+mod why_rollout;
 mod why_route;
 mod why_sleep;

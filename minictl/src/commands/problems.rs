@@ -15,7 +15,7 @@ use crate::error::CliError;
 use crate::view::problems::{PrintedList, is_all_clear, render};
 
 /// The pause between two requests of `--watch`.
-const PAUSE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub struct ProblemsArgs {
@@ -103,7 +103,7 @@ async fn watch(
         }
 
         shown = content;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         match connection.client.problems(namespace).await {
             Ok(newest) => (list, is_answering) = (newest, true),
             Err(error) if !error.is_transient() => return Err(explain_old_server(error)),

@@ -138,8 +138,8 @@ async fn show_output(connection: &Connection, options: &RunArgs) -> Result<(), C
     let pod = options.name.clone();
     let request = LogsRequest { namespace, pod, container: options.name.clone(), follow: true, ..Default::default() };
     let mut log = connection.client.logs(request.clone()).await?;
-    while let Some(piece) = log.next().await? {
-        print_bytes(&piece)?;
+    while let Some(chunk) = log.next().await? {
+        print_bytes(&chunk)?;
         logs::warn_of_missed_lines(&request, &mut log);
     }
 

@@ -15,7 +15,7 @@ use crate::targets;
 use crate::view::usage::{self, Layout, Order};
 
 /// The pause between two measurements of `--watch`. A measurement itself takes half a second.
-const PAUSE: Duration = Duration::from_millis(1_500);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(1_500);
 /// Moves a terminal's cursor to the top left corner, and erases the screen from there.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
@@ -113,6 +113,6 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
                 Ok(())
             };
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn goals_are_read_and_judged() {
+    fn goals_are_parsed_and_evaluated() {
         let pod = json!({"status": {"phase": "Running", "conditions": [
             {"type": "Ready", "status": "False", "reason": "ContainersNotReady", "message": "app"},
             {"type": "PodScheduled", "status": "True"}]}});

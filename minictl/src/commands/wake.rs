@@ -19,7 +19,7 @@ use crate::view::text;
 use crate::waking::{self, Want};
 
 /// The number of workloads that wake side by side. Each asks the API server several times a second.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_WAKES: usize = 8;
 
 #[derive(Debug, Args)]
 pub struct WakeArgs {
@@ -54,7 +54,7 @@ pub async fn run(connection: &Connection, options: &WakeArgs) -> Result<(), CliE
     }
 
     let wakes: Vec<_> = chosen.iter().map(|sleeper| wake(connection, options, sleeper)).collect();
-    let mut results = futures_util::stream::iter(wakes).buffer_unordered(AT_ONCE);
+    let mut results = futures_util::stream::iter(wakes).buffer_unordered(MAX_CONCURRENT_WAKES);
     let mut failed = 0;
     while let Some(result) = results.next().await {
         if let Err(error) = result {

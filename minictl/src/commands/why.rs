@@ -57,7 +57,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
     }
 
     // The user can read the first part while a slow node answers for the second.
-    print(&surroundings_of_pod(connection, &pod).await)
+    print(&pod_context(connection, &pod).await)
 }
 
 /// The state of a pod, with its reasons and its events.
@@ -81,7 +81,7 @@ pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<Explanati
     let is_wide = output == Some(ExplanationFormat::Wide);
     let reasons = match pod.node_name() {
         None => {
-            let lacks = super::why_nodes::lacks(connection, answer.as_ref()).await;
+            let lacks = super::why_nodes::not_ready_reasons(connection, answer.as_ref()).await;
             answer.map(|answer| explanation::text(&answer, is_wide) + &lacks)
         }
         // The pod has ended, so the state of its node does not matter.
@@ -93,7 +93,7 @@ pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<Explanati
 }
 
 /// The rest of a pod's explanation: the clients that keep it awake, the images that it waits for, and its claims.
-pub async fn surroundings_of_pod(connection: &Connection, pod: &Pod) -> String {
+pub async fn pod_context(connection: &Connection, pod: &Pod) -> String {
     let (clients, images, claims) = tokio::join!(
         super::why_sleep::clients(connection, std::slice::from_ref(pod)),
         loaded_images::explain_waits(&connection.client, std::slice::from_ref(pod)),
@@ -149,12 +149,12 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
     let events = events::readable(connection, &object).await?;
     let mut lines = why_workload::lines(kind, &object, &pods, &events);
     if kind == Kind::Deployment && !fields::conditions(&object).iter().any(|it| it.r#type == "ReplicaFailure") {
-        let refused = refused_sets(connection, &object.meta().name).await;
+        let refused = replica_set_rejections(connection, &object.meta().name).await;
         lines.splice(1..1, refused.iter().map(|line| format!("  {line}")));
     }
 
     why_held::add_to(&mut lines, &object, &pods, &events);
-    super::why_release::add_to(&mut lines, connection, &object, &pods).await;
+    super::why_rollout::add_to(&mut lines, connection, &object, &pods).await;
     super::why_sleep::add_to(&mut lines, connection, &object, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
@@ -163,7 +163,7 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
 }
 
 /// The refusals that the ReplicaSets of a Deployment get. Empty if the user may not read events.
-async fn refused_sets(connection: &Connection, deployment: &str) -> Vec<String> {
+async fn replica_set_rejections(connection: &Connection, deployment: &str) -> Vec<String> {
     let query = Query::namespace(&connection.namespace).with_fields("involvedObject.kind=ReplicaSet");
     let events = connection.client.list::<Event>(&query).await.map(|list| list.items).unwrap_or_default();
     let is_own = |name: &str| name.rsplit_once('-').is_some_and(|(owner, _)| owner == deployment);

@@ -16,7 +16,7 @@ const MAX_NODES: usize = 5;
 const MAX_WORKLOADS: usize = 10;
 
 /// A line for each node that says why it is not ready. A user who may not read nodes gets none.
-pub async fn lacks(connection: &Connection, answer: Option<&Explanation>) -> String {
+pub async fn not_ready_reasons(connection: &Connection, answer: Option<&Explanation>) -> String {
     let verdicts = answer.map_or(&[][..], |answer| &answer.nodes);
     let mut lines = String::new();
     for verdict in verdicts.iter().filter(|verdict| verdict.reason == NOT_READY).take(MAX_NODES) {

@@ -49,7 +49,7 @@ pub async fn object(connection: &Connection, served: sites::Served<'_>) -> Resul
         kind: served.kind.to_owned(),
         ..ExplainRouteRequest::default()
     };
-    print(&view::gateway::steps(&ask(connection, request).await?.steps))
+    print(&view::gateway::steps(&request_explanation(connection, request).await?.steps))
 }
 
 /// Explains one request.
@@ -67,7 +67,7 @@ pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
     let url = format!("{}://{}{port}{path}", if destination.is_https { "https" } else { "http" }, destination.host);
     let RouteExplanation { mut steps, addresses } =
-        ask(connection, ExplainRouteRequest { url, ..ExplainRouteRequest::default() }).await?;
+        request_explanation(connection, ExplainRouteRequest { url, ..ExplainRouteRequest::default() }).await?;
     let nodes = connection.client.list::<Node>(&Query::all()).await.ok().map(|list| list.items);
     let first = match SitePorts::of_cluster(&connection.client.servers()) {
         _ if !addresses.is_empty() && sites::is_localhost(&destination.host) => wrong(format!(
@@ -86,7 +86,10 @@ pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
     print(&view::gateway::steps(&steps))
 }
 
-async fn ask(connection: &Connection, request: ExplainRouteRequest) -> Result<RouteExplanation, CliError> {
+async fn request_explanation(
+    connection: &Connection,
+    request: ExplainRouteRequest,
+) -> Result<RouteExplanation, CliError> {
     let request = ExplainRouteRequest { namespace: connection.namespace.clone(), ..request };
     connection.client.explain_route(request).await.map_err(sites::call_error)
 }

@@ -11,7 +11,7 @@ use minipod_proto::data_kinds::{SECRETS_NAMESPACE, new_object};
 use minipod_proto::v1::{AlarmTestRequest, Node, Object, Secret};
 use minipod_proto::{Kind, Resource, names};
 
-use super::{HOW_TO_ADD, has_foreign_keys, is_own_key, scope, secret_name, targets, test};
+use super::{HOW_TO_ADD, has_unmanaged_keys, is_own_key, scope, secret_name, targets, test};
 use crate::args;
 use crate::connection::Connection;
 use crate::console::{print, print_note};
@@ -219,7 +219,7 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let mut meta = before.map_or_else(|| named("", name), |target| target.metadata.clone());
     // The API server may write the status at any moment.
     meta.resource_version.clear();
-    meta.annotations.extend(before.and_then(super::end_of_pause));
+    meta.annotations.extend(before.and_then(super::backoff_reset_annotation));
     let object = new_object(Kind::AlarmTarget, &meta, &spec);
     write(connection, object.clone(), before.is_some(), true).await?;
     let request = AlarmTestRequest { name: name.clone(), target: Some(object.clone()), secret: secret.clone() };
@@ -257,7 +257,7 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
 fn check_secret_is_own(secret: &Secret, replaced: Option<&AlarmTarget>, all: &[AlarmTarget]) -> Result<(), CliError> {
     let name = secret.name();
     let is_in_use = all.iter().any(|target| target.spec.secret_name == name);
-    let is_leftover = !is_in_use && secret.data.contains_key(URL_KEY) && !has_foreign_keys(secret);
+    let is_leftover = !is_in_use && secret.data.contains_key(URL_KEY) && !has_unmanaged_keys(secret);
     if is_leftover || replaced.is_some_and(|target| target.spec.secret_name == name) {
         return Ok(());
     }

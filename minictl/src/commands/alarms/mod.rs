@@ -61,7 +61,7 @@ fn is_own_key(key: &str) -> bool {
     [URL_KEY, TOKEN_KEY, CA_KEY].contains(&key)
 }
 
-fn has_foreign_keys(secret: &Secret) -> bool {
+fn has_unmanaged_keys(secret: &Secret) -> bool {
     secret.data.keys().any(|key| !is_own_key(key))
 }
 
@@ -97,7 +97,7 @@ fn find<'a>(all: &'a [AlarmTarget], name: &str) -> Result<&'a AlarmTarget, CliEr
 }
 
 /// The annotation for a target that has taken a test. `None` unless the target fails.
-fn end_of_pause(target: &AlarmTarget) -> Option<(String, String)> {
+fn backoff_reset_annotation(target: &AlarmTarget) -> Option<(String, String)> {
     target.status.failing_since.map(|_| (TESTED_AT.to_owned(), Time::from(minipod_clock::now()).to_string()))
 }
 
@@ -105,7 +105,7 @@ async fn test_stored(connection: &Connection, target: &AlarmTarget) -> Result<()
     let name = &target.metadata.name;
     let answer = test(connection, &AlarmTestRequest { name: name.clone(), ..AlarmTestRequest::default() }).await?;
     print(&format!("alarmtarget/{name} has taken the test: {answer}\n"))?;
-    let Some((key, time)) = end_of_pause(target) else { return Ok(()) };
+    let Some((key, time)) = backoff_reset_annotation(target) else { return Ok(()) };
     let patch = serde_json::json!({"metadata": {"annotations": {key: time}}}).to_string();
     match connection.client.patch_object(Kind::AlarmTarget, "", name, &patch).await {
         Ok(_) => return print("the API server repeats the failed delivery now; see: minictl alarms list\n"),
@@ -190,7 +190,7 @@ async fn remove(connection: &Connection, name: &str) -> Result<(), CliError> {
     operations::delete(connection, Kind::AlarmTarget, &target.metadata).await?;
 
     if let Some(stored) = stored {
-        if !may_be_own || has_foreign_keys(&stored) {
+        if !may_be_own || has_unmanaged_keys(&stored) {
             return print(&format!("alarmtarget/{name} deleted; the Secret {SECRETS_NAMESPACE}/{secret} stays\n"));
         }
         operations::delete(connection, Kind::Secret, stored.meta()).await?;

@@ -17,10 +17,10 @@ use crate::objects;
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Fields whose value is a map of data. A shortened manifest keeps only the keys of these maps: they are enough for
 /// minictl and kubectl to find removed entries.
-const DATA: [&str; 4] = ["data", "binaryData", "stringData", "annotations"];
-/// Maximum length of strings outside of [`DATA`] in a shortened manifest, bytes. Longer ones become empty. Names must
+const DATA_FIELDS: [&str; 4] = ["data", "binaryData", "stringData", "annotations"];
+/// Maximum length of strings outside of [`DATA_FIELDS`] in a shortened manifest, bytes. Longer ones become empty. Names must
 /// stay, because kubectl finds the elements of lists by them, and a name has at most 317 bytes.
-const NAME_BYTES: usize = 320;
+const MAX_STRING_BYTES: usize = 320;
 
 /// Returns the value of the annotation for a manifest. `others` are the object's other annotations. They matter because
 /// the size limit applies to all annotations together.
@@ -43,7 +43,7 @@ pub fn value<'a>(manifest_json: &Value, others: impl IntoIterator<Item = (&'a St
 }
 
 /// Whether even the shortened manifest of an object is too large for the annotation.
-pub fn has_too_many_names(object: &Object) -> bool {
+pub fn exceeds_size_limit(object: &Object) -> bool {
     // Nearly all objects are small. Only a large one needs the exact computation.
     object.encode_inner().len() > MAX_ANNOTATION_BYTES / 2
         && value(&objects::json(object), &object.meta().annotations).len() > MAX_ANNOTATION_BYTES
@@ -62,7 +62,7 @@ fn shortened(manifest_json: &Value) -> Value {
             Value::Object(fields.iter().map(|(name, value)| (name.clone(), shortened_field(name, value))).collect())
         }
         Value::Array(elements) => elements.iter().map(shortened).collect(),
-        Value::String(text) if text.len() > NAME_BYTES => Value::from(""),
+        Value::String(text) if text.len() > MAX_STRING_BYTES => Value::from(""),
         other => other.clone(),
     }
 }
@@ -70,7 +70,7 @@ fn shortened(manifest_json: &Value) -> Value {
 /// Shortens the value of one field. A data map keeps only its keys.
 fn shortened_field(name: &str, value: &Value) -> Value {
     match value {
-        Value::Object(data) if DATA.contains(&name) => {
+        Value::Object(data) if DATA_FIELDS.contains(&name) => {
             Value::Object(data.keys().map(|key| (key.clone(), Value::from(""))).collect())
         }
         value => shortened(value),
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_manifest_is_noted_by_its_names() {
+    fn a_large_manifest_is_recorded_without_its_values() {
         let large = "x".repeat(MAX_ANNOTATION_BYTES);
         let none = BTreeMap::new();
         let small = json!({"kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": "v"}});

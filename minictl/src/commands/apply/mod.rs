@@ -86,9 +86,9 @@ impl Applied {
     }
 }
 
-/// The options of [`built_in`].
+/// The options of [`apply_built_in`].
 #[derive(Clone, Copy)]
-pub struct BuiltInApply {
+pub struct ApplyOptions {
     pub dry_run: bool,
     /// Whether an existing workload keeps its number of replicas, whatever the manifest says.
     pub keeps_replicas: bool,
@@ -98,7 +98,8 @@ pub struct BuiltInApply {
 pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), CliError> {
     let connection = &connection.with_field_manager(&options.field_manager)?;
     let objects = manifests::read_for_apply(connection, &options.files, options.recursive).await?;
-    let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).map(without_helpers).collect();
+    let objects: Vec<Object> =
+        objects.into_iter().map(manifests::for_creation).map(without_injected_sidecars).collect();
     let total = objects.len();
 
     // A dry run does not persist ServiceAccounts, so the server rejects a pod whose ServiceAccount is new in the same
@@ -123,14 +124,14 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
             let is_http = options.server_side || object.kind_of().is_none_or(Kind::is_open);
 
             // A very large CustomResourceDefinition does not fit into the annotation.
-            let is_server_side = options.server_side || (is_http && last_applied::has_too_many_names(&object));
+            let is_server_side = options.server_side || (is_http && last_applied::exceeds_size_limit(&object));
 
             let result = if was_created {
                 Ok(Applied { outcome: "created", object: object.clone() })
             } else if is_server_side {
                 server_side::apply(connection, &mut catalog, &object, options).await
             } else {
-                apply_one(connection, &mut catalog, &object, options).await
+                apply_client_side(connection, &mut catalog, &object, options).await
             };
 
             let applied = match result {
@@ -141,11 +142,13 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
                     }
                     applied
                 }
-                Err(error) if missing_account(&object, &error).is_some_and(|key| dry_run_accounts.contains(&key)) => {
+                Err(error)
+                    if missing_service_account(&object, &error).is_some_and(|key| dry_run_accounts.contains(&key)) =>
+                {
                     Applied { outcome: "created", object }
                 }
                 Err(error) => {
-                    errors.push(if is_http { error } else { explain(connection, &object, error).await });
+                    errors.push(if is_http { error } else { with_hint(connection, &object, error).await });
                     continue;
                 }
             };
@@ -181,7 +184,7 @@ fn can_create_in_batch(group: &[Object], options: &ApplyArgs) -> bool {
 
 /// Removes the helpers from an exported pod. Otherwise `apply` would merge an old version of a helper with the present
 /// one, and the result may be invalid.
-fn without_helpers(mut object: Object) -> Object {
+fn without_injected_sidecars(mut object: Object) -> Object {
     if let Some(pod) = object.as_pod_mut() {
         helpers::hide(pod);
     }
@@ -189,7 +192,7 @@ fn without_helpers(mut object: Object) -> Object {
 }
 
 /// `namespace/name` of a pod's service account, if the error says that this account does not exist.
-fn missing_account(object: &Object, error: &CliError) -> Option<String> {
+fn missing_service_account(object: &Object, error: &CliError) -> Option<String> {
     let pod = object.as_pod()?;
     if !error.to_string().contains("has no ServiceAccount") {
         return None;
@@ -199,7 +202,7 @@ fn missing_account(object: &Object, error: &CliError) -> Option<String> {
 }
 
 /// Creates the pods that do not exist yet, with the annotation for the next `apply`. Returns for each pod whether it
-/// was created. The caller passes the other pods to [`apply_one`], which updates them or reports their errors. Does
+/// was created. The caller passes the other pods to [`apply_client_side`], which updates them or reports their errors. Does
 /// nothing if a pod has no name.
 async fn create_missing(connection: &Connection, pods: &[Object]) -> Vec<bool> {
     if pods.iter().any(|pod| pod.meta().name.is_empty()) {
@@ -212,7 +215,7 @@ async fn create_missing(connection: &Connection, pods: &[Object]) -> Vec<bool> {
 }
 
 /// Applies one object.
-async fn apply_one(
+async fn apply_client_side(
     connection: &Connection,
     catalog: &mut Catalog,
     object: &Object,
@@ -242,11 +245,15 @@ async fn apply_one(
     };
 
     let keeps_replicas = false;
-    merge(&transport, &object, keeps_replicas).await
+    create_or_patch(&transport, &object, keeps_replicas).await
 }
 
 /// Applies a complete object of a built-in kind that another command has made.
-pub async fn built_in(connection: &Connection, object: &Object, options: BuiltInApply) -> Result<Applied, CliError> {
+pub async fn apply_built_in(
+    connection: &Connection,
+    object: &Object,
+    options: ApplyOptions,
+) -> Result<Applied, CliError> {
     let meta = object.meta();
     let transport = Transport {
         connection,
@@ -257,11 +264,15 @@ pub async fn built_in(connection: &Connection, object: &Object, options: BuiltIn
         name: &meta.name,
     };
 
-    merge(&transport, object, options.keeps_replicas).await
+    create_or_patch(&transport, object, options.keeps_replicas).await
 }
 
 /// Creates the object, or patches the stored one.
-async fn merge(transport: &Transport<'_>, object: &Object, keeps_replicas: bool) -> Result<Applied, CliError> {
+async fn create_or_patch(
+    transport: &Transport<'_>,
+    object: &Object,
+    keeps_replicas: bool,
+) -> Result<Applied, CliError> {
     let manifest = PreparedManifest::new(object);
 
     let mut attempt = 0;
@@ -320,10 +331,10 @@ fn check_name(object: &Object) -> Result<(), CliError> {
 /// Adds advice to an error of the server. The advice to delete the object and apply again is right only if the server
 /// accepts the manifest as a new object. Otherwise the manifest itself is wrong, and the user would lose the object for
 /// nothing.
-async fn explain(connection: &Connection, object: &Object, error: CliError) -> CliError {
+async fn with_hint(connection: &Connection, object: &Object, error: CliError) -> CliError {
     let name = objects::name(object);
     match error {
-        CliError::Client(ClientError::Invalid { .. }) if last_applied::has_too_many_names(object) => {
+        CliError::Client(ClientError::Invalid { .. }) if last_applied::exceeds_size_limit(object) => {
             let message = format!(
                 "{name}: apply keeps the names of all values in an annotation, and they are longer than the {} bytes that annotations may have",
                 validate::MAX_ANNOTATION_BYTES
@@ -331,7 +342,7 @@ async fn explain(connection: &Connection, object: &Object, error: CliError) -> C
             CliError::usage(message, "create it by `minictl create -f`, and change it by `minictl replace -f`")
         }
         CliError::Client(ClientError::Invalid { operation, problems })
-            if operation.to_string().starts_with("patch") && could_be_new(connection, object).await =>
+            if operation.to_string().starts_with("patch") && is_valid_as_new_object(connection, object).await =>
         {
             let namespace = &object.meta().namespace;
             let namespace_flag = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
@@ -350,7 +361,7 @@ async fn explain(connection: &Connection, object: &Object, error: CliError) -> C
 
 /// Whether the server accepts the manifest as a new object. This is a dry run, in which the server may or may not
 /// report that the name is taken. Both answers mean yes.
-async fn could_be_new(connection: &Connection, object: &Object) -> bool {
+async fn is_valid_as_new_object(connection: &Connection, object: &Object) -> bool {
     match connection.client.create_object(object.clone(), true).await {
         Ok(_) => true,
         Err(error) => error.is_already_exists(),

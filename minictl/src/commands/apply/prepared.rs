@@ -27,21 +27,21 @@ pub struct PreparedManifest {
     /// The type of the object; `None` for a custom resource.
     pub message: Option<&'static Message>,
     /// The manifest as JSON, see [`user_fields`].
-    written: Value,
+    user_json: Value,
 }
 
 impl PreparedManifest {
     /// Prepares the manifest of an object.
     pub fn new(object: &Object) -> PreparedManifest {
         let message = object.kind_of().and_then(Message::of);
-        PreparedManifest { object: object.clone(), message, written: user_fields(objects::json(object), message) }
+        PreparedManifest { object: object.clone(), message, user_json: user_fields(objects::json(object), message) }
     }
 
     /// The object that is ready to be created: it has the annotation for the next `apply`.
     pub fn annotated(&self) -> Object {
         let mut object = self.object.clone();
         if let Some(meta) = object.meta_mut() {
-            let value = last_applied::value(&self.written, &meta.annotations);
+            let value = last_applied::value(&self.user_json, &meta.annotations);
             meta.annotations.insert(LAST_APPLIED.to_owned(), value);
         }
         object
@@ -49,7 +49,7 @@ impl PreparedManifest {
 
     /// As [`PreparedManifest::annotated`], as JSON and without the fields that only a server sets.
     pub fn annotated_json(&self) -> Value {
-        self.with_annotation(last_applied::value(&self.written, &self.object.meta().annotations))
+        self.with_annotation(last_applied::value(&self.user_json, &self.object.meta().annotations))
     }
 
     /// The patch that brings `live` to the state of the manifest: a strategic merge patch, or a JSON merge patch for a
@@ -67,10 +67,10 @@ impl PreparedManifest {
 
         // An annotation that already describes this manifest is kept verbatim, so that it causes no patch.
         let new_annotation = match annotation {
-            Some(text) if last_applied::is_made_from(&last, &self.written) || self.means_the_same(&last) => {
+            Some(text) if last_applied::is_made_from(&last, &self.user_json) || self.is_equivalent_to(&last) => {
                 text.clone()
             }
-            _ => last_applied::value(&self.written, annotations.iter().chain(&self.object.meta().annotations)),
+            _ => last_applied::value(&self.user_json, annotations.iter().chain(&self.object.meta().annotations)),
         };
         let mut manifest = self.with_annotation(new_annotation);
 
@@ -85,13 +85,13 @@ impl PreparedManifest {
 
     /// Whether kubectl has applied the same manifest. It keeps empty values such as `args: []`, which minictl's types
     /// drop.
-    fn means_the_same(&self, last: &Value) -> bool {
+    fn is_equivalent_to(&self, last: &Value) -> bool {
         let parsed = self.object.kind_of().and_then(|kind| manifest::from_request(kind, last.clone()).ok());
-        parsed.is_some_and(|last| user_fields(objects::json(&last), self.message) == self.written)
+        parsed.is_some_and(|last| user_fields(objects::json(&last), self.message) == self.user_json)
     }
 
     fn with_annotation(&self, value: String) -> Value {
-        let mut manifest = self.written.clone();
+        let mut manifest = self.user_json.clone();
         manifest["metadata"]["annotations"][LAST_APPLIED] = value.into();
         manifest
     }
@@ -188,7 +188,7 @@ mod tests {
         let schema = Schema::Message(old.message.expect("a known kind"));
         let mut owners = ManagedFields::default();
         let writer = FieldManager { manager: "minictl".into(), ..FieldManager::default() };
-        let mut live = owners.apply(schema, &json!({}), &old.written, &writer, true).expect("no conflict");
+        let mut live = owners.apply(schema, &json!({}), &old.user_json, &writer, true).expect("no conflict");
         live["metadata"]["managedFields"] = serde_json::from_str(&owners.to_text()).expect("JSON");
         live["metadata"]["labels"]["other"] = "e".into();
         live["metadata"]["annotations"]["other"] = "f".into();

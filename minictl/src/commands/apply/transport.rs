@@ -14,18 +14,18 @@ use crate::resources::{self, HttpResource};
 
 /// An object as the server has it.
 #[derive(Clone)]
-pub struct Live {
+pub struct LiveObject {
     pub object: Object,
     pub json: Value,
 }
 
-impl Live {
-    fn of_object(object: Object) -> Live {
-        Live { json: objects::json(&object), object }
+impl LiveObject {
+    fn from_object(object: Object) -> LiveObject {
+        LiveObject { json: objects::json(&object), object }
     }
 
-    fn of_json(json: Value) -> Result<Live, CliError> {
-        Ok(Live { object: resources::object(&json)?, json })
+    fn from_json(json: Value) -> Result<LiveObject, CliError> {
+        Ok(LiveObject { object: resources::object(&json)?, json })
     }
 }
 
@@ -47,15 +47,15 @@ pub struct Transport<'a> {
 
 impl Transport<'_> {
     /// The object; `None` if it does not exist.
-    pub async fn get(&self) -> Result<Option<Live>, CliError> {
+    pub async fn get(&self) -> Result<Option<LiveObject>, CliError> {
         let live = match &self.api {
             Api::Grpc(kind) => {
                 let object = self.connection.client.get_object(*kind, self.namespace, self.name).await;
-                object.map(Live::of_object).map_err(CliError::from)
+                object.map(LiveObject::from_object).map_err(CliError::from)
             }
             Api::Http(resource) => {
                 let json = resource.get(self.connection, self.namespace, self.name).await;
-                json.map_err(CliError::from).and_then(Live::of_json)
+                json.map_err(CliError::from).and_then(LiveObject::from_json)
             }
         };
 
@@ -70,10 +70,10 @@ impl Transport<'_> {
     }
 
     /// Creates the object.
-    pub async fn create(&self, manifest: &PreparedManifest) -> Result<Live, CliError> {
+    pub async fn create(&self, manifest: &PreparedManifest) -> Result<LiveObject, CliError> {
         let Api::Http(resource) = &self.api else {
             let created = self.connection.client.create_object(manifest.annotated(), self.dry_run).await?;
-            return Ok(Live::of_object(created));
+            return Ok(LiveObject::from_object(created));
         };
 
         let request = HttpRequest {
@@ -86,7 +86,12 @@ impl Transport<'_> {
     }
 
     /// Sends the patch that `manifest` has made for `live`.
-    pub async fn patch(&self, manifest: &PreparedManifest, live: &Live, patch: Value) -> Result<Live, CliError> {
+    pub async fn patch(
+        &self,
+        manifest: &PreparedManifest,
+        live: &LiveObject,
+        patch: Value,
+    ) -> Result<LiveObject, CliError> {
         let resource = match &self.api {
             Api::Grpc(kind) => return Ok(self.patch_by_grpc(*kind, live, patch).await?),
             Api::Http(resource) => resource,
@@ -103,7 +108,7 @@ impl Transport<'_> {
     }
 
     /// gRPC takes only JSON merge patches. So minictl applies the strategic patch itself, and sends the difference.
-    async fn patch_by_grpc(&self, kind: Kind, live: &Live, patch: Value) -> Result<Live, ClientError> {
+    async fn patch_by_grpc(&self, kind: Kind, live: &LiveObject, patch: Value) -> Result<LiveObject, ClientError> {
         let patched = objects::strategic_patch(kind, live.json.clone(), patch)
             .map_err(|problem| invalid_patch(live, vec![problem]))?;
         let object = manifest::from_request(kind, patched.clone())
@@ -122,7 +127,7 @@ impl Transport<'_> {
             client.patch_object(kind, self.namespace, self.name, &difference).await?
         };
 
-        Ok(Live::of_object(updated))
+        Ok(LiveObject::from_object(updated))
     }
 
     fn write_path(&self, resource: &HttpResource, name: &str) -> String {
@@ -134,13 +139,18 @@ impl Transport<'_> {
         resource.path(self.namespace, name, &parameters)
     }
 
-    async fn send(&self, resource: &HttpResource, verb: &'static str, request: &HttpRequest) -> Result<Live, CliError> {
-        Live::of_json(resource.send(self.connection, verb, self.name, request).await?)
+    async fn send(
+        &self,
+        resource: &HttpResource,
+        verb: &'static str,
+        request: &HttpRequest,
+    ) -> Result<LiveObject, CliError> {
+        LiveObject::from_json(resource.send(self.connection, verb, self.name, request).await?)
     }
 }
 
 /// The error for a patch that minictl itself finds invalid.
-fn invalid_patch(live: &Live, problems: Vec<String>) -> ClientError {
+fn invalid_patch(live: &LiveObject, problems: Vec<String>) -> ClientError {
     ClientError::Invalid { operation: Operation::new("patch", objects::name(&live.object)), problems }
 }
 

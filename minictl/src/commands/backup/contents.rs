@@ -10,7 +10,7 @@ use crate::console::{print, print_note, print_warning};
 use crate::error::CliError;
 
 /// The backups that a destination's passwords open.
-pub struct Contents {
+pub struct DestinationContents {
     /// The number of cluster backups; `None` without the cluster's password.
     cluster_backups: Option<usize>,
     /// The namespaces that the user has to restore one by one, because no cluster backup can be read.
@@ -18,7 +18,11 @@ pub struct Contents {
 }
 
 /// Fails if the place cannot be read, or if the password does not fit its backups.
-pub async fn read(connection: &Connection, destination: &str, password: &PasswordChange) -> Result<Contents, CliError> {
+pub async fn read(
+    connection: &Connection,
+    destination: &str,
+    password: &PasswordChange,
+) -> Result<DestinationContents, CliError> {
     let of_cluster = BackupName { destination: destination.to_owned(), ..BackupName::default() };
     match password {
         PasswordChange::KeepNamespaces => with_namespace_passwords(connection, &of_cluster, None).await,
@@ -28,7 +32,7 @@ pub async fn read(connection: &Connection, destination: &str, password: &Passwor
         PasswordChange::AddCluster(_) => with_new_cluster_password(connection, &of_cluster).await,
         PasswordChange::KeepCluster => {
             let backups = connection.client.list_backups(&of_cluster).await?;
-            Ok(Contents { cluster_backups: Some(backups.len()), namespaces: Vec::new() })
+            Ok(DestinationContents { cluster_backups: Some(backups.len()), namespaces: Vec::new() })
         }
     }
 }
@@ -38,7 +42,7 @@ async fn with_namespace_passwords(
     connection: &Connection,
     of_cluster: &BackupName,
     added: Option<&str>,
-) -> Result<Contents, CliError> {
+) -> Result<DestinationContents, CliError> {
     let stored = connection.client.backup_usage(of_cluster).await?;
 
     let mut namespaces = Vec::new();
@@ -55,12 +59,15 @@ async fn with_namespace_passwords(
     if namespaces.is_empty() {
         return Err(CliError::FailedWithoutHint("its passwords open no backups at this place".to_owned()));
     }
-    Ok(Contents { cluster_backups: None, namespaces })
+    Ok(DestinationContents { cluster_backups: None, namespaces })
 }
 
-async fn with_new_cluster_password(connection: &Connection, of_cluster: &BackupName) -> Result<Contents, CliError> {
+async fn with_new_cluster_password(
+    connection: &Connection,
+    of_cluster: &BackupName,
+) -> Result<DestinationContents, CliError> {
     let backups = connection.client.list_backups(of_cluster).await?;
-    let mut contents = Contents { cluster_backups: Some(backups.len()), namespaces: Vec::new() };
+    let mut contents = DestinationContents { cluster_backups: Some(backups.len()), namespaces: Vec::new() };
     if !backups.is_empty() {
         return Ok(contents);
     }
@@ -89,7 +96,7 @@ async fn with_new_cluster_password(connection: &Connection, of_cluster: &BackupN
     }
 }
 
-impl Contents {
+impl DestinationContents {
     /// Prints the result of `backup destination`.
     pub fn print(&self, destination: &str, verb: &str) -> Result<(), CliError> {
         let summary = match self.cluster_backups {

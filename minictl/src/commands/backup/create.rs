@@ -95,7 +95,7 @@ impl CreateArgs {
 }
 
 /// A plan that the command line asks for.
-struct Wanted {
+struct RequestedPlan {
     kind: Kind,
     meta: ObjectMeta,
     spec: PlanSpec,
@@ -118,7 +118,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     let repository =
         BackupName { destination: destination.clone(), namespace: namespace.to_owned(), name: String::new() };
     let schedule = options.schedule.clone().unwrap_or_default();
-    let wanted = Wanted {
+    let wanted = RequestedPlan {
         kind: if options.cluster { Kind::ClusterBackupPlan } else { Kind::BackupPlan },
         meta: operations::named(namespace, name),
         spec: options.applied_to(PlanSpec { destination, claims, schedule, ..PlanSpec::default() }),
@@ -148,7 +148,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
 async fn save_schedule(
     connection: &Connection,
     options: &CreateArgs,
-    wanted: Wanted,
+    wanted: RequestedPlan,
     existing: Option<BackupPlan>,
 ) -> Result<String, CliError> {
     let client = &connection.client;
@@ -177,11 +177,11 @@ async fn save_schedule(
 /// Returns the name of the backup, and a sentence about it.
 async fn run_once(
     connection: &Connection,
-    wanted: &Wanted,
+    wanted: &RequestedPlan,
     repository: &BackupName,
     timeout: Duration,
 ) -> Result<(String, String), CliError> {
-    let Wanted { kind, meta, spec } = wanted;
+    let RequestedPlan { kind, meta, spec } = wanted;
     let limit = TimeLimit::from_now(timeout);
 
     // A backup that runs already would lack the writes since its start, so this one gets a plan of its own.
@@ -200,7 +200,7 @@ async fn run_once(
         meta.name = format!("{name}-{number}");
     };
 
-    let place = repository::place(repository);
+    let place = repository::describe_location(repository);
     let ended = match operations::follow(connection, *kind, started.meta(), limit).await {
         Ok(ended) => ended,
         Err(error) => {

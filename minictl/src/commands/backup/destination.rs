@@ -13,9 +13,9 @@ use minipod_proto::v1::{Object, ObjectMeta, Secret};
 use minipod_proto::{Kind, names};
 
 use super::compat::is_about_password;
-use super::contents::{self, Contents};
+use super::contents::{self, DestinationContents};
+use super::location::{self, DEFAULT_REGION, S3Credentials};
 use super::passwords::{self, PasswordChange};
-use super::place::{self, DEFAULT_REGION, S3Login};
 use crate::connection::Connection;
 use crate::console::print_warning;
 use crate::error::CliError;
@@ -26,11 +26,11 @@ pub struct DestinationArgs {
     /// The name of the destination. Teams that name none use the one named default.
     name: String,
     /// An existing directory of a node, at best on another disk or a mount of another machine.
-    #[arg(long, group = "place", value_name = "NODE:/PATH", value_parser = place::node_directory)]
+    #[arg(long, group = "place", value_name = "NODE:/PATH", value_parser = location::node_directory)]
     directory: Option<DirectorySpec>,
     /// An existing bucket, as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX. The keys come from AWS_ACCESS_KEY_ID,
     /// AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and a file with a private CA from AWS_CA_BUNDLE.
-    #[arg(long, group = "place", value_name = "URL", value_parser = place::bucket)]
+    #[arg(long, group = "place", value_name = "URL", value_parser = location::bucket)]
     s3: Option<S3Spec>,
     /// The region of the bucket [default: us-east-1].
     #[arg(long, conflicts_with = "directory")]
@@ -118,7 +118,7 @@ struct Change {
 
 /// Creates or changes the destination.
 pub async fn run(connection: &Connection, options: &DestinationArgs) -> Result<(), CliError> {
-    let password = options.password_file.as_deref().map(place::read_password).transpose()?;
+    let password = options.password_file.as_deref().map(location::read_password).transpose()?;
     let saved = save(connection, options, password).await?;
     saved.contents.print(&options.name, saved.verb)
 }
@@ -139,7 +139,7 @@ pub async fn define(
 struct SavedDestination {
     /// `created` or `configured`.
     verb: &'static str,
-    contents: Contents,
+    contents: DestinationContents,
 }
 
 /// If the place cannot be read, everything is as it was before.
@@ -193,7 +193,7 @@ async fn save_with(
     }
     let mut changes = Vec::new();
     if options.s3.is_some() {
-        changes.push(keys_change(connection, &keys_secret(name), S3Login::from_environment()?).await?);
+        changes.push(keys_change(connection, &keys_secret(name), S3Credentials::from_environment()?).await?);
     }
     if let Some(directory) = &options.directory {
         operations::check_node(connection, &directory.node).await?;
@@ -232,7 +232,7 @@ async fn save_with(
     }
 }
 
-async fn keys_change(connection: &Connection, name: &str, login: S3Login) -> Result<Change, CliError> {
+async fn keys_change(connection: &Connection, name: &str, login: S3Credentials) -> Result<Change, CliError> {
     let meta = named(SECRETS_NAMESPACE, name);
     let before = operations::find(connection, Kind::Secret, &meta).await?;
     let stored = before.clone().and_then(|object| Secret::try_from(object).ok());

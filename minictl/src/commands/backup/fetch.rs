@@ -11,8 +11,8 @@ use minipod_identity::rbac::shell_quote;
 use minipod_proto::data_kinds::{KEYS_FILE, S3Spec, STORE_FILE};
 use minipod_proto::v1::Time;
 
+use super::location::{self, DEFAULT_REGION};
 use super::namespace_backups::NamespaceBackups;
-use super::place::{self, DEFAULT_REGION};
 use super::repository::LATEST;
 use crate::console::{print_escaped, print_note, print_stderr, print_warning};
 use crate::error::CliError;
@@ -20,7 +20,7 @@ use crate::output_file;
 
 const CREATE: &str = "minictl backup create --cluster";
 /// Earlier releases have only these words in `left_out` for a claim whose data was gone.
-const LACKS: [&str; 2] = [" is Lost, ", " waits for its restore, "];
+const MISSING_DATA_PHRASES: [&str; 2] = [" is Lost, ", " waits for its restore, "];
 
 #[derive(Debug, Args)]
 pub struct FetchArgs {
@@ -42,7 +42,7 @@ pub struct BackupSourceArgs {
     pub directory: Option<PathBuf>,
     /// The destination's bucket, as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX. The keys come from
     /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and a file with a private CA from AWS_CA_BUNDLE.
-    #[arg(long, group = "place", value_name = "URL", value_parser = place::bucket)]
+    #[arg(long, group = "place", value_name = "URL", value_parser = location::bucket)]
     s3: Option<S3Spec>,
     /// The region of the bucket.
     #[arg(long, conflicts_with = "directory", default_value = DEFAULT_REGION)]
@@ -57,32 +57,33 @@ pub struct BackupSourceArgs {
 
 /// The backup whose store is wanted.
 #[derive(Debug, PartialEq, Eq)]
-pub enum StoreChoice {
+pub enum BackupSelector {
     Named(String),
     NewestComplete,
     Newest,
 }
 
-impl StoreChoice {
+impl BackupSelector {
     /// `latest` is the meaning of that word.
-    pub fn of(word: &str, latest: StoreChoice) -> StoreChoice {
-        if word == LATEST { latest } else { StoreChoice::Named(word.to_owned()) }
+    pub fn of(word: &str, latest: BackupSelector) -> BackupSelector {
+        if word == LATEST { latest } else { BackupSelector::Named(word.to_owned()) }
     }
 
     /// The backups in the order in which minictl tries them.
     fn candidates<'a>(&self, all: &'a [Manifest]) -> Vec<&'a Manifest> {
         let mut found = Vec::from_iter(all.iter().rev());
         match self {
-            StoreChoice::Named(name) => found.retain(|backup| backup.name == *name),
-            StoreChoice::NewestComplete => found.sort_by_key(|backup| !is_complete(backup)),
-            StoreChoice::Newest => {}
+            BackupSelector::Named(name) => found.retain(|backup| backup.name == *name),
+            BackupSelector::NewestComplete => found.sort_by_key(|backup| !is_complete(backup)),
+            BackupSelector::Newest => {}
         }
         found
     }
 }
 
 fn is_complete(backup: &Manifest) -> bool {
-    let lacks_claim = backup.left_out.iter().any(|sentence| LACKS.iter().any(|words| sentence.contains(words)));
+    let lacks_claim =
+        backup.left_out.iter().any(|sentence| MISSING_DATA_PHRASES.iter().any(|words| sentence.contains(words)));
     !backup.is_partial && backup.missing.is_empty() && backup.damage.is_none() && !lacks_claim
 }
 
@@ -91,7 +92,7 @@ pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
 
     options.source.refuse_namespace_backups().await?;
 
-    let choice = StoreChoice::of(&options.backup, StoreChoice::NewestComplete);
+    let choice = BackupSelector::of(&options.backup, BackupSelector::NewestComplete);
     let backup = options.source.fetch(choice, &options.file).await?;
     let file = options.file.display();
     let time = Time::from_unix_ms(backup.time_ms);
@@ -120,7 +121,7 @@ impl BackupSourceArgs {
     }
 
     fn namespace_backups(&self) -> Option<NamespaceBackups> {
-        let password = place::read_password(&self.password_file).ok()?;
+        let password = location::read_password(&self.password_file).ok()?;
         NamespaceBackups::find(&minipod_backup::read_only(self.storage().ok()?), &password)
     }
 
@@ -139,7 +140,7 @@ impl BackupSourceArgs {
     }
 
     /// Writes the store to `file`, and the keys beside it. Returns the backup from which they come.
-    pub async fn fetch(&self, choice: StoreChoice, file: &Path) -> Result<Manifest, CliError> {
+    pub async fn fetch(&self, choice: BackupSelector, file: &Path) -> Result<Manifest, CliError> {
         let source = self.clone();
         let file = file.to_owned();
         // The calls of a repository block, and those to S3 need the runtime meanwhile.
@@ -148,7 +149,7 @@ impl BackupSourceArgs {
     }
 
     fn open(&self) -> Result<Repository, CliError> {
-        let password = place::read_password(&self.password_file)?;
+        let password = location::read_password(&self.password_file)?;
         let storage = minipod_backup::subdirectory(minipod_backup::read_only(self.storage()?), CLUSTER_REPOSITORY);
         let hint = format!("want the destination's top directory, in which `{CREATE}` makes the directory cluster");
         Repository::open(storage, &password)?
@@ -157,7 +158,7 @@ impl BackupSourceArgs {
 
     fn storage(&self) -> Result<SharedStorage, CliError> {
         if let Some(bucket) = self.bucket() {
-            return place::open_bucket(&bucket);
+            return location::open_bucket(&bucket);
         }
         let path = self.directory.clone().unwrap_or_default();
         fs::read_dir(&path).map_err(CliError::file("read", &path))?;
@@ -166,13 +167,13 @@ impl BackupSourceArgs {
 }
 
 /// Fetches the first candidate that can be read.
-fn fetch_first(repository: &Repository, choice: &StoreChoice, file: &Path) -> Result<Manifest, CliError> {
+fn fetch_first(repository: &Repository, choice: &BackupSelector, file: &Path) -> Result<Manifest, CliError> {
     let all = repository.backups()?;
     let mut candidates = choice.candidates(&all).into_iter().peekable();
     while let Some(backup) = candidates.next() {
         match fetch_files(repository, &backup.name, file) {
             Ok(()) => {
-                if *choice == StoreChoice::NewestComplete {
+                if *choice == BackupSelector::NewestComplete {
                     warn_of_incomplete(&all, backup);
                 }
                 return Ok(backup.clone());
@@ -184,7 +185,7 @@ fn fetch_first(repository: &Repository, choice: &StoreChoice, file: &Path) -> Re
         }
     }
 
-    let name = if let StoreChoice::Named(name) = choice { name.as_str() } else { LATEST };
+    let name = if let BackupSelector::Named(name) = choice { name.as_str() } else { LATEST };
     let newest_first: Vec<&str> = all.iter().rev().map(|backup| backup.name.as_str()).collect();
     Err(CliError::unknown("backup", name, &newest_first, CREATE))
 }
@@ -242,9 +243,9 @@ mod tests {
         ];
 
         for (choice, want) in [
-            (StoreChoice::NewestComplete, "good ahead missing empty partial"),
-            (StoreChoice::Newest, "missing empty partial good ahead"),
-            (StoreChoice::Named("empty".into()), "empty"),
+            (BackupSelector::NewestComplete, "good ahead missing empty partial"),
+            (BackupSelector::Newest, "missing empty partial good ahead"),
+            (BackupSelector::Named("empty".into()), "empty"),
         ] {
             let names = Vec::from_iter(choice.candidates(&all).into_iter().map(|backup| backup.name.as_str()));
             assert_eq!(names.join(" "), want);

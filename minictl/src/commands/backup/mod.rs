@@ -1,15 +1,15 @@
 //! `backup`: defines the places for backups, and creates, lists, checks, restores and deletes backups.
 
-mod care;
 mod compat;
 mod contents;
 mod create;
 mod destination;
 mod destinations;
 mod fetch;
+mod location;
+mod maintenance;
 mod namespace_backups;
 mod passwords;
-mod place;
 mod recover;
 mod repository;
 mod restore;
@@ -46,7 +46,7 @@ pub enum BackupCommand {
     /// Bring a lost cluster back on this machine, from a destination and its password. Run it again to continue.
     Recover(recover::RecoverArgs),
     /// Read the backups, and name those that cannot be restored. The exit code is 1 if there are any.
-    Verify(care::VerifyArgs),
+    Verify(maintenance::VerifyArgs),
     /// Delete a backup, and free the space that no other backup needs.
     #[command(visible_alias = "rm", alias = "remove")]
     Delete(DeleteArgs),
@@ -87,9 +87,9 @@ pub async fn run(args: &ConnectionArgs, command: &BackupCommand) -> Result<(), C
         BackupCommand::List(options) => list(&connect()?, options).await,
         BackupCommand::Restore(options) => restore::run(&connect()?, options).await,
         BackupCommand::Recover(options) => recover::run(options).await,
-        BackupCommand::Verify(options) => care::verify(&connect()?, options).await,
+        BackupCommand::Verify(options) => maintenance::verify(&connect()?, options).await,
         BackupCommand::Delete(options) => delete(&connect()?, options).await,
-        BackupCommand::Prune(options) => care::prune(&connect()?, options).await,
+        BackupCommand::Prune(options) => maintenance::prune(&connect()?, options).await,
         BackupCommand::Password(options) => password(&connect()?, options).await,
         BackupCommand::Fetch(options) => fetch::run(options).await,
     }
@@ -100,7 +100,7 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
     let all = connection.client.list_backups(&repository).await?;
     let is_of_cluster = options.repository.cluster;
     let others = if is_of_cluster { "" } else { "; for others, add -n NAMESPACE or --cluster" };
-    let place = repository::place(&repository);
+    let place = repository::describe_location(&repository);
     if all.is_empty() {
         print_stderr!("no backups of {place}{others}");
         return Ok(());

@@ -54,13 +54,13 @@ pub struct PasswordPlan {
     pub fallback: Option<PasswordChange>,
 }
 
-/// `given` is the content of `--password-file`. `for_new_place` is a generated password, if the command gives the
+/// `given` is the content of `--password-file`. `for_new_location` is a generated password, if the command gives the
 /// destination another directory or bucket.
 pub fn plan(
     destination: &str,
     stored: &Secret,
     given: Option<String>,
-    for_new_place: Option<String>,
+    for_new_location: Option<String>,
 ) -> Result<PasswordPlan, CliError> {
     match (stored.data.get(PASSWORD_KEY), given) {
         (Some(present), Some(given)) if present.trim_ascii() != given.as_bytes() => Err(CliError::failed(
@@ -82,7 +82,7 @@ pub fn plan(
         }),
         (None, None) if stored.data.contains_key(NAMESPACE_PASSWORDS_KEY) => Ok(PasswordPlan {
             first: PasswordChange::KeepNamespaces,
-            fallback: for_new_place.map(PasswordChange::AddCluster),
+            fallback: for_new_location.map(PasswordChange::AddCluster),
         }),
         _ => Ok(PasswordPlan { first: PasswordChange::KeepCluster, fallback: None }),
     }

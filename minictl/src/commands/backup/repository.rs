@@ -81,7 +81,7 @@ pub fn owner(repository: &BackupName) -> String {
 }
 
 /// `namespace NAME in destination NAME`, or the same for the cluster.
-pub fn place(repository: &BackupName) -> String {
+pub fn describe_location(repository: &BackupName) -> String {
     format!("{} in destination {}", owner(repository), repository.destination)
 }
 

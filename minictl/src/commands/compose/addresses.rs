@@ -8,7 +8,7 @@ use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use tokio::time::sleep;
 
-use super::changes::{ServiceChoice, find_same};
+use super::changes::{ServiceSelection, find_same};
 use super::stages::WatchedProject;
 use crate::connection::Connection;
 use crate::console::{print, print_warning};
@@ -20,7 +20,7 @@ use crate::{sites, waiting};
 /// How long the ports may take. A node needs up to 5 s to notice that a program has freed a port.
 const ADDRESS_WAIT: Duration = Duration::from_secs(10);
 /// The time for the nodes to refuse a further port of a Service. Until then, its status is about its earlier ports.
-const OBJECTION_TIME: Duration = Duration::from_secs(2);
+const PORT_REJECTION_WINDOW: Duration = Duration::from_secs(2);
 
 /// The address of a published port and a warning, or the reason why the port does not answer.
 pub fn checked_address(
@@ -38,7 +38,7 @@ pub fn checked_address(
 }
 
 /// Whether a stored LoadBalancer gets a port that it lacked.
-pub fn gets_further_port(stored: &[Object], planned: &Object) -> bool {
+pub fn gains_port(stored: &[Object], planned: &Object) -> bool {
     let Some(old) = find_same(stored, planned).filter(|old| old.kind_of() == Some(Kind::Service)) else { return false };
     let old = Service::of(old);
     let new = Service::of(planned);
@@ -49,7 +49,7 @@ pub fn gets_further_port(stored: &[Object], planned: &Object) -> bool {
 /// Prints the addresses that work, and fails if a published port has none. `stored` are the objects from before `up`.
 pub async fn print_all(
     connection: &Connection,
-    (plan, choice): (&ComposePlan, &ServiceChoice),
+    (plan, choice): (&ComposePlan, &ServiceSelection),
     stored: &[Object],
     watched: &WatchedProject,
 ) -> Result<(), CliError> {
@@ -57,8 +57,8 @@ pub async fn print_all(
     let site_ports = SitePorts::of_cluster(&connection.client.servers());
     let mut nodes = watched.pods.by_name.values().filter_map(|pod| Some(pod.as_pod()?.status().host_ip.as_str()));
     let node = nodes.find(|address| !address.is_empty()).unwrap_or("NODE");
-    if choice.objects(plan).any(|planned| gets_further_port(stored, planned)) {
-        sleep(OBJECTION_TIME).await;
+    if choice.objects(plan).any(|planned| gains_port(stored, planned)) {
+        sleep(PORT_REJECTION_WINDOW).await;
     }
 
     let deadline = waiting::deadline(ADDRESS_WAIT);

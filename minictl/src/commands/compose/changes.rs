@@ -14,15 +14,15 @@ use super::stored::service_of;
 use crate::fields;
 
 /// The services that a command concerns.
-pub struct ServiceChoice {
+pub struct ServiceSelection {
     names: BTreeSet<String>,
     /// Whether the command line names no service.
     is_whole_project: bool,
 }
 
-impl ServiceChoice {
+impl ServiceSelection {
     /// The named services, and those that share their pods. No name means all services.
-    pub fn new(plan: &ComposePlan, named: &[String], with_dependencies: bool) -> ServiceChoice {
+    pub fn new(plan: &ComposePlan, named: &[String], with_dependencies: bool) -> ServiceSelection {
         let is_named = |service: &&PlannedService| named.is_empty() || named.contains(&service.name);
         let mut workloads: BTreeSet<&str> =
             plan.services.iter().filter(is_named).map(|named| &*named.workload).collect();
@@ -33,7 +33,7 @@ impl ServiceChoice {
         }
 
         let chosen = plan.services.iter().filter(|service| workloads.contains(&*service.workload));
-        ServiceChoice {
+        ServiceSelection {
             names: chosen.map(|service| service.name.clone()).collect(),
             is_whole_project: named.is_empty(),
         }
@@ -94,14 +94,14 @@ pub struct ProjectChanges<'a> {
     /// The ports and routes that the files no longer have.
     pub closings: Vec<PortClosing<'a>>,
     /// Stored workloads that must be gone before a planned one starts.
-    pub in_the_way: Vec<&'a Object>,
+    pub conflicting: Vec<&'a Object>,
     /// The objects of the whole project, without the namespace.
     pub first: Vec<&'a Object>,
     pub groups: Vec<ServiceGroup<'a>>,
     /// The BackupPlan.
     pub last: Vec<&'a Object>,
     /// Stored objects to remove after all services work. Old pods may need them until then.
-    pub lost: Vec<&'a Object>,
+    pub obsolete: Vec<&'a Object>,
     /// Claims that the file has lost. They stay.
     pub unused_claims: Vec<&'a Object>,
     /// A backup schedule that the files lack, and that may come from other files. It stays.
@@ -110,7 +110,7 @@ pub struct ProjectChanges<'a> {
 
 impl<'a> ProjectChanges<'a> {
     /// With `is_forced`, complete Jobs run again.
-    pub fn decide(plan: &'a ComposePlan, choice: &ServiceChoice, scope: &ProjectScope<'a>, is_forced: bool) -> Self {
+    pub fn decide(plan: &'a ComposePlan, choice: &ServiceSelection, scope: &ProjectScope<'a>, is_forced: bool) -> Self {
         let mut changes = ProjectChanges { groups: groups(plan, choice), ..ProjectChanges::default() };
         for planned in plan.objects.iter().filter(|planned| choice.needs(&planned.services)) {
             match planned.object.kind_of() {
@@ -129,8 +129,8 @@ impl<'a> ProjectChanges<'a> {
                 changes.update(object, planned, is_forced);
             } else if find_same(plan.objects.iter().map(|planned| &planned.object), object).is_some() {
                 // The object belongs to a service that the command line leaves out.
-            } else if is_workload(object) && changes.groups.iter().any(|group| succeeds(group, object)) {
-                changes.in_the_way.push(object);
+            } else if is_workload(object) && changes.groups.iter().any(|group| supersedes(group, object)) {
+                changes.conflicting.push(object);
             } else if let Some(service) = service_of(object.meta()) {
                 if choice.includes(service) || scope.is_orphan(object) {
                     changes.remove(object);
@@ -146,14 +146,14 @@ impl<'a> ProjectChanges<'a> {
         self.closings.extend(PortClosing::of_changed(stored, planned));
 
         if planned.kind_of() == Some(Kind::Job) && (is_forced || must_run_again(stored, planned)) {
-            self.in_the_way.push(stored);
+            self.conflicting.push(stored);
         }
     }
 
     fn remove(&mut self, stored: &'a Object) {
-        let closing = PortClosing::of_lost(stored);
+        let closing = PortClosing::of_obsolete(stored);
         if closing.as_ref().is_none_or(|closing| closing.patch.is_some()) {
-            self.lost.push(stored);
+            self.obsolete.push(stored);
         }
 
         self.closings.extend(closing);
@@ -178,7 +178,7 @@ fn is_inactive(plan: &ComposePlan, object: &Object) -> bool {
     service_of(object.meta()).is_some_and(|service| plan.inactive_services.iter().any(|name| name == service))
 }
 
-fn groups<'a>(plan: &'a ComposePlan, choice: &ServiceChoice) -> Vec<ServiceGroup<'a>> {
+fn groups<'a>(plan: &'a ComposePlan, choice: &ServiceSelection) -> Vec<ServiceGroup<'a>> {
     let mut groups: Vec<ServiceGroup> = Vec::new();
     for service in choice.services(plan) {
         if position_of(&groups, &service.workload).is_some() {
@@ -233,8 +233,8 @@ pub fn claims_of(workload: &Object) -> BTreeSet<String> {
 }
 
 /// Whether a group takes the name or the data of a lost workload. A renamed database must not run twice.
-fn succeeds(group: &ServiceGroup, lost: &Object) -> bool {
-    group.workload.meta().name == lost.meta().name || !group.claims.is_disjoint(&claims_of(lost))
+fn supersedes(group: &ServiceGroup, obsolete: &Object) -> bool {
+    group.workload.meta().name == obsolete.meta().name || !group.claims.is_disjoint(&claims_of(obsolete))
 }
 
 fn must_run_again(stored: &Object, planned: &Object) -> bool {

@@ -16,7 +16,7 @@ pub struct PortClosing<'a> {
 }
 
 /// Whether an object lets clients in from outside the cluster.
-pub fn is_entrance(object: &Object) -> bool {
+pub fn accepts_external_traffic(object: &Object) -> bool {
     match object.kind_of() {
         Some(Kind::Ingress) => true,
         Some(Kind::Service) => {
@@ -28,8 +28,8 @@ pub fn is_entrance(object: &Object) -> bool {
 
 impl<'a> PortClosing<'a> {
     /// For an object that `up` is going to remove.
-    pub fn of_lost(stored: &'a Object) -> Option<Self> {
-        if is_entrance(stored) || templates::pod_of(stored).is_some_and(|pod| pod.spec().host_network) {
+    pub fn of_obsolete(stored: &'a Object) -> Option<Self> {
+        if accepts_external_traffic(stored) || templates::pod_of(stored).is_some_and(|pod| pod.spec().host_network) {
             return Some(PortClosing { stored, patch: None });
         }
 
@@ -41,7 +41,7 @@ impl<'a> PortClosing<'a> {
 
     /// For an object that stays, and may lose some of its ports or routes.
     pub fn of_changed(stored: &'a Object, planned: &Object) -> Option<Self> {
-        if !is_entrance(planned) {
+        if !accepts_external_traffic(planned) {
             return None;
         }
 

@@ -4,7 +4,7 @@ use clap::Args;
 use minipod_compose_file::ComposeOptions;
 use minipod_proto::{Kind, manifest};
 
-use super::changes::ServiceChoice;
+use super::changes::ServiceSelection;
 use super::project;
 use crate::console::{print, print_note};
 use crate::error::CliError;
@@ -31,7 +31,7 @@ pub struct ComposeConfigArgs {
 
 pub fn run(project: ComposeOptions, options: &ComposeConfigArgs) -> Result<(), CliError> {
     let (_, plan) = project::read(&ComposeOptions { services: options.services.clone(), ..project })?;
-    let choice = ServiceChoice::new(&plan, &options.services, true);
+    let choice = ServiceSelection::new(&plan, &options.services, true);
     if options.quiet {
         return Ok(());
     }

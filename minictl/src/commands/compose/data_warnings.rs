@@ -8,14 +8,14 @@ use minipod_compose_file::ComposeProject;
 use minipod_proto::v1::{Object, VolumeMount};
 use minipod_proto::{Kind, templates};
 
-use super::changes::{ServiceChoice, find_same, is_workload};
+use super::changes::{ServiceSelection, find_same, is_workload};
 use super::origin::ClaimContent;
 use super::scope::ProjectScope;
 
 /// Warns of each `VOLUME` that no mount covers. `image_volumes` has the paths for the images of this machine.
 pub fn of_image_volumes(
     plan: &ComposePlan,
-    choice: &ServiceChoice,
+    choice: &ServiceSelection,
     image_volumes: &BTreeMap<String, Vec<String>>,
 ) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -42,7 +42,7 @@ pub fn of_image_volumes(
 pub fn of_claims(
     project: &ComposeProject,
     plan: &ComposePlan,
-    choice: &ServiceChoice,
+    choice: &ServiceSelection,
     scope: &ProjectScope,
     engine_volumes: impl FnOnce() -> BTreeSet<String>,
 ) -> Vec<String> {
@@ -87,7 +87,7 @@ fn of_engine_volume(project: &ComposeProject, key: &str, engine_volumes: &BTreeS
 }
 
 /// The stored claim whose place a new one takes: it is the same volume for Docker, or was mounted at the same path.
-fn predecessor(plan: &ComposePlan, choice: &ServiceChoice, scope: &ProjectScope, new: &str) -> Option<String> {
+fn predecessor(plan: &ComposePlan, choice: &ServiceSelection, scope: &ProjectScope, new: &str) -> Option<String> {
     let mut replaced = BTreeSet::new();
     for service in choice.services(plan) {
         let mut mounts = mounts_of(service, choice.objects(plan));

@@ -18,7 +18,7 @@ use super::changes::{ServiceGroup, find_same, needs_new_service};
 use super::closing::PortClosing;
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
 use super::stored;
-use crate::commands::apply::{self, Applied, BuiltInApply};
+use crate::commands::apply::{self, Applied, ApplyOptions};
 use crate::commands::{cp, rollout};
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_progress};
@@ -31,7 +31,7 @@ use crate::{objects, releases};
 /// The number of lines of a failed container's log that `up` shows.
 const LAST_LINES: i64 = 20;
 /// The longest pause between two looks at the groups. A group can miss its deadline while no object changes.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes the objects of one `up`.
 pub struct ProjectWriter<'a> {
@@ -47,10 +47,10 @@ pub struct ProjectWriter<'a> {
 }
 
 impl ProjectWriter<'_> {
-    pub fn how_to_apply(&self, object: &Object, dry_run: bool) -> BuiltInApply {
+    pub fn apply_options(&self, object: &Object, dry_run: bool) -> ApplyOptions {
         let keeps_replicas =
             object.kind_of() == Some(Kind::Deployment) && self.autoscaled.contains(&object.meta().name);
-        BuiltInApply { dry_run, keeps_replicas }
+        ApplyOptions { dry_run, keeps_replicas }
     }
 
     /// Applies an object, and prints a line if that has changed it.
@@ -58,7 +58,7 @@ impl ProjectWriter<'_> {
         if let Some(old) = find_same(self.stored, object).filter(|old| needs_new_service(old, object)) {
             stored::remove(self.connection, &[old], self.timeout).await?;
         }
-        let applied = apply::built_in(self.connection, object, self.how_to_apply(object, false)).await?;
+        let applied = apply::apply_built_in(self.connection, object, self.apply_options(object, false)).await?;
         if applied.has_changed() {
             print_progress!("{} {}", objects::name(object), applied.outcome);
         }
@@ -157,7 +157,7 @@ impl ProjectWriter<'_> {
 
         // The sender outlives this function, so the channel never fails.
         let _ = watched.wait_for(is_listed).await;
-        let mut board = StageBoard {
+        let mut stage_display = StageDisplay {
             groups,
             stages: vec![GroupStage::Due; groups.len()],
             printed: vec![String::new(); groups.len()],
@@ -174,9 +174,9 @@ impl ProjectWriter<'_> {
             let mut due = Vec::new();
             for (position, group) in groups.iter().enumerate() {
                 let stage = match &applied[position] {
-                    _ if board.stages[position].is_final() => continue,
+                    _ if stage_display.stages[position].is_final() => continue,
                     Some((applied, since)) => stages::after_apply(applied, since.elapsed(), &project),
-                    None => stages::before_apply(group, groups, &board.stages, &project),
+                    None => stages::before_apply(group, groups, &stage_display.stages, &project),
                 };
 
                 if let Some((_, since)) = &mut applied[position]
@@ -192,19 +192,19 @@ impl ProjectWriter<'_> {
                     let new = group.uploads.iter().filter(|upload| uploaded.insert(upload.volume.clone()));
                     uploads.extend(new.map(|upload| self.upload(position, pod.name().to_owned(), upload)));
                 }
-                board.set(position, stage);
+                stage_display.set(position, stage);
             }
 
-            board.line.clear();
-            if board.stages.iter().all(GroupStage::is_final) {
-                return (board.stages, project);
+            stage_display.line.clear();
+            if stage_display.stages.iter().all(GroupStage::is_final) {
+                return (stage_display.stages, project);
             }
 
             let results = join_all(due.iter().map(|position| self.apply_group(&groups[*position], &project))).await;
             for (position, result) in due.iter().zip(results) {
                 match result {
                     Ok(group) => applied[*position] = Some((group, Instant::now())),
-                    Err(error) => board.set(*position, GroupStage::Failed(error.sentence())),
+                    Err(error) => stage_display.set(*position, GroupStage::Failed(error.sentence())),
                 }
             }
 
@@ -212,18 +212,18 @@ impl ProjectWriter<'_> {
                 continue;
             }
 
-            board.show_open();
+            stage_display.show_open();
             tokio::select! {
                 _ = watched.changed() => {}
-                () = sleep(LONGEST_PAUSE) => {}
+                () = sleep(MAX_CHECK_INTERVAL) => {}
                 Some((position, result)) = uploads.next() => {
                     deadline = waiting::deadline(self.timeout);
                     if let Err(why) = result {
-                        board.set(position, GroupStage::Failed(why));
+                        stage_display.set(position, GroupStage::Failed(why));
                     }
                 }
                 () = sleep_until(deadline), if uploads.is_empty() => {
-                    board.give_up(self.timeout, &self.with_events(project).await);
+                    stage_display.give_up(self.timeout, &self.with_events(project).await);
                 }
             }
         }
@@ -233,7 +233,7 @@ impl ProjectWriter<'_> {
     async fn with_events(&self, mut project: WatchedProject) -> WatchedProject {
         let query = Query::namespace(self.namespace);
         let listing = self.connection.client.list_objects(Kind::Event, &query);
-        if let Ok(Ok(list)) = timeout_at(Instant::now() + LONGEST_PAUSE, listing).await {
+        if let Ok(Ok(list)) = timeout_at(Instant::now() + MAX_CHECK_INTERVAL, listing).await {
             project.events.by_name =
                 list.items.into_iter().map(|event| (event.meta().name.clone(), Arc::new(event))).collect();
         }
@@ -278,7 +278,7 @@ fn content(object: &Object) -> serde_json::Value {
 
 /// The stage of each group, and its display. A terminal gets one line for all open groups, which changes. Any other
 /// output gets a line for each change.
-struct StageBoard<'a> {
+struct StageDisplay<'a> {
     groups: &'a [ServiceGroup<'a>],
     stages: Vec<GroupStage>,
     /// The last printed state of each group.
@@ -287,7 +287,7 @@ struct StageBoard<'a> {
     line: ProgressLine,
 }
 
-impl StageBoard<'_> {
+impl StageDisplay<'_> {
     fn set(&mut self, position: usize, stage: GroupStage) {
         // The error of the command has the cause of a failure.
         let state = match (&self.stages[position], &stage) {
@@ -298,7 +298,7 @@ impl StageBoard<'_> {
 
         // An unchanged service passes these stages too.
         let is_passing = state == GroupStage::Due.text()
-            || (matches!(stage, GroupStage::Waiting(_)) && self.began.elapsed() < LONGEST_PAUSE);
+            || (matches!(stage, GroupStage::Waiting(_)) && self.began.elapsed() < MAX_CHECK_INTERVAL);
         if state != self.printed[position] && !is_passing && (stage.is_final() || !ProgressLine::has_terminal()) {
             state.clone_into(&mut self.printed[position]);
             self.line.clear();

@@ -15,7 +15,7 @@ use minipod_proto::v1::{Node, Object};
 use minipod_proto::{Kind, Resource, images, templates};
 
 use super::build_order;
-use super::changes::{ServiceChoice, is_workload};
+use super::changes::{ServiceSelection, is_workload};
 use super::engine::{BuildCall, EngineImage, ImageEngine};
 use crate::commands::image;
 use crate::connection::Connection;
@@ -45,7 +45,7 @@ impl ImageArgs {
 
 /// All that decides the origin of one image.
 #[derive(Debug, Default)]
-pub struct ImageFacts {
+pub struct ImageOriginInputs {
     /// `--no-build`.
     pub must_not_build: bool,
     /// `--build`, or `pull_policy: build`.
@@ -77,7 +77,7 @@ pub enum ImageOrigin {
     LacksEngine,
 }
 
-impl ImageFacts {
+impl ImageOriginInputs {
     pub fn origin(self) -> ImageOrigin {
         // Without an engine or the right to load, the version of the last `up` is good enough.
         let is_missing = self.loaded.is_none() || (self.has_engine && self.may_load);
@@ -121,7 +121,7 @@ pub struct PreparedImages {
 pub async fn prepare(
     connection: &Connection,
     project: &ComposeProject,
-    (plan, choice): (&ComposePlan, &ServiceChoice),
+    (plan, choice): (&ComposePlan, &ServiceSelection),
     stored: &[Object],
     options: &ImageArgs,
 ) -> Result<PreparedImages, CliError> {
@@ -150,7 +150,7 @@ pub async fn prepare(
 
         let policy = pull_policy(project, service);
         let architectures = architectures_for(service, plan, &nodes);
-        let facts = ImageFacts {
+        let facts = ImageOriginInputs {
             must_not_build: options.no_build,
             must_build: options.build || policy == Some("build"),
             has_build: service.build.is_some(),
@@ -242,7 +242,7 @@ fn build(
     })
 }
 
-/// Whether the user may load images, and [`ImageFacts::loaded`].
+/// Whether the user may load images, and [`ImageOriginInputs::loaded`].
 async fn loaded_version(
     connection: &Connection,
     name: &str,

@@ -119,7 +119,7 @@ impl LocalFiles for ThisMachine {
 
 /// Reads and translates a project with the images' names of its file. Prints the warnings and notes.
 pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), CliError> {
-    let project = minipod_compose_file::load_project(options, &ThisMachine).map_err(refusal)?;
+    let project = minipod_compose_file::load_project(options, &ThisMachine).map_err(invalid_project_error)?;
     project.warnings.iter().for_each(|warning| print_warning!("{warning}"));
     let plan = translate(&project, &PinnedImages::new())?;
     plan.notes.iter().for_each(|note| print_note!("{note}"));
@@ -130,12 +130,12 @@ pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), C
 }
 
 pub fn translate(project: &ComposeProject, images: &PinnedImages) -> Result<ComposePlan, CliError> {
-    minipod_compose::translate(project, &ThisMachine, images).map_err(refusal)
+    minipod_compose::translate(project, &ThisMachine, images).map_err(invalid_project_error)
 }
 
 /// Reads a project whose files may have problems, or may be missing.
 pub fn read_partially(options: &ComposeOptions) -> Result<(ComposeProject, Option<ComposeProblems>), CliError> {
-    minipod_compose_file::load_partial_project(options, &CachedInputs::default()).map_err(refusal)
+    minipod_compose_file::load_partial_project(options, &CachedInputs::default()).map_err(invalid_project_error)
 }
 
 /// False only if this machine certainly lacks the file.
@@ -143,6 +143,6 @@ pub fn may_exist(file: &Path) -> bool {
     file.try_exists().unwrap_or(true)
 }
 
-pub fn refusal(problems: ComposeProblems) -> CliError {
+pub fn invalid_project_error(problems: ComposeProblems) -> CliError {
     CliError::failed(problems.to_string(), "nothing was changed; correct this and try again")
 }

@@ -7,7 +7,7 @@ use minipod_proto::v1::Object;
 use minipod_proto::{Kind, claims, templates};
 
 use super::changes::{claims_of, is_workload};
-use super::closing::is_entrance;
+use super::closing::accepts_external_traffic;
 use super::origin::{ClaimContent, ObjectOrigin};
 use super::scope::ProjectScope;
 use super::stored::service_of;
@@ -38,7 +38,7 @@ impl<'a> ServiceRemoval<'a> {
                 _ => named.is_empty() && scope.may_remove_shared(object, &removal.staying),
             };
 
-            if is_removed && (is_workload(object) || is_entrance(object)) {
+            if is_removed && (is_workload(object) || accepts_external_traffic(object)) {
                 removal.at_once.push(object);
             } else if is_removed {
                 removal.after_pods.push(object);

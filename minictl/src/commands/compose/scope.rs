@@ -10,7 +10,7 @@ use minipod_compose_file::ComposeProject;
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, templates};
 
-use super::changes::{ServiceChoice, claims_of, find_same, is_workload};
+use super::changes::{ServiceSelection, claims_of, find_same, is_workload};
 use super::origin::{ClaimContent, ObjectOrigin};
 use super::stored::service_of;
 use crate::error::CliError;
@@ -148,7 +148,7 @@ impl<'a> ProjectScope<'a> {
     }
 
     /// Fails if the plan would damage an orphan that stays.
-    pub fn check_orphans_unharmed(&self, plan: &ComposePlan, choice: &ServiceChoice) -> Result<(), CliError> {
+    pub fn check_orphans_unharmed(&self, plan: &ComposePlan, choice: &ServiceSelection) -> Result<(), CliError> {
         let orphans: Vec<&Object> = self.stored.iter().filter(|object| self.is_kept_orphan(object)).collect();
 
         for planned in choice.objects(plan) {

@@ -22,7 +22,7 @@ const KEEPS_FAILING: [&str; 4] = ["CrashLoopBackOff", "ImagePullBackOff", "ErrIm
 /// The reasons with which a container waits until somebody removes the cause.
 const CANNOT_START: [&str; 3] = ["CreateContainerConfigError", "CreateContainerError", "ErrImagePull"];
 /// How long a Job may be blocked. A release has the same time.
-const BLOCKED_AT_MOST: Duration = Duration::from_secs(30);
+const MAX_BLOCKED_TIME: Duration = Duration::from_secs(30);
 
 /// The workloads and the pods of a project.
 #[derive(Clone, Default)]
@@ -87,7 +87,7 @@ impl WatchedProject {
                 return None;
             }
             cause = Some(if pod.node_name().is_none() || waits_with(pod, &CANNOT_START) {
-                trouble(&[pod])?
+                pod_problem(&[pod])?
             } else {
                 format!("pod {} cannot start: {}", pod.name(), self.last_warning(pod.uid())?.message)
             });
@@ -106,9 +106,9 @@ impl WatchedProject {
     }
 
     /// Whether a change would now take the pods of a first release away before they have become the way back.
-    fn becomes_way_back(&self, group: &ServiceGroup) -> bool {
+    fn is_becoming_rollback_target(&self, group: &ServiceGroup) -> bool {
         self.deployments.by_name.get(&group.workload.meta().name).is_some_and(|deployment| {
-            may_go_back(deployment) && has_idle_watch(deployment, &Vec::from_iter(self.pods_of(deployment)))
+            may_roll_back(deployment) && can_skip_observation(deployment, &Vec::from_iter(self.pods_of(deployment)))
         })
     }
 
@@ -208,7 +208,7 @@ pub fn before_apply(
     match project.predecessor_of(group) {
         _ if !open.is_empty() => GroupStage::Waiting(format!("waits for {}", open.join(", "))),
         Some(pod) => GroupStage::Waiting(format!("waits for the end of pod {}", pod.name())),
-        None if project.becomes_way_back(group) => {
+        None if project.is_becoming_rollback_target(group) => {
             GroupStage::Waiting("waits for the end of its last release".to_owned())
         }
         None => GroupStage::Due,
@@ -240,11 +240,11 @@ fn of_job(job: &Object, pods: &[&Pod], project: &WatchedProject, blocked_for: Du
     }
 
     match job_failure(job) {
-        Some(cause) => GroupStage::Failed(format!("has failed: {}", trouble(pods).unwrap_or(cause))),
+        Some(cause) => GroupStage::Failed(format!("has failed: {}", pod_problem(pods).unwrap_or(cause))),
         None => repeated_failure(pods).unwrap_or_else(|| match project.obstacle(job, pods) {
             None => under_way(pods, "is not complete yet".to_owned()),
-            Some(cause) if blocked_for < BLOCKED_AT_MOST => GroupStage::Blocked(cause),
-            Some(cause) => GroupStage::Failed(format!("cannot run for {} s: {cause}", BLOCKED_AT_MOST.as_secs())),
+            Some(cause) if blocked_for < MAX_BLOCKED_TIME => GroupStage::Blocked(cause),
+            Some(cause) => GroupStage::Failed(format!("cannot run for {} s: {cause}", MAX_BLOCKED_TIME.as_secs())),
         }),
     }
 }
@@ -278,7 +278,7 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
             GroupStage::Starting("has failed, and goes back".to_owned())
         }
         UpdateProgress::Stuck(why) => GroupStage::Failed(why),
-        UpdateProgress::Going(_) if has_idle_watch(object, pods) => GroupStage::Done("is ready"),
+        UpdateProgress::Going(_) if can_skip_observation(object, pods) => GroupStage::Done("is ready"),
         UpdateProgress::Going(_)
             if status.updated_replicas == status.replicas && status.ready_replicas >= spec.replicas =>
         {
@@ -297,14 +297,14 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
     }
 }
 
-fn may_go_back(deployment: &Object) -> bool {
+fn may_roll_back(deployment: &Object) -> bool {
     claims_of(deployment).is_empty()
         || ReleaseSettings::of(deployment.meta()).is_some_and(|settings| settings.goes_back_with_claims)
 }
 
 /// Whether all that is left of a release is a watch that could undo nothing, of containers that have passed their
 /// probes in their first run. A watch that the file asks for is never idle.
-fn has_idle_watch(deployment: &Object, pods: &[&Pod]) -> bool {
+fn can_skip_observation(deployment: &Object, pods: &[&Pod]) -> bool {
     let Some(verdict) = ReleaseVerdict::of(deployment.meta()) else { return false };
     let Deployment { spec, status, .. } = Deployment::of(deployment);
     let has_passed = |pod: &&Pod| {
@@ -315,7 +315,7 @@ fn has_idle_watch(deployment: &Object, pods: &[&Pod]) -> bool {
         pod.condition_true("Ready") && statuses(pod).all(is_proof)
     };
     verdict.phase == ReleasePhase::Watching
-        && (verdict.stable.is_empty() || !may_go_back(deployment))
+        && (verdict.stable.is_empty() || !may_roll_back(deployment))
         && !deployment.meta().annotations.contains_key(WATCH)
         && [status.replicas, status.updated_replicas, status.ready_replicas] == [spec.replicas; 3]
         && !pods.is_empty()
@@ -329,15 +329,15 @@ fn under_way(pods: &[&Pod], state: String) -> GroupStage {
         .any(|container| is_running(container) || ended_state(container).is_some() || container.restart_count > 0);
     // The pod's own message asks for the `up` that is running.
     let awaits_upload = pods.iter().any(|pod| waits_with(pod, &[fill::AWAITS_UPLOAD]));
-    let state = if awaits_upload { "waits for its directories".to_owned() } else { trouble(pods).unwrap_or(state) };
+    let state = if awaits_upload { "waits for its directories".to_owned() } else { pod_problem(pods).unwrap_or(state) };
     if has_started { GroupStage::Started(state) } else { GroupStage::Starting(state) }
 }
 
 fn repeated_failure(pods: &[&Pod]) -> Option<GroupStage> {
-    trouble(&[pods.iter().copied().find(|pod| waits_with(pod, &KEEPS_FAILING))?]).map(GroupStage::Failed)
+    pod_problem(&[pods.iter().copied().find(|pod| waits_with(pod, &KEEPS_FAILING))?]).map(GroupStage::Failed)
 }
 
-fn trouble(pods: &[&Pod]) -> Option<String> {
+fn pod_problem(pods: &[&Pod]) -> Option<String> {
     pods.iter().find_map(|pod| Some(format!("pod {} {}", pod.name(), why::trouble(pod)?.trim_end())))
 }
 

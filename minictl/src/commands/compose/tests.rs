@@ -14,9 +14,9 @@ use minipod_proto::v1::{Node, Object};
 use minipod_proto::{Kind, releases};
 use serde_json::{Value, json};
 
-use super::changes::{ProjectChanges, ServiceChoice, needs_new_service};
+use super::changes::{ProjectChanges, ServiceSelection, needs_new_service};
 use super::engine::{BuildCall, EngineImage, find_inspected};
-use super::images::{ImageFacts, ImageOrigin, architectures_for};
+use super::images::{ImageOrigin, ImageOriginInputs, architectures_for};
 use super::scope::{OrphanPolicy, ProjectScope};
 use super::stages::{AppliedGroup, GroupStage, WatchedProject, after_apply, before_apply};
 use crate::objects;
@@ -96,7 +96,7 @@ fn named_services_bring_their_dependencies() {
     for (name, with_dependencies, expected) in
         [("web", true, "db migrate web"), ("web", false, "web"), ("db", true, "db")]
     {
-        let choice = ServiceChoice::new(&plan, &[name.to_owned()], with_dependencies);
+        let choice = ServiceSelection::new(&plan, &[name.to_owned()], with_dependencies);
         let groups = ProjectChanges::decide(&plan, &choice, &first_up(), false).groups;
         assert_eq!(groups.iter().map(|group| group.title.as_str()).collect::<Vec<_>>().join(" "), expected);
         let has_claim = groups.iter().any(|group| names(&group.needs).contains("persistentvolumeclaim/data"));
@@ -126,9 +126,9 @@ fn up_removes_only_what_the_file_has_lost() {
     ] {
         let plan = plan(now);
         let stored = stored_by(before);
-        let choice = ServiceChoice::new(&plan, &Vec::from_iter(service.map(str::to_owned)), true);
+        let choice = ServiceSelection::new(&plan, &Vec::from_iter(service.map(str::to_owned)), true);
         let changes = ProjectChanges::decide(&plan, &choice, &scope(now, &stored), false);
-        let found = [&changes.in_the_way, &changes.lost, &changes.unused_claims].map(|objects| names(objects));
+        let found = [&changes.conflicting, &changes.obsolete, &changes.unused_claims].map(|objects| names(objects));
         assert_eq!(found, expected, "{before:?} to {now:?}");
     }
 }
@@ -136,14 +136,14 @@ fn up_removes_only_what_the_file_has_lost() {
 #[test]
 fn a_job_runs_again_after_a_failure_or_by_force() {
     let plan = plan(&[DB, MIGRATE, WEB]);
-    let choice = ServiceChoice::new(&plan, &[], true);
+    let choice = ServiceSelection::new(&plan, &[], true);
     let job = named(&stored_by(&[DB, MIGRATE, WEB]), "job/migrate");
     for (end, is_forced, expected) in
         [("Complete", false, ""), ("Failed", false, "job/migrate"), ("Complete", true, "job/migrate")]
     {
         let stored = [patched(&job, &json!({"status": {"conditions": [{"type": end, "status": "True"}]}}))];
         assert_eq!(
-            names(&ProjectChanges::decide(&plan, &choice, &scope(&[DB, MIGRATE, WEB], &stored), is_forced).in_the_way),
+            names(&ProjectChanges::decide(&plan, &choice, &scope(&[DB, MIGRATE, WEB], &stored), is_forced).conflicting),
             expected,
             "{end}"
         );
@@ -200,7 +200,7 @@ fn a_service_waits_for_the_condition_of_its_dependency() {
     ] {
         let db = "db: {image: db, volumes: ['data:/data'], healthcheck: {test: 'true'}}";
         let plan = plan(&[db, &format!("web: {{image: app, depends_on: {{db: {{{awaited}}}}}}}")]);
-        let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &first_up(), false).groups;
+        let groups = ProjectChanges::decide(&plan, &ServiceSelection::new(&plan, &[], true), &first_up(), false).groups;
         let found = before_apply(&groups[1], &groups, &[stage.clone(), GroupStage::Due], &WatchedProject::default());
         assert_eq!(variant(&found), expected, "{awaited}, {stage:?}");
     }
@@ -209,7 +209,7 @@ fn a_service_waits_for_the_condition_of_its_dependency() {
 #[test]
 fn a_service_waits_for_the_pods_of_a_removed_one_with_its_claim() {
     let plan = plan(&[DB]);
-    let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &first_up(), false).groups;
+    let groups = ProjectChanges::decide(&plan, &ServiceSelection::new(&plan, &[], true), &first_up(), false).groups;
     let old = pod("old", ("ReplicaSet", "old-1"), &json!({}));
     let running = named(&stored_by(&["old: {image: a}"]), "deployment/old");
     for (objects, expected) in [(vec![old.clone()], "Waiting"), (vec![old, running], "Due"), (vec![], "Due")] {
@@ -218,7 +218,7 @@ fn a_service_waits_for_the_pods_of_a_removed_one_with_its_claim() {
 }
 
 #[test]
-fn a_deployment_has_the_stage_of_its_release() {
+fn a_deployment_has_the_stage_of_its_rollout() {
     let written = patched(
         &named(&stored_by(&[DB]), "deployment/db"),
         &json!({"metadata": {"generation": 2}, "spec": {"replicas": 1}}),
@@ -266,7 +266,7 @@ fn a_deployment_has_the_stage_of_its_release() {
 }
 
 /// The Deployment `db` with one pod of the ReplicaSet `db-2`.
-fn in_release(service: &str, record: &Value, ready: i64) -> Object {
+fn in_rollout(service: &str, record: &Value, ready: i64) -> Object {
     let patch = json!({
         "metadata": {"annotations": {releases::ENFORCED: "true", releases::RECORD: record.to_string()}},
         "spec": {"replicas": 1, "progressDeadlineSeconds": 70},
@@ -276,7 +276,7 @@ fn in_release(service: &str, record: &Value, ready: i64) -> Object {
 }
 
 #[test]
-fn a_released_service_that_breaks_fails_soon() {
+fn a_rolled_out_service_that_breaks_fails_soon() {
     let running = json!({"running": {}});
     let crashes = json!({"waiting": {"reason": "CrashLoopBackOff"}});
     for (phase, state, waited_s, expected, is_restarted) in [
@@ -285,7 +285,7 @@ fn a_released_service_that_breaks_fails_soon() {
         ("Released", &running, 70, "Failed", false),
         ("Watching", &crashes, 70, "Starting", false),
     ] {
-        let workload = in_release(DB, &json!({"phase": phase, "set": "db-2"}), 0);
+        let workload = in_rollout(DB, &json!({"phase": phase, "set": "db-2"}), 0);
         let project = watched([workload.clone(), pod("db", ("ReplicaSet", "db-2"), state)]);
         assert_eq!(project.has_failed(&workload), is_restarted, "{phase} {state}");
         let stage = after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::from_secs(waited_s), &project);
@@ -294,7 +294,7 @@ fn a_released_service_that_breaks_fails_soon() {
 }
 
 #[test]
-fn up_waits_for_no_watch_that_could_undo_nothing() {
+fn up_skips_an_observation_period_that_cannot_roll_back() {
     let plain = "db: {image: db}";
     let rollback = "db: {image: db, volumes: [/data], x-minipod: {rollback: true}}";
     let monitored = "db: {image: db, deploy: {update_config: {monitor: 9s}}}";
@@ -311,7 +311,7 @@ fn up_waits_for_no_watch_that_could_undo_nothing() {
         (plain, "", &none, 0, ["Healthy", "Due"]),
         (plain, "", &probe, 1, ["Healthy", "Due"]),
     ] {
-        let workload = in_release(service, &json!({"phase": "Watching", "set": "db-2", "stable": stable}), 1);
+        let workload = in_rollout(service, &json!({"phase": "Watching", "set": "db-2", "stable": stable}), 1);
         let mut container = json!({"name": "c"});
         json_patch::merge(&mut container, &json!({"readinessProbe": probe}));
         let status = json!({
@@ -321,7 +321,7 @@ fn up_waits_for_no_watch_that_could_undo_nothing() {
         let patch = json!({"spec": {"containers": [container]}, "status": status});
         let project = watched([workload.clone(), patched(&pod("db", ("ReplicaSet", "db-2"), &json!({})), &patch)]);
         let plan = plan(&[service]);
-        let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &first_up(), false).groups;
+        let groups = ProjectChanges::decide(&plan, &ServiceSelection::new(&plan, &[], true), &first_up(), false).groups;
         let stages = [
             after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::ZERO, &project),
             before_apply(&groups[0], &groups, &[GroupStage::Due], &project),
@@ -387,7 +387,7 @@ fn each_image_has_one_origin() {
             architecture: Some("amd64".to_owned()),
             volumes: Vec::new(),
         };
-        let origin: ImageOrigin = ImageFacts {
+        let origin: ImageOrigin = ImageOriginInputs {
             must_not_build: has("--no-build"),
             must_not_pull: has("never"),
             architectures: ["amd64", "arm64"].into_iter().filter(|name| has(*name)).map(str::to_owned).collect(),

@@ -13,7 +13,7 @@ use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan};
 use minipod_proto::v1::Object;
 
-use super::changes::{ProjectChanges, ServiceChoice, ServiceGroup, find_same, needs_new_service};
+use super::changes::{ProjectChanges, ServiceGroup, ServiceSelection, find_same, needs_new_service};
 use super::closing::PortClosing;
 use super::follow::ProjectWriter;
 use super::images::{self, ImageArgs, PreparedImages};
@@ -62,7 +62,7 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let (project, unpinned) = project::read(&ComposeOptions { services: options.services.clone(), ..project })?;
     let namespace = unpinned.namespace.as_str();
     let timeout = options.wait_timeout;
-    let choice = ServiceChoice::new(&unpinned, &options.services, !options.no_deps);
+    let choice = ServiceSelection::new(&unpinned, &options.services, !options.no_deps);
     let is_planned = |kind| unpinned.objects.iter().any(|planned| planned.object.kind_of() == Some(kind));
     let (stored, autoscaled) =
         tokio::join!(stored::list(connection, namespace, is_planned), autoscaled(connection, namespace));
@@ -85,7 +85,7 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     scope.record_origins(&mut plan);
 
     let changes = ProjectChanges::decide(&plan, &choice, &scope, is_forced);
-    stored::remove(connection, &changes.in_the_way, timeout).await?;
+    stored::remove(connection, &changes.conflicting, timeout).await?;
     for object in &changes.first {
         writer.apply(object).await?;
     }
@@ -101,7 +101,7 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
         }
     }
     check_stages(&writer, &changes.groups, &stages, &watched).await?;
-    stored::remove(connection, &changes.lost, timeout).await?;
+    stored::remove(connection, &changes.obsolete, timeout).await?;
     for claim in changes.unused_claims {
         let name = objects::name(claim);
         print_note!("no service uses {name}. Its data stays until: minictl delete {name} -n {namespace}");
@@ -117,7 +117,7 @@ async fn prepare(
     writer: &ProjectWriter<'_>,
     project: &ComposeProject,
     plan: &ComposePlan,
-    choice: &ServiceChoice,
+    choice: &ServiceSelection,
     scope: &ProjectScope<'_>,
     options: &ImageArgs,
 ) -> Result<PreparedImages, CliError> {
@@ -170,7 +170,7 @@ fn namespaced(object: &&Object) -> bool {
 async fn check_names(
     connection: &Connection,
     plan: &ComposePlan,
-    choice: &ServiceChoice,
+    choice: &ServiceSelection,
     stored: &[Object],
 ) -> Result<(), CliError> {
     let client = &connection.client;
@@ -184,7 +184,7 @@ async fn check_names(
     }
 
     if !missing.is_empty() {
-        return Err(project::refusal(ComposeProblems(missing)));
+        return Err(project::invalid_project_error(ComposeProblems(missing)));
     }
 
     let mut foreign = Vec::new();
@@ -261,7 +261,7 @@ async fn check_write(writer: &ProjectWriter<'_>, object: &Object) -> Result<(), 
             _ => Ok(()),
         };
     }
-    apply::built_in(writer.connection, object, writer.how_to_apply(object, true)).await.map(drop)
+    apply::apply_built_in(writer.connection, object, writer.apply_options(object, true)).await.map(drop)
 }
 
 /// Fails with the cause and the last lines of each failed group.

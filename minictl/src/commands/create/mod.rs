@@ -1,8 +1,8 @@
 //! `create`: creates the objects of manifests, or one object that the command line describes. It also prints logins for
 //! service accounts.
 
+mod credentials;
 mod deployment;
-mod login;
 mod object;
 mod roles;
 
@@ -17,10 +17,10 @@ use crate::console::{self, print};
 use crate::error::CliError;
 use crate::resources::{self, Catalog};
 use crate::{manifests, objects};
+use credentials::CredentialsCommand;
 use deployment::DeploymentArgs;
-use login::NewLogin;
 use object::NewObject;
-use roles::NewAccess;
+use roles::RbacCommand;
 
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
@@ -50,7 +50,7 @@ pub struct CreateArgs {
     #[arg(short, long, global = true, value_enum)]
     pub output: Option<SimpleFormat>,
     #[command(subcommand)]
-    pub new: Option<New>,
+    pub new: Option<CreateCommand>,
 }
 
 impl CreateArgs {
@@ -63,16 +63,16 @@ impl CreateArgs {
 
 /// The objects that `create` makes without a manifest.
 #[derive(Debug, Subcommand)]
-pub enum New {
+pub enum CreateCommand {
     /// A Deployment, which keeps a number of equal pods running.
     #[command(visible_alias = "deploy")]
     Deployment(DeploymentArgs),
     #[command(flatten)]
     Object(NewObject),
     #[command(flatten)]
-    Access(NewAccess),
+    Access(RbacCommand),
     #[command(flatten)]
-    Login(NewLogin),
+    Login(CredentialsCommand),
 }
 
 /// Creates every object. Continues after an error, and fails at the end.
@@ -81,13 +81,13 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
         Some(_) if !options.files.is_empty() => {
             return Err(CliError::usage("an object is made of a manifest or without one", "leave out -f"));
         }
-        Some(New::Login(_)) if options.dry_run.is_on() => {
+        Some(CreateCommand::Login(_)) if options.dry_run.is_on() => {
             return Err(CliError::usage("a login has no dry run, because nothing is stored", "leave out --dry-run"));
         }
-        Some(New::Login(new)) => return login::run(connection, new, options.output).await,
-        Some(New::Access(new)) => vec![roles::make(new, &connection.namespace)?],
-        Some(New::Deployment(new)) => vec![deployment::make(new, &connection.namespace)?],
-        Some(New::Object(new)) => vec![object::make(new, &connection.namespace)?],
+        Some(CreateCommand::Login(new)) => return credentials::run(connection, new, options.output).await,
+        Some(CreateCommand::Access(new)) => vec![roles::make(new, &connection.namespace)?],
+        Some(CreateCommand::Deployment(new)) => vec![deployment::make(new, &connection.namespace)?],
+        Some(CreateCommand::Object(new)) => vec![object::make(new, &connection.namespace)?],
         None => manifests::read_with_custom(connection, &options.files, options.recursive)?,
     };
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();

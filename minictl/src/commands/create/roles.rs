@@ -24,7 +24,7 @@ const WITHOUT_KIND: [&str; 3] = ["users", "groups", "*"];
 /// The objects that say who may do what.
 #[derive(Debug, Subcommand)]
 #[command(rename_all = "lower")]
-pub enum NewAccess {
+pub enum RbacCommand {
     /// Rights in one namespace: minictl create role reader --verb=get,list --resource=pods,pods/log.
     Role(RoleArgs),
     /// Rights for any namespace, or for the whole cluster.
@@ -104,18 +104,18 @@ pub struct SubjectArgs {
 }
 
 /// The object that the command line describes.
-pub fn make(wanted: &NewAccess, namespace: &str) -> Result<Object, CliError> {
+pub fn make(wanted: &RbacCommand, namespace: &str) -> Result<Object, CliError> {
     match wanted {
-        NewAccess::Role(role) => document(&Role::new(namespace, &role.name, role.rules(&[])?)),
-        NewAccess::ClusterRole(role) => document(&role.role()?),
-        NewAccess::RoleBinding(BindingArgs { subjects, role, clusterrole }) => {
+        RbacCommand::Role(role) => document(&Role::new(namespace, &role.name, role.rules(&[])?)),
+        RbacCommand::ClusterRole(role) => document(&role.role()?),
+        RbacCommand::RoleBinding(BindingArgs { subjects, role, clusterrole }) => {
             let granted = role.as_deref().map(RoleRef::role).or(clusterrole.as_deref().map(RoleRef::cluster_role));
             document(&RoleBinding::new(namespace, &subjects.name, granted.unwrap_or_default(), subjects.all()))
         }
-        NewAccess::ClusterRoleBinding { subjects, clusterrole } => {
+        RbacCommand::ClusterRoleBinding { subjects, clusterrole } => {
             document(&ClusterRoleBinding::new(&subjects.name, clusterrole, subjects.all()))
         }
-        NewAccess::ServiceAccount { name } => {
+        RbacCommand::ServiceAccount { name } => {
             document(&json!({"kind": "ServiceAccount", "metadata": {"name": name, "namespace": namespace}}))
         }
     }

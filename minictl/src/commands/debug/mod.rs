@@ -22,7 +22,7 @@ use crate::view::text;
 use crate::{targets, waiting};
 
 /// How long to wait for the node's report that the container has ended.
-const END_TIMEOUT: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The characters of generated names. There are no vowels, so that a name cannot spell a word by accident.
 const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
@@ -49,7 +49,7 @@ pub async fn run(connection: &Connection, options: &DebugArgs) -> Result<(), Cli
     }
 
     // The container may have ended before minictl could attach to it. Then its node will soon report the exit code.
-    let deadline = waiting::deadline(END_TIMEOUT);
+    let deadline = waiting::deadline(EXIT_TIMEOUT);
     let ended = waiting::within(connection, Kind::Pod, (&connection.namespace, &pod), deadline, |now| {
         Some(ended_state(status_of(now?.as_pod()?, &container)?)?.exit_code)
     });

@@ -255,7 +255,7 @@ status: {phase: Running}
     }
 
     #[test]
-    fn a_copy_is_nobodys_and_ends_only_when_it_wants() {
+    fn a_copy_has_no_labels_or_probes_by_default() {
         let (pod, container) = copied("--image busybox -it").expect("made");
         assert_eq!((pod.name(), container.as_str(), pod.meta().labels.len()), ("copy", "debugger-x", 0));
         assert!(pod.uid().is_empty() && pod.status.is_none());
@@ -289,7 +289,7 @@ status: {phase: Running}
     }
 
     #[test]
-    fn a_copy_has_no_helpers() {
+    fn a_copy_has_no_injected_sidecars() {
         let pod = crate::view::helpers::tests::pod_in_handover();
         let (made, _) = copy(&pod, "copy", &options("web --copy-to copy --keep-annotations"), "new").expect("made");
         let spec = made.spec();
@@ -298,7 +298,7 @@ status: {phase: Running}
     }
 
     #[test]
-    fn a_pod_for_a_node_is_a_manifest_that_is_taken() {
+    fn a_node_debug_pod_is_a_valid_manifest() {
         for (profile, sees_node, mounts) in [
             ("general", true, 1),
             ("baseline", false, 0),

@@ -5,13 +5,13 @@ use minipod_proto::v1::Pod;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::processes;
-use super::stage::Stage;
+use super::runner::DemoRunner;
 use crate::container_states::{ended_state, status_of};
 use crate::error::CliError;
 use crate::view::why::why;
 
 /// Four containers form one application. When one of them is killed, only that one restarts.
-pub async fn helloworld(stage: &Stage) -> Result<(), CliError> {
+pub async fn helloworld(stage: &DemoRunner) -> Result<(), CliError> {
     let claim = "Four containers work together over localhost, a unix socket and a shared volume.\n\
                  When one of them is killed, it alone starts again.";
     stage.chapter("helloworld: one pod of four containers", claim).await;
@@ -44,7 +44,7 @@ pub async fn helloworld(stage: &Stage) -> Result<(), CliError> {
 }
 
 /// The scheduler places a pod as a whole.
-pub async fn co_scheduling(stage: &Stage) -> Result<(), CliError> {
+pub async fn co_scheduling(stage: &DemoRunner) -> Result<(), CliError> {
     let claim = "The app needs 1Gi, its log collector 512Mi: together they fit on node-b (2Gi) and not on node-a (1.25Gi).\n\
                  A scheduler that placed containers one by one could put the app on node-a and be stuck.";
     stage.chapter("co-scheduling: a pod is placed as a whole", claim).await;
@@ -54,7 +54,7 @@ pub async fn co_scheduling(stage: &Stage) -> Result<(), CliError> {
     stage.prove("it is on node-b, whole", node == "node-b", node)?;
     stage.delete("co-scheduling").await?;
 
-    stage.rest().await;
+    stage.pause_for_reading().await;
     stage.say("now node-b is filled with a pod of 1Gi, and the same pod comes again");
     stage.create(FILLER).await?;
     stage.until_ready("filler").await?;
@@ -92,7 +92,7 @@ spec:
 ";
 
 /// The containers of a pod share volumes and the network.
-pub async fn shared_data(stage: &Stage) -> Result<(), CliError> {
+pub async fn shared_data(stage: &DemoRunner) -> Result<(), CliError> {
     let claim = "Two containers, one volume, one network: same interface, address and MAC.\n\
                  Their root file systems and process trees are their own.";
     stage.chapter("shared-data: what containers share, and what not", claim).await;
@@ -123,7 +123,7 @@ pub async fn shared_data(stage: &Stage) -> Result<(), CliError> {
 }
 
 /// Init containers run in order.
-pub async fn init_order(stage: &Stage) -> Result<(), CliError> {
+pub async fn init_order(stage: &DemoRunner) -> Result<(), CliError> {
     let claim = "Three init containers, one after the other; the second fails at its first attempt and holds up the rest\n\
                  until it has recovered. Then, and only then, the app starts.";
     stage.chapter("init-order: before the app starts", claim).await;
@@ -142,7 +142,7 @@ pub async fn init_order(stage: &Stage) -> Result<(), CliError> {
 }
 
 /// A sidecar starts before the app and ends after it.
-pub async fn sidecar(stage: &Stage) -> Result<(), CliError> {
+pub async fn sidecar(stage: &DemoRunner) -> Result<(), CliError> {
     let claim = "A log collector as a sidecar: started before the app, ended after it, and it does not hold a finished pod open.";
     stage.chapter("sidecar: around the app", claim).await;
     stage.apply("sidecar.yaml").await?;

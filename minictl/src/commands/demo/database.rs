@@ -3,7 +3,7 @@
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{MoveSpec, Phase, new_object};
 
-use super::stage::{NAMESPACE, Stage};
+use super::runner::{DemoRunner, NAMESPACE};
 use crate::error::CliError;
 use crate::operations;
 
@@ -11,7 +11,7 @@ const POD: &str = "db-0";
 const CLAIM: &str = "data-db-0";
 
 /// Needs the running shop.
-pub async fn run(stage: &Stage) -> Result<(), CliError> {
+pub async fn run(stage: &DemoRunner) -> Result<(), CliError> {
     let claim =
         "The database has its data in a directory of one node. A move takes the data and the pod to the other node.";
     stage.chapter("shop: the database moves", claim).await;
@@ -23,7 +23,7 @@ pub async fn run(stage: &Stage) -> Result<(), CliError> {
     let spec = MoveSpec { claim: CLAIM.to_owned(), ..MoveSpec::default() };
     let object = new_object(Kind::VolumeMove, &operations::named(NAMESPACE, CLAIM), &spec);
     stage.client.create_object(object, false).await?;
-    let look = async || {
+    let poll = async || {
         let object = stage.client.get_object(Kind::VolumeMove, NAMESPACE, CLAIM).await?;
         let status = operations::progress(&object);
         match status.phase {
@@ -32,7 +32,7 @@ pub async fn run(stage: &Stage) -> Result<(), CliError> {
             _ => Ok(Err(status.message)),
         }
     };
-    stage.until_some("the claim has moved", look).await?;
+    stage.until_some("the claim has moved", poll).await?;
 
     let after = stage.until_ready(POD).await?;
     let [from, to] = [&before, &after].map(|pod| pod.node_name().unwrap_or_default());

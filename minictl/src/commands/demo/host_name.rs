@@ -10,7 +10,7 @@ use minipod_routing::control::AccessLogEntry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::stage::{NAMESPACE, Stage};
+use super::runner::{DemoRunner, NAMESPACE};
 use crate::commands::expose::ingress::Routes;
 use crate::error::CliError;
 use crate::local::SitePorts;
@@ -22,7 +22,7 @@ const HOST: &str = "shop.localhost";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The shop must be running.
-pub async fn run(stage: &Stage, ports: SitePorts) -> Result<(), CliError> {
+pub async fn run(stage: &DemoRunner, ports: SitePorts) -> Result<(), CliError> {
     let claim = "One command gives the shop a host name. The nodes start their gateways only now.";
     stage.chapter("shop: a host name", claim).await;
     stage.show_command(&format!("expose deployment/shop --host {HOST}"));

@@ -6,9 +6,9 @@ mod chapters;
 mod database;
 mod host_name;
 mod processes;
-mod releases;
+mod runner;
 mod shop;
-mod stage;
+mod sidecar_rollout;
 
 use std::path::PathBuf;
 
@@ -19,7 +19,7 @@ use crate::built_in;
 use crate::console::{self, print, print_progress, print_stderr};
 use crate::error::CliError;
 use crate::local::{LocalCluster, NodeOptions, Options, SitePorts};
-use stage::Stage;
+use runner::DemoRunner;
 
 #[derive(Debug, Args)]
 pub struct DemoArgs {
@@ -84,7 +84,7 @@ async fn chapters(cluster: &LocalCluster, options: &DemoArgs, ports: SitePorts) 
     let programs = &cluster.options().bin_dir;
     let examples = options.examples.clone().unwrap_or_else(|| built_in::examples(programs));
     let archives = options.images.clone().unwrap_or_else(|| built_in::images_dir(programs));
-    let stage = Stage::new(cluster.client().clone(), examples, options.fast);
+    let stage = DemoRunner::new(cluster.client().clone(), examples, options.fast);
     print_progress!(
         "\n==> load the images of {} into both nodes: there is no registry in this demo",
         archives.display()
@@ -101,7 +101,7 @@ async fn chapters(cluster: &LocalCluster, options: &DemoArgs, ports: SitePorts) 
     chapters::shared_data(&stage).await?;
     chapters::init_order(&stage).await?;
     chapters::sidecar(&stage).await?;
-    releases::run(&stage, &images).await?;
+    sidecar_rollout::run(&stage, &images).await?;
     shop::run(&stage, ports).await?;
     Ok(images)
 }

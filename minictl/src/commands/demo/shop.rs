@@ -3,7 +3,7 @@
 use minipod_client::DeleteOptions;
 use minipod_proto::Kind;
 
-use super::stage::{NAMESPACE, Stage};
+use super::runner::{DemoRunner, NAMESPACE};
 use crate::error::CliError;
 use crate::local::SitePorts;
 use crate::view::progress::{self, UpdateProgress};
@@ -23,7 +23,7 @@ spec:
       while true; do wget -qO- http://shop/ || echo FAILED; sleep 0.02; done']
 ";
 
-pub async fn run(stage: &Stage, ports: SitePorts) -> Result<(), CliError> {
+pub async fn run(stage: &DemoRunner, ports: SitePorts) -> Result<(), CliError> {
     let claim = "A Deployment of three pods behind the Service http://shop, with a database in a StatefulSet.\n\
                  All pods are replaced while a customer asks, and no request fails.";
     stage.chapter("shop: an update under load", claim).await;
@@ -61,10 +61,10 @@ pub async fn run(stage: &Stage, ports: SitePorts) -> Result<(), CliError> {
     Ok(())
 }
 
-async fn until_rolled_out(stage: &Stage) -> Result<(), CliError> {
+async fn until_rolled_out(stage: &DemoRunner) -> Result<(), CliError> {
     stage.say("minictl rollout status deployment/shop");
     let mut shown = String::new();
-    let look = async || {
+    let poll = async || {
         let shop = stage.client.get_object(Kind::Deployment, NAMESPACE, "shop").await?;
         let (UpdateProgress::Going(state) | UpdateProgress::Stuck(state)) = progress::of(&shop) else {
             return Ok(Ok(()));
@@ -74,5 +74,5 @@ async fn until_rolled_out(stage: &Stage) -> Result<(), CliError> {
         }
         Ok(Err(state))
     };
-    stage.until_some("the shop is rolled out", look).await
+    stage.until_some("the shop is rolled out", poll).await
 }

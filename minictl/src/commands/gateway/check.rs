@@ -32,7 +32,7 @@ pub struct CheckArgs {
 }
 
 /// The objects by their kind and key; `None` for one that the cluster lacks.
-type Known = BTreeMap<(Kind, String), Option<Object>>;
+type ObjectCache = BTreeMap<(Kind, String), Option<Object>>;
 
 pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliError> {
     let mut given = Vec::new();
@@ -41,7 +41,7 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
     }
 
     let mut client = Some(&connection.client).filter(|_| !args.offline);
-    let mut known = Known::new();
+    let mut known = ObjectCache::new();
     if client.is_some() {
         match stored(connection).await {
             Ok(all) => known.extend(all.into_iter().filter_map(|it| Some(((it.kind_of()?, it.key()), Some(it))))),
@@ -59,7 +59,7 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
         checked.extend(of_kind(&known, Kind::Ingress).filter(is_meant).map(Object::key));
     }
 
-    let foreign: Vec<String> = given.iter().filter_map(foreign_route).collect();
+    let foreign: Vec<String> = given.iter().filter_map(third_party_route).collect();
     for mut object in given {
         let Some(kind) = object.kind_of() else { continue };
         let place = known.entry((kind, object.key())).or_default();
@@ -94,7 +94,7 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
     }
 }
 
-fn of_kind(known: &Known, kind: Kind) -> impl Iterator<Item = &Object> {
+fn of_kind(known: &ObjectCache, kind: Kind) -> impl Iterator<Item = &Object> {
     known.values().flatten().filter(move |object| object.kind_of() == Some(kind))
 }
 
@@ -115,7 +115,7 @@ async fn stored(connection: &Connection) -> Result<Vec<Object>, ClientError> {
 }
 
 /// The Ingresses of the gateway's classes, and of the classes that move to it. Names the latter.
-fn served_after_move(known: &Known, checked: &BTreeSet<String>) -> Vec<Ingress> {
+fn served_after_move(known: &ObjectCache, checked: &BTreeSet<String>) -> Vec<Ingress> {
     let classes = ingress::classes(of_kind(known, Kind::IngressClass));
     let all = || of_kind(known, Kind::Ingress);
     let moving: BTreeSet<Option<String>> = all().filter(|it| checked.contains(&it.key())).map(ingress::class).collect();
@@ -134,7 +134,7 @@ fn served_after_move(known: &Known, checked: &BTreeSet<String>) -> Vec<Ingress> 
 async fn notes(
     client: Option<&Client>,
     ingresses: &[Ingress],
-    mut known: Known,
+    mut known: ObjectCache,
 ) -> Result<(BTreeMap<String, Vec<Note>>, bool), CliError> {
     let mut sees_all = true;
     loop {
@@ -191,7 +191,7 @@ fn report(ingress: &Ingress, notes: &[Note], sees_all: bool) -> (String, bool) {
 }
 
 /// The lines for a route in the custom resource of another controller.
-fn foreign_route(object: &Object) -> Option<String> {
+fn third_party_route(object: &Object) -> Option<String> {
     let kind = &object.as_document()?.kind;
     let is_route = kind.starts_with("IngressRoute") || ["HTTPProxy", "VirtualServer"].contains(&kind.as_str());
     let advice = "write an Ingress or a route of the Gateway API, and for other ports a LoadBalancer";

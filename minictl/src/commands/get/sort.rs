@@ -41,8 +41,8 @@ fn compare(left: Option<&Value>, right: Option<&Value>) -> Ordering {
 fn compare_naturally(left: &str, right: &str) -> Ordering {
     let (mut left, mut right) = (left, right);
     loop {
-        let a = piece(&mut left);
-        let b = piece(&mut right);
+        let a = chunk(&mut left);
+        let b = chunk(&mut right);
         if a.is_empty() || b.is_empty() {
             return a.len().cmp(&b.len());
         }
@@ -62,12 +62,12 @@ fn compare_naturally(left: &str, right: &str) -> Ordering {
 }
 
 /// Removes and returns the leading run of digits, or of other characters if `text` does not begin with a digit.
-fn piece<'a>(text: &mut &'a str) -> &'a str {
+fn chunk<'a>(text: &mut &'a str) -> &'a str {
     let digits = text.starts_with(|c: char| c.is_ascii_digit());
     let end = text.find(|c: char| c.is_ascii_digit() != digits).unwrap_or(text.len());
-    let (piece, rest) = text.split_at(end);
+    let (chunk, rest) = text.split_at(end);
     *text = rest;
-    piece
+    chunk
 }
 
 #[cfg(test)]

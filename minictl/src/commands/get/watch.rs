@@ -19,7 +19,7 @@ use crate::view::table::Table;
 use crate::{objects, waiting};
 
 /// Pause before a broken watch starts again.
-const PAUSE: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// Prints the objects, then every change, until the user ends minictl. After a lost connection, the watch resumes with
 /// the first change that was not printed. If the server no longer has that change, all objects are printed again.
@@ -73,7 +73,7 @@ pub async fn run(connection: &Connection, options: &GetArgs, target: &Target) ->
             }
             Err(error) => return Err(error),
         }
-        sleep(PAUSE).await;
+        sleep(RECONNECT_DELAY).await;
     }
 }
 

@@ -20,7 +20,7 @@ use crate::error::CliError;
 const MAX_FILES: usize = 10_000;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
-pub const WHAT_IT_IS: &str = "an image archive is one tar file: an OCI layout or a root file system";
+pub const ARCHIVE_HINT: &str = "an image archive is one tar file: an OCI layout or a root file system";
 
 /// The place of an archive.
 pub enum ArchiveSource {
@@ -52,7 +52,7 @@ impl ListedArchive {
         let unreadable = || CliError::file("read", &name);
         let original_bytes = original.metadata().map_err(unreadable())?.len();
         if original_bytes == 0 {
-            return Err(CliError::failed(format!("{name} is empty"), WHAT_IT_IS));
+            return Err(CliError::failed(format!("{name} is empty"), ARCHIVE_HINT));
         }
 
         let original = Arc::new(original);
@@ -60,7 +60,7 @@ impl ListedArchive {
             Some(mut inflated) => Arc::new(spool(&mut inflated, &name)?),
             None => Arc::clone(&original),
         };
-        let places = image_files(&content).map_err(unreadable())?.unwrap_or_else(|| {
+        let ranges = image_files(&content).map_err(unreadable())?.unwrap_or_else(|| {
             content = Arc::clone(&original);
             BTreeMap::from([(String::new(), 0..original_bytes)])
         });
@@ -68,13 +68,13 @@ impl ListedArchive {
         let mut files = Vec::new();
         let mut blobs = BTreeMap::new();
         let mut by_start = BTreeMap::<u64, String>::new();
-        for (path, place) in places {
+        for (path, range) in ranges {
             // Several links may lead to one large layer.
-            let known = by_start.get(&place.start).cloned();
-            let digest = known.map_or_else(|| digest_of(&content, &place), Ok).map_err(unreadable())?;
-            by_start.insert(place.start, digest.clone());
-            files.push(ListedFile { path, digest: digest.clone(), bytes: place.end - place.start });
-            blobs.insert(digest, place);
+            let known = by_start.get(&range.start).cloned();
+            let digest = known.map_or_else(|| digest_of(&content, &range), Ok).map_err(unreadable())?;
+            by_start.insert(range.start, digest.clone());
+            files.push(ListedFile { path, digest: digest.clone(), bytes: range.end - range.start });
+            blobs.insert(digest, range);
         }
 
         Ok(ListedArchive { files, original: (original, original_bytes), content, blobs })
@@ -82,7 +82,7 @@ impl ListedArchive {
 
     /// The size of all blobs.
     pub fn bytes(&self) -> u64 {
-        self.blobs.values().map(|place| place.end - place.start).sum()
+        self.blobs.values().map(|range| range.end - range.start).sum()
     }
 
     /// These blobs one after the other, and their size.
@@ -92,16 +92,16 @@ impl ListedArchive {
     ) -> Result<(impl Stream<Item = io::Result<Bytes>> + Send + use<>, u64), CliError> {
         let unknown =
             |digest| CliError::FailedWithoutHint(format!("the API server wants {digest}, which is no file here"));
-        let places = digests.iter().map(|digest| self.blobs.get(digest).cloned().ok_or_else(|| unknown(digest)));
-        let places = places.collect::<Result<Vec<_>, _>>()?;
-        let bytes = places.iter().map(|place| place.end - place.start).sum();
-        Ok((pieces(Arc::clone(&self.content), places), bytes))
+        let ranges = digests.iter().map(|digest| self.blobs.get(digest).cloned().ok_or_else(|| unknown(digest)));
+        let ranges = ranges.collect::<Result<Vec<_>, _>>()?;
+        let bytes = ranges.iter().map(|range| range.end - range.start).sum();
+        Ok((chunks(Arc::clone(&self.content), ranges), bytes))
     }
 
     /// The archive as it came, and its size.
     pub fn whole(&self) -> (impl Stream<Item = io::Result<Bytes>> + Send + use<>, u64) {
         let (file, bytes) = &self.original;
-        (pieces(Arc::clone(file), Vec::from_iter(std::iter::once(0..*bytes))), *bytes)
+        (chunks(Arc::clone(file), Vec::from_iter(std::iter::once(0..*bytes))), *bytes)
     }
 }
 
@@ -121,7 +121,7 @@ fn open(source: ArchiveSource) -> Result<(String, File), CliError> {
         ArchiveSource::Path(path) => {
             let file = File::open(&path).map_err(CliError::file("read", &path))?;
             if !file.metadata().map_err(CliError::file("read", &path))?.is_file() {
-                return Err(CliError::usage(format!("{} is not a file", path.display()), WHAT_IT_IS));
+                return Err(CliError::usage(format!("{} is not a file", path.display()), ARCHIVE_HINT));
             }
             Ok((path.display().to_string(), file))
         }
@@ -164,25 +164,25 @@ fn image_files(mut file: &File) -> io::Result<Option<BTreeMap<String, Range<u64>
     let mut links = Vec::new();
     for entry in tar::Archive::new(file).entries_with_seek()? {
         let Ok(entry) = entry else { return Ok(None) };
-        let place = entry.raw_file_position()..entry.raw_file_position().saturating_add(entry.size());
+        let range = entry.raw_file_position()..entry.raw_file_position().saturating_add(entry.size());
         let kind = entry.header().entry_type();
-        if kind.is_file() && place.end > length {
+        if kind.is_file() && range.end > length {
             return Err(io::Error::other("the archive is cut off"));
         }
 
         let Ok(path) = String::from_utf8(entry.path_bytes().into_owned()) else { continue };
         let path = path.strip_prefix("./").unwrap_or(&path);
-        if plain_path(path) != path {
+        if normalize_path(path) != path {
             continue;
         }
 
         let target = String::from_utf8_lossy(&entry.link_name_bytes().unwrap_or_default()).into_owned();
         if kind.is_file() {
-            files.insert(path.to_owned(), place);
+            files.insert(path.to_owned(), range);
         } else if kind.is_symlink() {
-            links.push((path.to_owned(), plain_path(&format!("{path}/../{target}"))));
+            links.push((path.to_owned(), normalize_path(&format!("{path}/../{target}"))));
         } else if kind.is_hard_link() {
-            links.push((path.to_owned(), plain_path(&target)));
+            links.push((path.to_owned(), normalize_path(&target)));
         }
 
         if files.len() + links.len() > MAX_FILES {
@@ -192,8 +192,8 @@ fn image_files(mut file: &File) -> io::Result<Option<BTreeMap<String, Range<u64>
 
     // Docker before version 25 saves a repeated layer once, and writes a link for each repetition.
     for (path, target) in links {
-        if let Some(place) = files.get(&target).cloned() {
-            files.insert(path, place);
+        if let Some(range) = files.get(&target).cloned() {
+            files.insert(path, range);
         }
     }
 
@@ -202,7 +202,7 @@ fn image_files(mut file: &File) -> io::Result<Option<BTreeMap<String, Range<u64>
 }
 
 /// A path without `.`, `..` and empty parts. It never leads out of the archive.
-fn plain_path(path: &str) -> String {
+fn normalize_path(path: &str) -> String {
     let mut parts = Vec::new();
     for part in path.split('/') {
         match part {
@@ -215,25 +215,25 @@ fn plain_path(path: &str) -> String {
 }
 
 /// A place of a file, cut into the pieces of one message each.
-fn frames(place: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-    place.clone().step_by(BLOB_FRAME_BYTES).map(move |start| start..place.end.min(start + BLOB_FRAME_BYTES as u64))
+fn frames(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    range.clone().step_by(BLOB_FRAME_BYTES).map(move |start| start..range.end.min(start + BLOB_FRAME_BYTES as u64))
 }
 
 fn read_frame(file: &File, frame: Range<u64>) -> io::Result<Bytes> {
-    let mut piece = vec![0; usize::try_from(frame.end - frame.start).map_err(io::Error::other)?];
-    file.read_exact_at(&mut piece, frame.start).map(|()| piece.into())
+    let mut chunk = vec![0; usize::try_from(frame.end - frame.start).map_err(io::Error::other)?];
+    file.read_exact_at(&mut chunk, frame.start).map(|()| chunk.into())
 }
 
-fn digest_of(file: &File, place: &Range<u64>) -> io::Result<String> {
+fn digest_of(file: &File, range: &Range<u64>) -> io::Result<String> {
     let mut hasher = Sha256::new();
-    for frame in frames(place.clone()) {
+    for frame in frames(range.clone()) {
         hasher.update(read_frame(file, frame)?);
     }
     Ok(format!("sha256:{}", hex::encode(hasher.finalize())))
 }
 
-fn pieces(file: Arc<File>, places: Vec<Range<u64>>) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    stream::iter(places.into_iter().flat_map(frames)).then(move |frame| {
+fn chunks(file: Arc<File>, ranges: Vec<Range<u64>>) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    stream::iter(ranges.into_iter().flat_map(frames)).then(move |frame| {
         let file = Arc::clone(&file);
         async move { tokio::task::spawn_blocking(move || read_frame(&file, frame)).await? }
     })
@@ -281,8 +281,8 @@ mod tests {
         let archive = listed(bytes).expect("listed");
         let mut words = Vec::new();
         for file in &archive.files {
-            let (pieces, size) = archive.blobs(std::slice::from_ref(&file.digest)).expect("a blob");
-            let content = pieces.map(|piece| piece.expect("read").to_vec()).concat().await;
+            let (chunks, size) = archive.blobs(std::slice::from_ref(&file.digest)).expect("a blob");
+            let content = chunks.map(|chunk| chunk.expect("read").to_vec()).concat().await;
             assert_eq!(file.digest, format!("sha256:{}", hex::encode(Sha256::digest(&content))));
             assert_eq!([file.bytes, size], [content.len() as u64; 2]);
             let text = if content == bytes { "whole".into() } else { String::from_utf8_lossy(&content) };

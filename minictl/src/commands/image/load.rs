@@ -12,7 +12,7 @@ use minipod_proto::v1::image_load_summary::PerNode;
 use minipod_proto::v1::{ClusterImageLoadStart, ClusterImageLoadSummary, ImageLoadStart, ImageLoadSummary};
 use tokio::io::AsyncReadExt;
 
-use super::archive::{ArchiveSource, ListedArchive, WHAT_IT_IS};
+use super::archive::{ARCHIVE_HINT, ArchiveSource, ListedArchive};
 use super::table::ImageTable;
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_note, print_stderr, print_warning};
@@ -183,12 +183,12 @@ pub async fn load(
     let opened = tokio::fs::File::open(path).await.map_err(CliError::file("read", path))?;
     let meta = opened.metadata().await.map_err(CliError::file("read", path))?;
     if !is_stdin && !meta.is_file() {
-        return Err(CliError::usage(format!("{} is not a file", file.display()), WHAT_IT_IS));
+        return Err(CliError::usage(format!("{} is not a file", file.display()), ARCHIVE_HINT));
     }
 
-    let pieces = messages(opened);
-    let pieces = if progress { with_progress(pieces, meta.len()).boxed() } else { pieces.boxed() };
-    Ok(client.load_image(start, pieces).await?)
+    let chunks = messages(opened);
+    let chunks = if progress { with_progress(chunks, meta.len()).boxed() } else { chunks.boxed() };
+    Ok(client.load_image(start, chunks).await?)
 }
 
 fn messages(file: tokio::fs::File) -> impl Stream<Item = io::Result<Bytes>> + Send {
@@ -201,18 +201,18 @@ fn messages(file: tokio::fs::File) -> impl Stream<Item = io::Result<Bytes>> + Se
 
 /// Shows on a terminal how much was sent. `total_bytes` is 0 if the size is unknown.
 fn with_progress(
-    pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     total_bytes: u64,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    let state = (pieces.boxed(), 0_u64, ProgressLine::default());
-    futures_util::stream::try_unfold(state, move |(mut pieces, sent, mut line)| async move {
-        let Some(piece) = pieces.try_next().await? else {
+    let state = (chunks.boxed(), 0_u64, ProgressLine::default());
+    futures_util::stream::try_unfold(state, move |(mut chunks, sent, mut line)| async move {
+        let Some(chunk) = chunks.try_next().await? else {
             line.clear();
             return io::Result::Ok(None);
         };
-        let sent = sent + piece.len() as u64;
+        let sent = sent + chunk.len() as u64;
         let share = (sent * 100).checked_div(total_bytes).map_or(String::new(), |share| format!(" ({share}%)"));
         line.show(&format!("{} sent{share}", size(sent)));
-        Ok(Some((piece, (pieces, sent, line))))
+        Ok(Some((chunk, (chunks, sent, line))))
     })
 }

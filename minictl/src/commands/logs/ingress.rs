@@ -14,7 +14,7 @@ use crate::view::gateway;
 use crate::{objects, sites};
 
 /// The pause between two questions with `--follow`.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Served<'_>) -> Result<(), CliError> {
     if let Some(option) = option_of_pods(options) {
@@ -52,7 +52,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Ser
 
         told = answer.problems;
         request.cursors = answer.cursors;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -68,7 +68,7 @@ fn option_of_pods(options: &LogsArgs) -> Option<&'static str> {
         ("--limit-bytes", options.limit_bytes.is_some()),
         ("--pod-running-timeout", options.pod_running_timeout.is_some()),
         ("--raw", options.raw),
-        ("--gone", options.wants_gone_pods()),
+        ("--gone", options.wants_deleted_pods()),
     ];
     given.into_iter().find(|(_, is_given)| *is_given).map(|(option, _)| option)
 }

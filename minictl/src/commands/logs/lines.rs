@@ -7,7 +7,7 @@ use bytes::Bytes;
 const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// Adds the prefix to each line. Keeps lines whole when several logs are printed at the same time.
-pub struct Lines {
+pub struct LineBuffer {
     prefix: Vec<u8>,
     /// Whether to return only whole lines, up to [`MAX_LINE_BYTES`].
     keeps_whole: bool,
@@ -17,7 +17,7 @@ pub struct Lines {
     in_line: bool,
 }
 
-impl Lines {
+impl LineBuffer {
     /// Creates a `Lines` that returns all data as it arrives, even in the middle of a line.
     pub fn new(prefix: Vec<u8>) -> Self {
         Self { prefix, keeps_whole: false, pending: Vec::new(), in_line: false }
@@ -29,12 +29,12 @@ impl Lines {
     }
 
     /// Adds data of the log. Returns the bytes to print.
-    pub fn push(&mut self, piece: &[u8]) -> Bytes {
+    pub fn push(&mut self, chunk: &[u8]) -> Bytes {
         if !self.keeps_whole && self.prefix.is_empty() {
-            return Bytes::copy_from_slice(piece);
+            return Bytes::copy_from_slice(chunk);
         }
 
-        self.pending.extend_from_slice(piece);
+        self.pending.extend_from_slice(chunk);
         let lines_end = self.pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let ready = if !self.keeps_whole || self.pending.len() - lines_end > MAX_LINE_BYTES {
             self.pending.len()
@@ -73,21 +73,21 @@ impl Lines {
 mod tests {
     use super::*;
 
-    fn printed(mut lines: Lines, pieces: &[&str]) -> Vec<String> {
-        let mut out: Vec<Bytes> = pieces.iter().map(|piece| lines.push(piece.as_bytes())).collect();
+    fn printed(mut lines: LineBuffer, chunks: &[&str]) -> Vec<String> {
+        let mut out: Vec<Bytes> = chunks.iter().map(|chunk| lines.push(chunk.as_bytes())).collect();
         out.push(lines.finish());
         out.iter().map(|bytes| String::from_utf8_lossy(bytes).into_owned()).collect()
     }
 
     #[test]
     fn lines_get_their_prefix_once_and_stay_whole() {
-        let pieces = ["a", "b\nc\nd", "e\n", "f"];
-        assert_eq!(printed(Lines::new(Vec::new()), &pieces), ["a", "b\nc\nd", "e\n", "f", ""]);
-        assert_eq!(printed(Lines::new(b"> ".to_vec()), &pieces), ["> a", "b\n> c\n> d", "e\n", "> f", ""]);
-        assert_eq!(printed(Lines::whole(b"> ".to_vec()), &pieces), ["", "> ab\n> c\n", "> de\n", "", "> f\n"]);
+        let chunks = ["a", "b\nc\nd", "e\n", "f"];
+        assert_eq!(printed(LineBuffer::new(Vec::new()), &chunks), ["a", "b\nc\nd", "e\n", "f", ""]);
+        assert_eq!(printed(LineBuffer::new(b"> ".to_vec()), &chunks), ["> a", "b\n> c\n> d", "e\n", "> f", ""]);
+        assert_eq!(printed(LineBuffer::whole(b"> ".to_vec()), &chunks), ["", "> ab\n> c\n", "> de\n", "", "> f\n"]);
         let long = "x".repeat(MAX_LINE_BYTES + 1);
         assert_eq!(
-            printed(Lines::whole(b"> ".to_vec()), &[&long, "y\nz"]),
+            printed(LineBuffer::whole(b"> ".to_vec()), &[&long, "y\nz"]),
             [format!("> {long}"), "y\n".into(), "> z\n".into()]
         );
     }

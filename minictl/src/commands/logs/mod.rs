@@ -1,6 +1,6 @@
 //! `logs`: prints the log of one container, of many at the same time, of gone pods, or of an Ingress or a route.
 
-mod gone;
+mod deleted;
 mod ingress;
 mod lines;
 mod requests;
@@ -18,11 +18,11 @@ use crate::connection::Connection;
 use crate::console::{print_bytes, print_stderr};
 use crate::error::CliError;
 use crate::view::text::{self, LogFilter};
-use lines::Lines;
+use lines::LineBuffer;
 
 /// Maximum number of log chunks in the queue between the connections and standard output. With this many, neither side
 /// has to wait for a task switch.
-const QUEUED_PIECES: usize = 16;
+const QUEUED_CHUNKS: usize = 16;
 
 /// Prints logs. On a terminal it makes control characters visible, except colours. With `--raw` or without a terminal
 /// every byte stays as it is.
@@ -33,10 +33,10 @@ pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliE
 
     let filter = (std::io::stdout().is_terminal() && !options.raw).then(LogFilter::default);
     let mut output = LogOutput { filter };
-    let printed = if options.wants_gone_pods() {
-        gone::run(connection, options, &mut output).await
+    let printed = if options.wants_deleted_pods() {
+        deleted::run(connection, options, &mut output).await
     } else if let Err(error) = of_containers(connection, options, &mut output).await {
-        Err(gone::with_hint(connection, options, error).await)
+        Err(deleted::with_hint(connection, options, error).await)
     } else {
         Ok(())
     };
@@ -48,7 +48,7 @@ async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut
     if !options.follow || requests.len() == 1 {
         for request in requests {
             let logs = connection.client.logs(request.clone()).await;
-            print_log(logs, &request, Lines::new(options.prefix_of(&request)), options, output).await?;
+            print_log(logs, &request, LineBuffer::new(options.prefix_of(&request)), options, output).await?;
         }
         return Ok(());
     }
@@ -61,9 +61,9 @@ async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut
         ));
     }
 
-    let (sender, mut pieces) = mpsc::channel(QUEUED_PIECES);
+    let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS);
     for request in requests {
-        let lines = Lines::whole(options.prefix_of(&request));
+        let lines = LineBuffer::whole(options.prefix_of(&request));
         match connection.client.logs(request.clone()).await {
             Ok(logs) => drop(tokio::spawn(follow(logs, lines, request, sender.clone()))),
             Err(error) if options.ignore_errors => report_log_error(&request, &error),
@@ -73,9 +73,9 @@ async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut
 
     drop(sender);
     let mut failure = None;
-    while let Some(piece) = pieces.recv().await {
-        match piece {
-            Ok(piece) => output.print(&piece)?,
+    while let Some(chunk) = chunks.recv().await {
+        match chunk {
+            Ok(chunk) => output.print(&chunk)?,
             // The other logs continue. The first error is returned at the end, for the exit code.
             Err(error) => failure = failure.or(Some(error)),
         }
@@ -88,14 +88,14 @@ async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut
 async fn print_log(
     logs: Result<Logs, ClientError>,
     request: &LogsRequest,
-    mut lines: Lines,
+    mut lines: LineBuffer,
     options: &LogsArgs,
     output: &mut LogOutput,
 ) -> Result<(), CliError> {
     let error = match logs {
         Ok(mut logs) => loop {
             match logs.next().await {
-                Ok(Some(piece)) => output.print(&lines.push(&piece))?,
+                Ok(Some(chunk)) => output.print(&lines.push(&chunk))?,
                 Ok(None) => return output.print(&lines.finish()),
                 Err(error) => break error,
             }
@@ -134,15 +134,15 @@ fn report_log_error(request: &LogsRequest, error: &ClientError) {
 /// Sends the pieces of one log to the task that prints all logs.
 async fn follow(
     mut logs: Logs,
-    mut lines: Lines,
+    mut lines: LineBuffer,
     request: LogsRequest,
     sender: mpsc::Sender<Result<Bytes, ClientError>>,
 ) {
     loop {
-        let (piece, last) = match logs.next().await {
-            Ok(Some(piece)) => {
+        let (chunk, last) = match logs.next().await {
+            Ok(Some(chunk)) => {
                 warn_of_missed_lines(&request, &mut logs);
-                (lines.push(&piece), false)
+                (lines.push(&chunk), false)
             }
             Ok(None) => (lines.finish(), true),
             Err(error) => {
@@ -152,7 +152,7 @@ async fn follow(
                 return;
             }
         };
-        if sender.send(Ok(piece)).await.is_err() || last {
+        if sender.send(Ok(chunk)).await.is_err() || last {
             return;
         }
     }

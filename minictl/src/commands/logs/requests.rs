@@ -21,9 +21,9 @@ use crate::{sleepers, targets, waiting};
 /// With a selector and without `--tail`, `logs` prints this many lines from the end of each log, as kubectl does.
 const SELECTED_TAIL: i64 = 10;
 /// Pause between two checks whether a selected pod has started.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The records of gone pods have no labels, and no such pod starts.
-const NOT_FOR_GONE_PODS: [&str; 2] = ["selector", "pod_running_timeout"];
+const NOT_FOR_DELETED_PODS: [&str; 2] = ["selector", "pod_running_timeout"];
 
 #[derive(Debug, Args)]
 pub struct LogsArgs {
@@ -40,13 +40,13 @@ pub struct LogsArgs {
     pub all_pods: bool,
     /// Read a pod that is gone: the last one of this name, or the workload's last one that has failed, else its last
     /// one. Without a pod or workload: list the gone pods. Nodes keep the ends of their logs for a day.
-    #[arg(long, conflicts_with_all = NOT_FOR_GONE_PODS)]
+    #[arg(long, conflicts_with_all = NOT_FOR_DELETED_PODS)]
     pub gone: bool,
     /// List the gone pods of this name or workload, and print no log.
-    #[arg(long, conflicts_with_all = NOT_FOR_GONE_PODS)]
+    #[arg(long, conflicts_with_all = NOT_FOR_DELETED_PODS)]
     pub list: bool,
     /// Read the gone pod whose uid begins with this text.
-    #[arg(long, conflicts_with_all = NOT_FOR_GONE_PODS)]
+    #[arg(long, conflicts_with_all = NOT_FOR_DELETED_PODS)]
     pub uid: Option<String>,
     /// Print the logs of every container: init containers, the others, debug containers.
     #[arg(long, conflicts_with = "container")]
@@ -95,7 +95,7 @@ pub struct LogsArgs {
 
 impl LogsArgs {
     /// Whether the user asks for pods that are gone.
-    pub(super) fn wants_gone_pods(&self) -> bool {
+    pub(super) fn wants_deleted_pods(&self) -> bool {
         self.gone || self.list || self.uid.is_some()
     }
 
@@ -213,7 +213,7 @@ async fn selected_pods(connection: &Connection, options: &LogsArgs) -> Result<Ve
             let last = format!("{} pods, all Pending", pods.len());
             return Err(CliError::Waited { what: "the start of a pod".to_owned(), seconds: timeout.as_secs(), last });
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

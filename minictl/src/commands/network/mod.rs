@@ -8,7 +8,7 @@
 
 mod own_node;
 mod steps;
-mod walk;
+mod transition;
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use minipod_proto::cluster_ip_sources::{self, AllowedSources};
 use minipod_proto::v1::{EncryptionStage, Namespace, Node};
 
 pub use self::own_node::report_paths;
-use self::steps::Wish;
-pub use self::walk::{EncryptOutcome, turn_on};
+use self::steps::EncryptionRequest;
+pub use self::transition::{EncryptOutcome, turn_on};
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{print, print_note, print_warning};
@@ -67,9 +67,9 @@ pub async fn run(connection: &Connection, command: &NetworkCommand) -> Result<()
         NetworkCommand::Decrypt { change, force } => (EncryptionStage::Off, change, *force),
         NetworkCommand::Status => return status(client).await,
     };
-    let wish = Wish { goal, ignores_absent_nodes: change.ignore_absent_nodes, is_forced };
+    let request = EncryptionRequest { goal, ignores_absent_nodes: change.ignore_absent_nodes, is_forced };
     tokio::select! {
-        ended = walk::change(client, wish, change.timeout.unwrap_or(walk::PATIENCE)) => ended,
+        ended = transition::change(client, request, change.timeout.unwrap_or(transition::STAGE_TIMEOUT)) => ended,
         _ = tokio::signal::ctrl_c() => Err(CliError::failed(
             "interrupted; the cluster stays in the stage that it has reached",
             "run `minictl network encrypt` or `minictl network decrypt` to finish",
@@ -99,7 +99,7 @@ async fn status(client: &Client) -> Result<(), CliError> {
 }
 
 /// Warns if the nodes send plain packets. The caller's work is done, so a failed call is no error.
-pub async fn warn_if_plain(client: &Client) {
+pub async fn warn_if_unencrypted(client: &Client) {
     if matches!(client.encryption_stage().await, Ok(EncryptionStage::Off | EncryptionStage::Prepared)) {
         print_warning!("the network between the nodes is not encrypted; to change that: minictl network encrypt");
     }

@@ -13,13 +13,13 @@ use crate::error::CliError;
 use crate::view::network::{Survey, needs_encryption};
 
 /// The time for the probes of a new node, with the search for a relay.
-const PATIENCE: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(250);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until the node's paths work, and prints those that are unusual. A broken path is only a warning, because the
 /// machine at its other end may be off.
 pub async fn report_paths(client: &Client, name: &str) -> Result<(), CliError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + PROBE_TIMEOUT;
     let mut progress = ProgressLine::default();
     loop {
         let node = client.get::<Node>("", name).await.inspect_err(|_| progress.clear())?;
@@ -29,7 +29,7 @@ pub async fn report_paths(client: &Client, name: &str) -> Result<(), CliError> {
             return Ok(());
         }
         progress.show("probing the paths to the other nodes");
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -11,7 +11,7 @@ use crate::view::network::{self, Remark, Survey, listed};
 
 /// The user's command.
 #[derive(Debug, Clone, Copy)]
-pub struct Wish {
+pub struct EncryptionRequest {
     /// `On` or `Off`.
     pub goal: EncryptionStage,
     pub ignores_absent_nodes: bool,
@@ -20,28 +20,28 @@ pub struct Wish {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum TransitionStep {
     /// The cluster and all present nodes are at the goal.
     Done,
     Set(EncryptionStage),
     /// Ask again soon.
-    Wait(Obstacle),
+    Wait(TransitionBlocker),
     /// Go back to `Off`, and fail.
-    Retreat(Obstacle),
+    RollBack(TransitionBlocker),
     /// Stay in the present stage, and fail.
-    Fail(Obstacle),
+    Fail(TransitionBlocker),
 }
 
 /// The reason why the cluster cannot leave its stage yet.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Obstacle {
-    pub kind: ObstacleKind,
+pub struct TransitionBlocker {
+    pub kind: BlockerKind,
     /// Sentences that name the nodes, with the remedy.
     pub lines: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ObstacleKind {
+pub enum BlockerKind {
     /// The nodes may only need more time.
     Slow,
     /// Waiting does not help.
@@ -49,27 +49,38 @@ pub enum ObstacleKind {
 }
 
 /// `is_late`: the time to wait in this stage is over.
-pub fn next_step(wish: Wish, stage: EncryptionStage, nodes: &[Node], is_late: bool) -> Step {
-    let Some(obstacle) = obstacle(wish, stage, nodes) else {
-        let next = stage.next_towards(wish.goal);
-        return next.map_or(Step::Done, |next| Step::Set(if nodes.is_empty() { wish.goal } else { next }));
+pub fn next_step(request: EncryptionRequest, stage: EncryptionStage, nodes: &[Node], is_late: bool) -> TransitionStep {
+    let Some(blocker) = blocker(request, stage, nodes) else {
+        let next = stage.next_towards(request.goal);
+        return next.map_or(TransitionStep::Done, |next| {
+            TransitionStep::Set(if nodes.is_empty() { request.goal } else { next })
+        });
     };
-    if obstacle.kind == ObstacleKind::Slow && !is_late { Step::Wait(obstacle) } else { give_up(wish, stage, obstacle) }
+    if blocker.kind == BlockerKind::Slow && !is_late {
+        TransitionStep::Wait(blocker)
+    } else {
+        give_up(request, stage, blocker)
+    }
 }
 
 /// The step for an obstacle that stays. Nodes that send encrypted packets never return to plain ones unasked.
-pub fn give_up(wish: Wish, stage: EncryptionStage, obstacle: Obstacle) -> Step {
-    if (wish.goal, stage) == (On, Prepared) { Step::Retreat(obstacle) } else { Step::Fail(obstacle) }
+pub fn give_up(request: EncryptionRequest, stage: EncryptionStage, blocker: TransitionBlocker) -> TransitionStep {
+    if (request.goal, stage) == (On, Prepared) {
+        TransitionStep::RollBack(blocker)
+    } else {
+        TransitionStep::Fail(blocker)
+    }
 }
 
-fn obstacle(wish: Wish, stage: EncryptionStage, nodes: &[Node]) -> Option<Obstacle> {
+fn blocker(request: EncryptionRequest, stage: EncryptionStage, nodes: &[Node]) -> Option<TransitionBlocker> {
     let survey = Survey::new(nodes);
-    of_kind(ObstacleKind::Lasting, refusals(wish, stage, nodes, &survey))
-        .or_else(|| if wish.goal == On { upwards(stage, &survey) } else { downwards(stage, &survey) })
+    of_kind(BlockerKind::Lasting, permanent_blockers(request, stage, nodes, &survey)).or_else(|| {
+        if request.goal == On { encryption_blocker(stage, &survey) } else { decryption_blocker(stage, &survey) }
+    })
 }
 
-fn of_kind(kind: ObstacleKind, lines: Vec<String>) -> Option<Obstacle> {
-    (!lines.is_empty()).then_some(Obstacle { kind, lines })
+fn of_kind(kind: BlockerKind, lines: Vec<String>) -> Option<TransitionBlocker> {
+    (!lines.is_empty()).then_some(TransitionBlocker { kind, lines })
 }
 
 fn texts(remarks: Vec<Remark>) -> Vec<String> {
@@ -77,15 +88,20 @@ fn texts(remarks: Vec<Remark>) -> Vec<String> {
 }
 
 /// The reasons not to take the next step, however long the command waits.
-fn refusals(wish: Wish, stage: EncryptionStage, nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
+fn permanent_blockers(
+    request: EncryptionRequest,
+    stage: EncryptionStage,
+    nodes: &[Node],
+    survey: &Survey<'_>,
+) -> Vec<String> {
     if stage == Unspecified {
         return vec!["this minictl does not know the cluster's stage of encryption: upgrade it".to_owned()];
     }
 
-    let Some(next) = stage.next_towards(wish.goal) else { return Vec::new() };
+    let Some(next) = stage.next_towards(request.goal) else { return Vec::new() };
     let mut lines = Vec::new();
     let absent = names(nodes, is_absent);
-    if !absent.is_empty() && !wish.ignores_absent_nodes && next != Off {
+    if !absent.is_empty() && !request.ignores_absent_nodes && next != Off {
         lines.push(format!(
             "the cluster has no contact with {}: start the agent there, or add --ignore-absent-nodes",
             listed(&absent)
@@ -93,11 +109,11 @@ fn refusals(wish: Wish, stage: EncryptionStage, nodes: &[Node], survey: &Survey<
     }
 
     let old = survey.names(|node| !node.can_encrypt());
-    if wish.goal == On && !old.is_empty() {
+    if request.goal == On && !old.is_empty() {
         lines.push(network::old_agents(&old));
     }
-    if wish.goal == Off && stage.sends_encrypted() && !wish.is_forced {
-        lines.extend(losses(nodes, survey));
+    if request.goal == Off && stage.sends_encrypted() && !request.is_forced {
+        lines.extend(connectivity_losses(nodes, survey));
     }
 
     lines
@@ -108,7 +124,7 @@ fn names(nodes: &[Node], test: fn(&Node) -> bool) -> Vec<&str> {
 }
 
 /// The nodes that a plain network would cut off. An absent node counts too, because it returns with its address.
-fn losses(nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
+fn connectivity_losses(nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
     let mut lines = Vec::new();
     let behind_nat = names(nodes, network::is_behind_nat);
     let ipv6 = names(nodes, network::has_ipv6_address);
@@ -125,7 +141,7 @@ fn losses(nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
     lines
 }
 
-fn upwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
+fn encryption_blocker(stage: EncryptionStage, survey: &Survey<'_>) -> Option<TransitionBlocker> {
     if stage == Off {
         return None;
     }
@@ -134,10 +150,10 @@ fn upwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
     // The other nodes get their time first, so that one run names all nodes with a problem.
     let behind = survey.names(|node| node.encryption_stage() < stage && node.network_problem().is_none());
     if !behind.is_empty() {
-        return of_kind(ObstacleKind::Slow, [vec![not_reached(stage, &behind)], problems].concat());
+        return of_kind(BlockerKind::Slow, [vec![not_reached(stage, &behind)], problems].concat());
     }
     if !problems.is_empty() {
-        return of_kind(ObstacleKind::Lasting, problems);
+        return of_kind(BlockerKind::Lasting, problems);
     }
     if stage != Prepared {
         return None;
@@ -152,18 +168,18 @@ fn upwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
         ));
     }
 
-    of_kind(ObstacleKind::Slow, lines)
+    of_kind(BlockerKind::Slow, lines)
 }
 
 /// A node below the stage holds nothing up, because `decrypt` is the remedy for a node that cannot encrypt.
-fn downwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
+fn decryption_blocker(stage: EncryptionStage, survey: &Survey<'_>) -> Option<TransitionBlocker> {
     // At the end the problems must be gone too, or the next `encrypt` would take them for new ones.
     let behind =
         survey.names(|node| node.encryption_stage() > stage || (stage == Off && node.network_problem().is_some()));
     if behind.is_empty() {
         return None;
     }
-    of_kind(ObstacleKind::Slow, [vec![not_reached(stage, &behind)], texts(survey.problems())].concat())
+    of_kind(BlockerKind::Slow, [vec![not_reached(stage, &behind)], texts(survey.problems())].concat())
 }
 
 fn not_reached(stage: EncryptionStage, names: &[&str]) -> String {
@@ -183,22 +199,23 @@ mod tests {
     use super::*;
     use crate::view::network::fixture::nodes;
 
-    fn shown(step: Step) -> String {
-        let (word, obstacle) = match step {
-            Step::Done => return "done".to_owned(),
-            Step::Set(stage) => return format!("set {}", stage.name()),
-            Step::Wait(obstacle) => ("wait", obstacle),
-            Step::Retreat(obstacle) => ("retreat", obstacle),
-            Step::Fail(obstacle) => ("fail", obstacle),
+    fn shown(step: TransitionStep) -> String {
+        let (word, blocker) = match step {
+            TransitionStep::Done => return "done".to_owned(),
+            TransitionStep::Set(stage) => return format!("set {}", stage.name()),
+            TransitionStep::Wait(blocker) => ("wait", blocker),
+            TransitionStep::RollBack(blocker) => ("retreat", blocker),
+            TransitionStep::Fail(blocker) => ("fail", blocker),
         };
-        format!("{word} {:?}: {}", obstacle.kind, obstacle.lines.join("; "))
+        format!("{word} {:?}: {}", blocker.kind, blocker.lines.join("; "))
     }
 
     /// Each row has the options, the cluster's stage, its nodes, and the beginning of the step.
     fn check(goal: EncryptionStage, rows: &[(&str, EncryptionStage, &str, &str)]) {
         for &(options, stage, cluster, want) in rows {
-            let wish = Wish { goal, ignores_absent_nodes: options == "ignore", is_forced: options == "force" };
-            let step = shown(next_step(wish, stage, &nodes(cluster), options == "late"));
+            let request =
+                EncryptionRequest { goal, ignores_absent_nodes: options == "ignore", is_forced: options == "force" };
+            let step = shown(next_step(request, stage, &nodes(cluster), options == "late"));
             assert!(step.starts_with(want), "{options} {stage:?} {cluster}: {step}");
         }
     }

@@ -45,9 +45,9 @@ impl<'a> Machine<'a> {
 
 /// The members that may or may not be on the machine.
 #[derive(Debug)]
-pub struct UnclearMembers<'a>(Vec<&'a StoreMember>);
+pub struct AmbiguousMembers<'a>(Vec<&'a StoreMember>);
 
-impl UnclearMembers<'_> {
+impl AmbiguousMembers<'_> {
     pub fn into_error(self, name: &str) -> CliError {
         let name = shell_quote(name);
         let candidates: Vec<String> = self.0.into_iter().map(describe).collect();
@@ -80,7 +80,7 @@ pub fn find_member<'a>(
     name: &str,
     machines: &[Machine],
     members: &'a [StoreMember],
-) -> Result<Option<&'a StoreMember>, UnclearMembers<'a>> {
+) -> Result<Option<&'a StoreMember>, AmbiguousMembers<'a>> {
     let own = machines.iter().find(|machine| machine.name == name);
     let others: Vec<&Machine> = machines.iter().filter(|machine| machine.name != name).collect();
 
@@ -95,7 +95,7 @@ pub fn find_member<'a>(
     match candidates[..] {
         [] => Ok(None),
         [member] if best > Evidence::Doubtful => Ok(Some(member)),
-        _ => Err(UnclearMembers(candidates)),
+        _ => Err(AmbiguousMembers(candidates)),
     }
 }
 

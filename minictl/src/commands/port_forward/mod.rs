@@ -26,7 +26,7 @@ use crate::error::CliError;
 use crate::view::text;
 use crate::waking::Visit;
 use ports::{ListenAddress, Ports, listen_address};
-use target::Target;
+use target::ForwardTarget;
 
 /// Bytes read from a local connection at a time.
 const READ_BYTES: usize = 32 << 10;
@@ -90,9 +90,9 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
     Err(lost)
 }
 
-async fn find_target(connection: &Connection, options: &ForwardArgs) -> Result<Target, CliError> {
+async fn find_target(connection: &Connection, options: &ForwardArgs) -> Result<ForwardTarget, CliError> {
     let visit = Visit { command: "port-forward", timeout: options.pod_running_timeout, is_quiet: false };
-    Box::pin(Target::find(connection, &options.pod, &options.ports, visit)).await
+    Box::pin(ForwardTarget::find(connection, &options.pod, &options.ports, visit)).await
 }
 
 /// Listens on all addresses with the same port. For port 0 the first address gets a free port, and the others use that
@@ -140,14 +140,14 @@ fn cannot_listen(address: SocketAddr, error: &io::Error) -> CliError {
 async fn serve(
     connection: &Connection,
     options: &ForwardArgs,
-    first: &Target,
+    first: &ForwardTarget,
     mut accepted: mpsc::Receiver<Accepted>,
     open: mpsc::Sender<()>,
 ) -> std::convert::Infallible {
     let mut waiting = Vec::new();
     while accepted.recv_many(&mut waiting, WAITING).await > 0 {
         let present = if first.sleeper.is_some() { Some(find_target(connection, options).await) } else { None };
-        let Target { pod, ports, .. } = match &present {
+        let ForwardTarget { pod, ports, .. } = match &present {
             None => first,
             Some(Ok(target)) => target,
             Some(Err(error)) => {

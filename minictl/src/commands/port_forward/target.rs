@@ -14,7 +14,7 @@ use crate::waking::Visit;
 use crate::{objects, targets, waiting};
 
 /// A running pod with its ports.
-pub struct Target {
+pub struct ForwardTarget {
     pub pod: Pod,
     /// The local port and the pod's port, in the order of the command line.
     pub ports: Vec<(u16, u16)>,
@@ -22,9 +22,14 @@ pub struct Target {
     pub sleeper: Option<Object>,
 }
 
-impl Target {
+impl ForwardTarget {
     /// Finds the pod of `NAME` or `KIND/NAME`, and wakes its workload if that is stopped.
-    pub async fn find(connection: &Connection, word: &str, ports: &[Ports], visit: Visit) -> Result<Target, CliError> {
+    pub async fn find(
+        connection: &Connection,
+        word: &str,
+        ports: &[Ports],
+        visit: Visit,
+    ) -> Result<ForwardTarget, CliError> {
         let sleeper = visit.wake(connection, word).await?;
         let selection;
         let (name, service) = match targets::pod_name(word) {
@@ -48,7 +53,7 @@ impl Target {
             Ok((ports.local.or(of_service.map(|port| port.number)).unwrap_or(remote), remote))
         });
         let ports = numbers.collect::<Result<_, CliError>>()?;
-        Ok(Target { pod, ports, sleeper })
+        Ok(ForwardTarget { pod, ports, sleeper })
     }
 
     /// Waits until no later connection can be served, and returns the reason.

@@ -72,7 +72,7 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Resul
         };
         let images: Vec<String> = elements(&template["spec"]["containers"]).iter().map(shown).collect();
         let mut cells = vec![number.to_string(), images.join(","), cause.unwrap_or(NONE.to_owned())];
-        cells.extend(verdict.iter().flat_map(|verdict| release_cells(verdict, &previous, &holder)));
+        cells.extend(verdict.iter().flat_map(|verdict| rollout_cells(verdict, &previous, &holder)));
         table.row(cells);
         previous = holder;
     }
@@ -81,7 +81,7 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Resul
 }
 
 /// The further columns of a guarded Deployment, whose revisions may differ only in ConfigMaps and Secrets.
-fn release_cells(verdict: &ReleaseVerdict, previous: &ObjectMeta, set: &ObjectMeta) -> [String; 2] {
+fn rollout_cells(verdict: &ReleaseVerdict, previous: &ObjectMeta, set: &ObjectMeta) -> [String; 2] {
     let state = match &set.name {
         name if *name == verdict.set => verdict.phase.reason(),
         name if *name == verdict.stable => "LastGood",

@@ -22,7 +22,7 @@ use crate::files::write_private;
 
 /// The name of the store's entry with the CA's certificate. If a snapshot lacks this entry, its cluster has no keys to
 /// save.
-const AUTHORITY: &str = "/minipod/ca";
+const CA_STORE_KEY: &str = "/minipod/ca";
 const FILES: &str =
     "the files secrets.key, tokens.key, ca.pem and ca-key.pem of the directory pki in an API server's --data-dir";
 
@@ -44,7 +44,7 @@ fn contains(snapshot: &Path, text: &str) -> Result<bool, CliError> {
 /// Saves the keys beside a snapshot, unless `is_wanted` is false. If the API server does not give the keys, this only
 /// warns: all objects except Secrets can be read from the snapshot without them.
 pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Result<(), CliError> {
-    if !contains(snapshot, AUTHORITY)? {
+    if !contains(snapshot, CA_STORE_KEY)? {
         return Ok(());
     }
     if !is_wanted {
@@ -97,7 +97,7 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
             "this snapshot has no copy of the keys from flags: the API server needs the same --ca-cert, --ca-key and \
              --secrets-key as before"
         );
-    } else if contains(snapshot, AUTHORITY)? {
+    } else if contains(snapshot, CA_STORE_KEY)? {
         let file = file.display();
         let target = target.display();
         let dir = dir.display();

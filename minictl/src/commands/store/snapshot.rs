@@ -15,7 +15,7 @@ use crate::output_file;
 
 /// minictl takes the snapshot from the store at this address if no API server can give one. Version 0.1.0 always used
 /// this address.
-const FORMER_ENDPOINT: &str = "127.0.0.1:2379";
+const LEGACY_ENDPOINT: &str = "127.0.0.1:2379";
 
 #[derive(Debug, Args)]
 pub struct SnapshotArgs {
@@ -46,11 +46,11 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
         None => match from_api(args, file).await {
             Err(CliError::Client(error @ (ClientError::Unreachable { .. } | ClientError::Unsupported { .. }))) => {
                 let tls = at.tls.load()?;
-                let Ok(remote) = MemberClient::new(FORMER_ENDPOINT, tls.as_ref()).await else {
+                let Ok(remote) = MemberClient::new(LEGACY_ENDPOINT, tls.as_ref()).await else {
                     return Err(error.into());
                 };
-                print_warning!("{error}; this is a snapshot of the store at {FORMER_ENDPOINT}");
-                (remote.save(file).await?, FORMER_ENDPOINT.to_owned())
+                print_warning!("{error}; this is a snapshot of the store at {LEGACY_ENDPOINT}");
+                (remote.save(file).await?, LEGACY_ENDPOINT.to_owned())
             }
             saved => saved?,
         },

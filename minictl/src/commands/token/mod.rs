@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::view::{age, table::Table};
 
 /// The answer of an API server that knows no token for a machine.
-const OLD_SERVERS_REFUSAL: &str = "want node, scheduler or apiserver";
+const OLD_SERVER_ERROR: &str = "want node, scheduler or apiserver";
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
@@ -102,7 +102,7 @@ async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<()
 }
 
 fn with_advice(error: ClientError) -> CliError {
-    if !error.to_string().contains(OLD_SERVERS_REFUSAL) {
+    if !error.to_string().contains(OLD_SERVER_ERROR) {
         return error.into();
     }
     let hint = "upgrade it, or let the machine join twice, with tokens --for=apiserver and --for=node";

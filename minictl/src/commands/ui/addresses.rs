@@ -10,7 +10,7 @@ use minipod_proto::v1::{ExplainRouteRequest, Object};
 use minipod_routing::gateway_api::{ApiKind, GROUP};
 use serde::Deserialize;
 
-use super::board::ObjectSummary;
+use super::cache::ObjectSummary;
 use super::workloads::AppSummary;
 use crate::connection::Connection;
 use crate::error::CliError;
@@ -26,9 +26,9 @@ pub struct ServiceSummary {
     name: String,
     selector: BTreeMap<String, String>,
     /// The addresses for clients outside of the cluster.
-    outer: Vec<String>,
+    external: Vec<String>,
     /// The addresses for pods.
-    inner: Vec<String>,
+    internal: Vec<String>,
 }
 
 impl ObjectSummary for ServiceSummary {
@@ -36,14 +36,14 @@ impl ObjectSummary for ServiceSummary {
         let (Service { spec, status, .. }, meta) = (Service::of(&object), object.meta());
         let balancer = status.load_balancer.ingress.first();
         let host = balancer.map(|balancer| if balancer.ip.is_empty() { &balancer.hostname } else { &balancer.ip });
-        let mut outer = Vec::new();
-        let mut inner = Vec::new();
+        let mut external = Vec::new();
+        let mut internal = Vec::new();
 
         for port in &spec.ports {
             let is_tcp = port.protocol == Protocol::TCP;
             let protocol = if is_tcp { String::new() } else { format!(" ({})", port.protocol) };
             let target = if let IntOrString::Int(target @ 1..) = port.target_port() { *target } else { port.port };
-            outer.extend(match host {
+            external.extend(match host {
                 Some(host) if is_tcp => {
                     Some(entrances::url_if_http(format!("{host}:{}", port.port), target.try_into().unwrap_or(0)))
                 }
@@ -51,15 +51,15 @@ impl ObjectSummary for ServiceSummary {
                 None => (spec.r#type == ServiceType::NodePort)
                     .then(|| format!("port {} of each node{protocol}", port.node_port)),
             });
-            inner.push(format!("{}.{}:{}{protocol}, for pods", meta.name, meta.namespace, port.port));
+            internal.push(format!("{}.{}:{}{protocol}, for pods", meta.name, meta.namespace, port.port));
         }
 
         Some(ServiceSummary {
             namespace: meta.namespace.clone(),
             name: meta.name.clone(),
             selector: spec.selector,
-            outer,
-            inner,
+            external,
+            internal,
         })
     }
 }
@@ -244,20 +244,20 @@ impl<'a> AddressIndex<'a> {
     }
 
     /// The addresses for clients outside of the cluster, those with a host name first. They have no certificate yet.
-    pub fn outer(&self, app: &'a AppSummary) -> Vec<AppAddress> {
+    pub fn external(&self, app: &'a AppSummary) -> Vec<AppAddress> {
         let services = self.services_of(app);
         let keys = services.iter().map(|&service| [&service.namespace, &service.name].map(String::as_str));
         let routes = keys.filter_map(|key| self.routes.get(&key)).flatten();
         let mut all: Vec<AppAddress> =
             routes.map(|(source, route)| address(route.url(self.ports), &source.source)).collect();
         all.dedup_by(|one, other| one.url == other.url);
-        all.extend(services.iter().flat_map(|service| service.addresses(&service.outer)));
+        all.extend(services.iter().flat_map(|service| service.addresses(&service.external)));
         all
     }
 
     /// The addresses for pods.
-    pub fn inner(&self, app: &'a AppSummary) -> Vec<AppAddress> {
-        self.services_of(app).iter().flat_map(|service| service.addresses(&service.inner)).collect()
+    pub fn internal(&self, app: &'a AppSummary) -> Vec<AppAddress> {
+        self.services_of(app).iter().flat_map(|service| service.addresses(&service.internal)).collect()
     }
 }
 
@@ -315,7 +315,7 @@ mod tests {
         let sources = [HostRoutes::of(ingress).expect("an Ingress"), route];
         let index = AddressIndex::new(&services, &sources, Some(SitePorts { http: 1, https: 2 }));
         let app = workload.app.as_ref().expect("an app");
-        let found = index.outer(app).into_iter().chain(index.inner(app));
+        let found = index.external(app).into_iter().chain(index.internal(app));
         let expected = [
             "ingress/shop https://a.example/api",
             "ingress/shop *.example/",

@@ -12,11 +12,11 @@ use minipod_proto::v1::{FindGonePodsRequest, GonePodList, PersistentVolumeClaim,
 use minipod_proto::{Kind, Resource, kept_logs};
 
 use super::addresses::{self, AddressIndex};
-use super::board::CallPace;
+use super::cache::RefreshPolicy;
 use super::pods::{NodeSummary, PodSummary};
-use super::sources::{ViewSources, items_of, map_part, merged, required};
+use super::sources::{ViewContext, items_of, map_part, merged, required};
 use super::workloads::{AppIndex, AppSummary};
-use super::{problems, release};
+use super::{problems, rollout};
 use crate::commands::{why, why_claims};
 use crate::connection::Connection;
 use crate::error::CliError;
@@ -25,14 +25,14 @@ use crate::view::{age, claim_data, why_sleep};
 /// The page asks for the certificates of this many URLs, and for the sizes of this many claims.
 const MAX_DETAILS: usize = 10;
 /// `why` lists the pods of the app. Each pod makes the pause before the next answer longer by this time.
-const PAUSE_FOR_POD_MS: u64 = 10;
+const INTERVAL_PER_POD_MS: u64 = 10;
 /// The titles in `claim_data::facts` that need the user's look.
 const CLAIM_WARNINGS: [&str; 6] =
     ["Nearly full", "Size problem", "Held", "Standby problem", "No failover", "Backup problem"];
 
-pub async fn view(look: &ViewSources<'_>, name: &AppName) -> Result<AppView, PageNotice> {
+pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, PageNotice> {
     let subject = format!("{} {}/{}", name.kind, name.namespace, name.name);
-    let (workloads, pods) = tokio::join!(look.workloads_by_kind(), look.objects(&look.boards.pods, Kind::Pod));
+    let (workloads, pods) = tokio::join!(context.workloads_by_kind(), context.objects(&context.caches.pods, Kind::Pod));
     let (kind, of_kind) =
         workloads.iter().find(|(kind, _)| Some(*kind) == Kind::parse(&name.kind)).ok_or(PageNotice::WrongAddress)?;
     let of_kind = required(of_kind.clone(), &subject)?;
@@ -46,16 +46,20 @@ pub async fn view(look: &ViewSources<'_>, name: &AppName) -> Result<AppView, Pag
         ViewPart::Shown(_) => map_part(&pods, |pods| Vec::from_iter(pods.iter().filter(is_own).cloned())),
         missing => map_part(&missing, |_| Vec::new()),
     };
-    let connection = look.sources.connection.in_namespace(&name.namespace);
-    let pause_ms = CallPace::SLOW.pause_ms + PAUSE_FOR_POD_MS * items_of(&pods).len() as u64;
+    let connection = context.sources.connection.in_namespace(&name.namespace);
+    let interval_ms = RefreshPolicy::SLOW.interval_ms + INTERVAL_PER_POD_MS * items_of(&pods).len() as u64;
     let (why, addresses, claims, gone_pods) = tokio::join!(
-        look.why(subject, CallPace { pause_ms, ..CallPace::SLOW }, explain(connection.clone(), name.clone())),
-        addresses(look, &connection, app),
-        claims(look, &connection, app),
-        gone_pods(look, *kind, name),
+        context.why(
+            subject,
+            RefreshPolicy { interval_ms, ..RefreshPolicy::SLOW },
+            explain(connection.clone(), name.clone())
+        ),
+        addresses(context, &connection, app),
+        claims(context, &connection, app),
+        gone_pods(context, *kind, name),
     );
 
-    let mut problems = look.problems.shown().map(|list| problems::rows(list, &apps)).unwrap_or_default();
+    let mut problems = context.problems.shown().map(|list| problems::rows(list, &apps)).unwrap_or_default();
     problems.retain(|row| match &row.route {
         Some(PageRoute::Pod { namespace, name: pod, .. }) => {
             *namespace == name.namespace && items_of(&pods).iter().any(|own| own.tile.name == *pod)
@@ -70,11 +74,11 @@ pub async fn view(look: &ViewSources<'_>, name: &AppName) -> Result<AppView, Pag
         problems,
         why,
         addresses,
-        release: ViewPart::Shown(release::facts(&app.object, apps.revisions_of(name))),
+        release: ViewPart::Shown(rollout::facts(&app.object, apps.revisions_of(name))),
         helpers: map_part(&pods, |pods| helpers(pods)),
-        sleep: ViewPart::Shown(why_sleep::of_workload(&app.object.to_json()["status"], look.now)),
+        sleep: ViewPart::Shown(why_sleep::of_workload(&app.object.to_json()["status"], context.now)),
         claims,
-        pods: map_part(&pods, |pods| pods.iter().map(|pod| pod.to_tile(Some(name.clone()), look.now)).collect()),
+        pods: map_part(&pods, |pods| pods.iter().map(|pod| pod.to_tile(Some(name.clone()), context.now)).collect()),
         gone_pods,
     })
 }
@@ -83,37 +87,40 @@ async fn explain(connection: Connection, app: AppName) -> Result<String, CliErro
     why::of_object(&connection, &format!("{}/{}", app.kind, app.name)).await
 }
 
-async fn addresses(look: &ViewSources<'_>, connection: &Connection, app: &AppSummary) -> ViewPart<Vec<AppAddress>> {
-    let boards = look.boards;
+async fn addresses(context: &ViewContext<'_>, connection: &Connection, app: &AppSummary) -> ViewPart<Vec<AppAddress>> {
+    let caches = context.caches;
     let namespace = &connection.namespace;
     let (services, ingresses, http_routes) = tokio::join!(
-        look.objects(&boards.services, Kind::Service),
-        look.objects(&boards.ingresses, Kind::Ingress),
-        boards.http_routes.ask(namespace.clone(), CallPace::RARE, addresses::http_routes(connection.clone())),
+        context.objects(&caches.services, Kind::Service),
+        context.objects(&caches.ingresses, Kind::Ingress),
+        caches.http_routes.fetch(namespace.clone(), RefreshPolicy::RARE, addresses::http_routes(connection.clone())),
     );
-    let http_routes = look.part(http_routes);
+    let http_routes = context.part(http_routes);
 
     // A team is also denied the HTTPRoutes of a cluster that lacks their kind, so a denial is no news.
     if !matches!(http_routes, ViewPart::NotAllowed) {
-        look.note_gap("httproutes", &http_routes);
+        context.note_gap("httproutes", &http_routes);
     }
 
     let http_routes = http_routes.shown().cloned().unwrap_or_default();
     let routes = items_of(&ingresses).iter().map(Rc::as_ref).chain(http_routes.iter());
-    let index = AddressIndex::new(items_of(&services), routes, look.sources.site_ports);
-    let mut all = index.outer(app);
+    let index = AddressIndex::new(items_of(&services), routes, context.sources.site_ports);
+    let mut all = index.external(app);
     let sites =
         all.iter_mut().filter(|address| address.url.starts_with("https://") && !address.source.starts_with("service/"));
-    join_all(sites.take(MAX_DETAILS).map(|address| add_certificate(look, connection, address))).await;
-    all.extend(index.inner(app));
+    join_all(sites.take(MAX_DETAILS).map(|address| add_certificate(context, connection, address))).await;
+    all.extend(index.internal(app));
     map_part(&services, |_| all)
 }
 
-async fn add_certificate(look: &ViewSources<'_>, connection: &Connection, address: &mut AppAddress) {
+async fn add_certificate(context: &ViewContext<'_>, connection: &Connection, address: &mut AppAddress) {
     let call = addresses::certificate(connection.clone(), address.url.clone());
-    let answer =
-        look.boards.certificates.ask(format!("{} {}", connection.namespace, address.url), CallPace::RARE, call).await;
-    address.certificate = match look.part(answer) {
+    let response = context
+        .caches
+        .certificates
+        .fetch(format!("{} {}", connection.namespace, address.url), RefreshPolicy::RARE, call)
+        .await;
+    address.certificate = match context.part(response) {
         ViewPart::Shown(state) => StateText::clone(&state),
         ViewPart::Loading => StateText::default(),
         ViewPart::NotAllowed => StateText::new(Health::Neutral, "your login may not read the certificate"),
@@ -139,28 +146,29 @@ fn helpers(pods: &[Rc<PodSummary>]) -> Vec<LabeledValue> {
     facts.collect()
 }
 
-async fn claims(look: &ViewSources<'_>, connection: &Connection, app: &AppSummary) -> ViewPart<Vec<AppClaim>> {
+async fn claims(context: &ViewContext<'_>, connection: &Connection, app: &AppSummary) -> ViewPart<Vec<AppClaim>> {
     if app.claims.is_empty() {
         return ViewPart::Shown(Vec::new());
     }
 
     let (all, nodes) = tokio::join!(
-        look.objects(&look.boards.claims, Kind::PersistentVolumeClaim),
-        look.objects(&look.boards.nodes, Kind::Node),
+        context.objects(&context.caches.claims, Kind::PersistentVolumeClaim),
+        context.objects(&context.caches.nodes, Kind::Node),
     );
 
     let own = items_of(&all)
         .iter()
         .filter(|claim| claim.namespace() == app.name.namespace && app.claims.contains(claim.name()));
-    let each =
-        own.enumerate().map(|(index, claim)| claim_facts(look, connection, claim, nodes.shown(), index < MAX_DETAILS));
+    let each = own
+        .enumerate()
+        .map(|(index, claim)| claim_details(context, connection, claim, nodes.shown(), index < MAX_DETAILS));
     let found = join_all(each).await;
     map_part(&all, |_| found)
 }
 
 /// `nodes` is `None` if the login may not read them.
-async fn claim_facts(
-    look: &ViewSources<'_>,
+async fn claim_details(
+    context: &ViewContext<'_>,
     connection: &Connection,
     claim: &Rc<PersistentVolumeClaim>,
     nodes: Option<&Vec<Rc<NodeSummary>>>,
@@ -171,8 +179,8 @@ async fn claim_facts(
         let connection = connection.clone();
         let own = Rc::clone(claim);
         let call = async move { Ok(why_claims::measure(&connection, &own).await) };
-        let answer = look.boards.claim_sizes.ask(claim.uid().to_owned(), CallPace::RARE, call).await;
-        measured = answer.value.and_then(|size| Option::clone(&size));
+        let response = context.caches.claim_sizes.fetch(claim.uid().to_owned(), RefreshPolicy::RARE, call).await;
+        measured = response.value.and_then(|size| Option::clone(&size));
     }
 
     let is_down = |name: &str| {
@@ -186,7 +194,8 @@ async fn claim_facts(
         None => StateText::new(Health::Changing, "no data yet"),
     };
 
-    let facts = claim_data::facts(claim, measured.as_ref(), look.now).into_iter().filter(|(title, _)| *title != "Used");
+    let facts =
+        claim_data::facts(claim, measured.as_ref(), context.now).into_iter().filter(|(title, _)| *title != "Used");
     let health = |title: &str| if CLAIM_WARNINGS.contains(&title) { Health::Warning } else { Health::Neutral };
     AppClaim {
         name: claim.name().to_owned(),
@@ -197,20 +206,20 @@ async fn claim_facts(
     }
 }
 
-async fn gone_pods(look: &ViewSources<'_>, kind: Kind, app: &AppName) -> ViewPart<Vec<DeletedPod>> {
+async fn gone_pods(context: &ViewContext<'_>, kind: Kind, app: &AppName) -> ViewPart<Vec<DeletedPod>> {
     let workload = kept_logs::workload(kind.name(), &app.name);
-    let found = look
+    let found = context
         .gone_pods(FindGonePodsRequest { namespace: app.namespace.clone(), workload, ..Default::default() }, "")
         .await;
-    map_part(&found, |list| gone_rows(list, look.now))
+    map_part(&found, |list| deleted_pod_rows(list, context.now))
 }
 
-fn gone_rows(list: &GonePodList, now: Time) -> Vec<DeletedPod> {
+fn deleted_pod_rows(list: &GonePodList, now: Time) -> Vec<DeletedPod> {
     let rows = list.pods.iter().map(|pod| DeletedPod {
         name: pod.name.clone(),
         uid: pod.uid.clone(),
         node: pod.node.clone(),
-        state: super::pods::gone_state(pod),
+        state: super::pods::deleted_state(pod),
         age: age::since(pod.removed_at, now),
     });
     rows.collect()

@@ -10,10 +10,10 @@ use minipod_proto::v1::{Amounts, NodeUsage, PersistentVolumeClaim, Time, UsageRe
 use minipod_proto::{Kind, Resource};
 
 use super::addresses::AddressIndex;
-use super::board::CallPace;
+use super::cache::RefreshPolicy;
 use super::pods::{NodeAmounts, NodeSummary, PodSummary};
 use super::problems;
-use super::sources::{ViewSources, items_of, map_part, merged};
+use super::sources::{ViewContext, items_of, map_part, merged};
 use super::workloads::{AppIndex, AppSummary};
 use crate::error::CliError;
 use crate::view::age;
@@ -26,15 +26,15 @@ const PARTIAL: &str = "your login may not see all problems";
 type ClaimsByName<'a> = BTreeMap<(&'a str, &'a str), &'a PersistentVolumeClaim>;
 
 /// The page picks the share of `route` from the result.
-pub async fn view(look: &ViewSources<'_>, route: &PageRoute) -> Result<ClusterView, PageNotice> {
-    let boards = look.boards;
+pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<ClusterView, PageNotice> {
+    let caches = context.caches;
     let (nodes, (pods, only_namespaces), workloads, services, ingresses, claims) = tokio::join!(
-        look.objects(&boards.nodes, Kind::Node),
-        look.objects_and_namespaces(&boards.pods, Kind::Pod),
-        look.workloads_by_kind(),
-        look.objects(&boards.services, Kind::Service),
-        look.objects(&boards.ingresses, Kind::Ingress),
-        look.objects(&boards.claims, Kind::PersistentVolumeClaim),
+        context.objects(&caches.nodes, Kind::Node),
+        context.objects_and_namespaces(&caches.pods, Kind::Pod),
+        context.workloads_by_kind(),
+        context.objects(&caches.services, Kind::Service),
+        context.objects(&caches.ingresses, Kind::Ingress),
+        context.objects(&caches.claims, Kind::PersistentVolumeClaim),
     );
     let has_all_pods = pods.shown().is_some() && only_namespaces.is_empty();
     if let PageRoute::Namespace(namespace) = route
@@ -47,15 +47,15 @@ pub async fn view(look: &ViewSources<'_>, route: &PageRoute) -> Result<ClusterVi
     if let PageRoute::Namespace(namespace) = route
         && !items_of(&pods).iter().any(|pod| pod.tile.namespace == *namespace)
     {
-        check_namespace(look, namespace).await?;
+        check_namespace(context, namespace).await?;
     }
     let (node_usage, pod_usage) = tokio::join!(
-        measure(look, Kind::Node, items_of(&nodes).len()),
-        measure(look, Kind::Pod, if has_all_pods { items_of(&pods).len() } else { 0 }),
+        measure(context, Kind::Node, items_of(&nodes).len()),
+        measure(context, Kind::Pod, if has_all_pods { items_of(&pods).len() } else { 0 }),
     );
     let workloads = merged(workloads.into_iter().map(|(_, part)| part));
     let apps = AppIndex::new(items_of(&workloads));
-    let problems = map_part(&look.problems, |list| ProblemReport {
+    let problems = map_part(&context.problems, |list| ProblemReport {
         rows: problems::rows(list, &apps),
         left_out: list.left_out as usize,
         // The title of a team's view says that it shows only a part.
@@ -70,7 +70,7 @@ pub async fn view(look: &ViewSources<'_>, route: &PageRoute) -> Result<ClusterVi
 
     let worst = problems::worst_by_app(problems.shown().map_or(&[], |report| &report.rows));
     let routes = items_of(&ingresses).iter().map(Rc::as_ref);
-    let addresses = AddressIndex::new(items_of(&services), routes, look.sources.site_ports);
+    let addresses = AddressIndex::new(items_of(&services), routes, context.sources.site_ports);
     let claims: ClaimsByName<'_> =
         items_of(&claims).iter().map(|claim| ((claim.namespace(), claim.name()), &**claim)).collect();
     let rows = items_of(&workloads).iter().filter_map(|workload| workload.app.as_ref()).map(|app| {
@@ -79,36 +79,36 @@ pub async fn view(look: &ViewSources<'_>, route: &PageRoute) -> Result<ClusterVi
             name: app.name.clone(),
             health: state.health,
             state: state.text,
-            urls: addresses.outer(app).into_iter().map(|address| address.url).collect(),
+            urls: addresses.external(app).into_iter().map(|address| address.url).collect(),
             sleep: app.sleep_setting(),
-            backup: oldest_backup(app, &claims, look.now),
+            backup: oldest_backup(app, &claims, context.now),
         }
     });
     Ok(ClusterView {
         apps: map_part(&workloads, |_| rows.collect()),
         nodes: map_part(&nodes, |nodes| boxes(nodes, has_all_pods.then(|| items_of(&pods)), [&node_usage, &pod_usage])),
-        pods: map_part(&pods, |pods| tiles(pods, &apps, &pod_usage, look.now)),
+        pods: map_part(&pods, |pods| tiles(pods, &apps, &pod_usage, context.now)),
         problems,
         only_namespaces,
     })
 }
 
 /// The use of all nodes or pods. It is only a detail, so a failure gives an empty report.
-async fn measure(look: &ViewSources<'_>, kind: Kind, count: usize) -> Rc<UsageReport> {
+async fn measure(context: &ViewContext<'_>, kind: Kind, count: usize) -> Rc<UsageReport> {
     if !MAX_MEASURED.iter().any(|(measured, most)| *measured == kind && (1..=*most).contains(&count)) {
         return Rc::default();
     }
-    let client = look.sources.connection.client.clone();
+    let client = context.sources.connection.client.clone();
     let call = async move { client.usage(kind, UsageRequest::default()).await.map_err(CliError::from) };
-    match look.part(look.boards.usage.ask(kind.name().to_owned(), CallPace::SLOW, call).await) {
+    match context.part(context.caches.usage.fetch(kind.name().to_owned(), RefreshPolicy::SLOW, call).await) {
         ViewPart::Shown(report) => report,
         _ => Rc::default(),
     }
 }
 
 /// Fails if the API server says that the namespace does not exist. A login may lack the right to ask.
-async fn check_namespace(look: &ViewSources<'_>, namespace: &str) -> Result<(), PageNotice> {
-    let client = look.sources.connection.client.clone();
+async fn check_namespace(context: &ViewContext<'_>, namespace: &str) -> Result<(), PageNotice> {
+    let client = context.sources.connection.client.clone();
     let name = namespace.to_owned();
     let call = async move {
         match client.get_object(Kind::Namespace, "", &name).await {
@@ -116,7 +116,7 @@ async fn check_namespace(look: &ViewSources<'_>, namespace: &str) -> Result<(), 
             found => found.map(|_| true).map_err(CliError::from),
         }
     };
-    match look.part(look.boards.namespace_exists.ask(namespace.to_owned(), CallPace::QUICK, call).await) {
+    match context.part(context.caches.namespace_exists.fetch(namespace.to_owned(), RefreshPolicy::QUICK, call).await) {
         ViewPart::Loading => Err(PageNotice::Loading),
         ViewPart::Shown(exists) if !*exists => Err(PageNotice::NotFound(format!("namespace {namespace}"))),
         _ => Ok(()),

@@ -14,16 +14,16 @@
 //!
 //! All tasks run on one thread, so they share their data without locks.
 
+mod access;
 mod addresses;
 mod app;
-mod board;
+mod cache;
 mod cluster;
-mod guard;
 mod keys;
 mod pod;
 mod pods;
 mod problems;
-mod release;
+mod rollout;
 mod route;
 mod server;
 mod sources;
@@ -45,10 +45,10 @@ use tokio::task::LocalSet;
 use crate::connection::{Connection, ConnectionArgs};
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
-use guard::LocalUsers;
+use access::LocalUsers;
 use keys::AccessKeys;
-use server::PageServer;
-use sources::PageSources;
+use server::DashboardServer;
+use sources::DashboardSources;
 
 /// How often minictl ends the watches that no tab needs any more.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -64,7 +64,7 @@ pub struct UiArgs {
 
 /// Prints the address of the page, and serves it until Ctrl-C.
 pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArgs) -> Result<(), CliError> {
-    let sources = PageSources::connect(connection, flags_note(args)).await?;
+    let sources = DashboardSources::connect(connection, flags_note(args)).await?;
     let (listener, address) = listen(options.port).await.map_err(|error| {
         let message = format!("listen at 127.0.0.1:{}: {error}", options.port);
         CliError::failed(message, "name another --port, or leave it out to get a free one")
@@ -73,7 +73,7 @@ pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArg
     if users.is_none() {
         print_warning!("this kernel does not name the owner of a connection, so only the key keeps other users out");
     }
-    let server = Rc::new(PageServer { keys: AccessKeys::new()?, users, sources });
+    let server = Rc::new(DashboardServer { keys: AccessKeys::new()?, users, sources });
     let print_address = || print(&format!("http://{address}/#key={}\n", server.keys.renew(boot_ms())?));
     print_stderr!("Open this address. It works once, within {} minutes:", keys::LIFETIME_MS / 60_000);
     print_address()?;
@@ -87,7 +87,7 @@ pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArg
             // All three are cancel safe.
             tokio::select! {
                 Some(()) = enters.recv() => print_address()?,
-                _ = sweeps.tick() => server.sources.end_unused_watches(),
+                _ = sweeps.tick() => server.sources.stop_unused_watches(),
                 _ = tokio::signal::ctrl_c() => return Ok(()),
             }
         }

@@ -11,10 +11,10 @@ use minipod_page::{
 use minipod_proto::v1::{Container, FindGonePodsRequest, GonePod, LogsRequest, Pod, UsageRequest};
 use minipod_proto::{Kind, Resource, node_loss, resources};
 
-use super::board::CallPace;
+use super::cache::RefreshPolicy;
 use super::pods::{self, NodeAmounts, PodSummary, UsageHistories};
 use super::problems;
-use super::sources::{ViewSources, items_of, map_part, required};
+use super::sources::{ViewContext, items_of, map_part, required};
 use super::workloads::{AppIndex, WorkloadName};
 use crate::commands::{timeline::recorded, why};
 use crate::connection::Connection;
@@ -28,16 +28,17 @@ const LOG_BYTES: usize = 64 << 10;
 
 /// `deleted_uid` is empty for the newest pod of the name. `container` and `is_previous` choose the log.
 pub async fn view(
-    look: &ViewSources<'_>,
+    context: &ViewContext<'_>,
     (namespace, name): (&str, &str),
     deleted_uid: &str,
     container: &str,
     is_previous: bool,
 ) -> Result<PodView, PageNotice> {
-    let connection = look.sources.connection.in_namespace(namespace);
+    let connection = context.sources.connection.in_namespace(namespace);
     let subject = format!("pod {namespace}/{name}");
-    let read = look.boards.pod.ask(subject.clone(), CallPace::QUICK, read_pod(connection.clone(), name.to_owned()));
-    let (pod, workloads) = tokio::join!(read, look.workloads_by_kind());
+    let read =
+        context.caches.pod.fetch(subject.clone(), RefreshPolicy::QUICK, read_pod(connection.clone(), name.to_owned()));
+    let (pod, workloads) = tokio::join!(read, context.workloads_by_kind());
     let apps = AppIndex::new(workloads.iter().flat_map(|(_, part)| items_of(part)));
     let request = LogsRequest {
         namespace: namespace.to_owned(),
@@ -47,9 +48,9 @@ pub async fn view(
         tail_lines: Some(LOG_LINES),
         ..LogsRequest::default()
     };
-    match Option::clone(&*required(look.part(pod), &subject)?).filter(|_| deleted_uid.is_empty()) {
-        Some(pod) => Ok(present_pod(look, connection, Rc::new(pod), &apps, request).await),
-        None => gone_pod(look, subject, deleted_uid, &apps, request).await,
+    match Option::clone(&*required(context.part(pod), &subject)?).filter(|_| deleted_uid.is_empty()) {
+        Some(pod) => Ok(present_pod(context, connection, Rc::new(pod), &apps, request).await),
+        None => deleted_pod(context, subject, deleted_uid, &apps, request).await,
     }
 }
 
@@ -61,7 +62,7 @@ async fn read_pod(connection: Connection, name: String) -> Result<Option<Pod>, C
 }
 
 async fn present_pod(
-    look: &ViewSources<'_>,
+    context: &ViewContext<'_>,
     connection: Connection,
     pod: Rc<Pod>,
     apps: &AppIndex<'_>,
@@ -70,25 +71,29 @@ async fn present_pod(
     if request.container.is_empty() {
         request.container = pod.default_container().to_owned();
     }
-    let boards = look.boards;
+    let caches = context.caches;
     let uid = pod.uid();
-    let histories = &look.sources.histories;
+    let histories = &context.sources.histories;
     let timeline_connection = connection.clone();
     let timeline_pod = Rc::clone(&pod);
     let read_timeline = async move { recorded(&timeline_connection, &timeline_pod).await };
     let client = connection.client.clone();
     let log_request = request.clone();
-    let read_log = async move { end_of(client.logs(log_request).await).await };
+    let read_log = async move { log_tail(client.logs(log_request).await).await };
     let (why, recorded, usage, log) = tokio::join!(
-        look.why(uid.to_owned(), CallPace::SLOW, explain(connection.clone(), Rc::clone(&pod))),
-        boards.timelines.ask(uid.to_owned(), CallPace::SLOW, read_timeline),
-        boards.samples.ask(uid.to_owned(), CallPace::QUICK, sample(connection, Rc::clone(&pod), Rc::clone(histories))),
-        log(look, uid, &request, CallPace::QUICK, read_log),
+        context.why(uid.to_owned(), RefreshPolicy::SLOW, explain(connection.clone(), Rc::clone(&pod))),
+        caches.timelines.fetch(uid.to_owned(), RefreshPolicy::SLOW, read_timeline),
+        caches.samples.fetch(
+            uid.to_owned(),
+            RefreshPolicy::QUICK,
+            sample(connection, Rc::clone(&pod), Rc::clone(histories))
+        ),
+        log(context, uid, &request, RefreshPolicy::QUICK, read_log),
     );
 
     let summary = PodSummary::new(&pod);
-    let tile = summary.to_tile(apps.name_of(summary.owner.as_ref()), look.now);
-    let mut problems = look.problems.shown().map(|list| problems::rows(list, apps)).unwrap_or_default();
+    let tile = summary.to_tile(apps.name_of(summary.owner.as_ref()), context.now);
+    let mut problems = context.problems.shown().map(|list| problems::rows(list, apps)).unwrap_or_default();
     let own_routes = [PageRoute::pod(&tile.namespace, &tile.name), PageRoute::Node(tile.node.clone())];
     problems.retain(|row| match problems::app_of(row) {
         Some(app) => tile.app.as_ref() == Some(app),
@@ -102,8 +107,8 @@ async fn present_pod(
         facts: Vec::from_iter(address.map(|address| LabeledValue::new("Address", Health::Neutral, address))),
         problems,
         why,
-        start: map_part(&look.part(recorded), |recorded| StartTimeline {
-            stages: timeline::stages(&pod, timeline::rows(&pod, recorded), look.now),
+        start: map_part(&context.part(recorded), |recorded| StartTimeline {
+            stages: timeline::stages(&pod, timeline::rows(&pod, recorded), context.now),
             note: timeline::note(&pod, recorded).unwrap_or_default(),
         }),
         containers: spec
@@ -112,14 +117,13 @@ async fn present_pod(
             .chain(&spec.init_containers)
             .map(|container| card(&pod, container, histories))
             .collect(),
-        usage: map_part(&look.part(usage), |_| ()),
+        usage: map_part(&context.part(usage), |_| ()),
         log,
     }
 }
 
 async fn explain(connection: Connection, pod: Rc<Pod>) -> Result<String, CliError> {
-    let (state, surroundings) =
-        tokio::join!(why::of_pod(&connection, &pod, None), why::surroundings_of_pod(&connection, &pod));
+    let (state, surroundings) = tokio::join!(why::of_pod(&connection, &pod, None), why::pod_context(&connection, &pod));
     Ok(state? + &surroundings)
 }
 
@@ -172,32 +176,32 @@ fn card(pod: &Pod, container: &Container, histories: &UsageHistories) -> Contain
 }
 
 async fn log(
-    look: &ViewSources<'_>,
+    context: &ViewContext<'_>,
     pod_uid: &str,
     request: &LogsRequest,
-    pace: CallPace,
+    policy: RefreshPolicy,
     read: impl Future<Output = Result<String, CliError>> + 'static,
 ) -> LogExcerpt {
-    let answer =
-        look.boards.logs.ask(format!("{pod_uid} {} {}", request.container, request.previous), pace, read).await;
-    let text = map_part(&look.part(answer), |text| String::clone(text));
+    let response =
+        context.caches.logs.fetch(format!("{pod_uid} {} {}", request.container, request.previous), policy, read).await;
+    let text = map_part(&context.part(response), |text| String::clone(text));
     LogExcerpt { container: request.container.clone(), is_previous: request.previous, text }
 }
 
 /// The request's own limit of bytes would cut off the newest lines.
-async fn end_of(logs: Result<Logs, ClientError>) -> Result<String, CliError> {
+async fn log_tail(logs: Result<Logs, ClientError>) -> Result<String, CliError> {
     let mut logs = logs?;
     let mut end = Vec::new();
-    while let Some(piece) = logs.next().await? {
-        end.extend_from_slice(&piece);
+    while let Some(chunk) = logs.next().await? {
+        end.extend_from_slice(&chunk);
         end.drain(..end.len().saturating_sub(LOG_BYTES));
     }
     Ok(String::from_utf8_lossy(&end).into_owned())
 }
 
 /// A deleted pod of the request's name: the one with `uid`, or the newest.
-async fn gone_pod(
-    look: &ViewSources<'_>,
+async fn deleted_pod(
+    context: &ViewContext<'_>,
     subject: String,
     uid: &str,
     apps: &AppIndex<'_>,
@@ -205,7 +209,7 @@ async fn gone_pod(
 ) -> Result<PodView, PageNotice> {
     let find =
         FindGonePodsRequest { namespace: request.namespace.clone(), pod: request.pod.clone(), ..Default::default() };
-    let found = match look.gone_pods(find, uid).await {
+    let found = match context.gone_pods(find, uid).await {
         ViewPart::Failed(reason) => {
             Err(PageNotice::Failed(format!("{subject} is gone, and its log is unknown: {reason}")))
         }
@@ -216,10 +220,10 @@ async fn gone_pod(
         request.container = pod.container("").map(|container| container.name.clone()).unwrap_or_default();
     }
 
-    let client = look.sources.connection.client.clone();
+    let client = context.sources.connection.client.clone();
     let log_pod = pod.clone();
     let log_request = request.clone();
-    let read_log = async move { end_of(client.gone_pod_logs(&log_pod, log_request).await).await };
+    let read_log = async move { log_tail(client.gone_pod_logs(&log_pod, log_request).await).await };
     let containers = pod.containers.iter().map(|container| ContainerCard {
         name: container.name.clone(),
         restarts: container.previous.is_some().into(),
@@ -231,17 +235,17 @@ async fn gone_pod(
             name: pod.name.clone(),
             app: apps.name_of(top_workload(pod).as_ref()),
             node: pod.node.clone(),
-            state: pods::gone_state(pod),
+            state: pods::deleted_state(pod),
             ..PodTile::default()
         },
         deleted_uid: Some(pod.uid.clone()),
         facts: vec![LabeledValue::new(
             "Deleted",
             Health::Neutral,
-            format!("{} ago", age::since(pod.removed_at, look.now)),
+            format!("{} ago", age::since(pod.removed_at, context.now)),
         )],
         containers: containers.collect(),
-        log: log(look, &format!("gone {}", pod.uid), &request, CallPace::RARE, read_log).await,
+        log: log(context, &format!("gone {}", pod.uid), &request, RefreshPolicy::RARE, read_log).await,
         ..PodView::default()
     })
 }

@@ -9,7 +9,7 @@ use minipod_proto::sleep::Depth;
 use minipod_proto::v1::{ContainerStatus, GonePod, Object, Pod, Time};
 use minipod_proto::{Phase, Resource, node_loss};
 
-use super::board::ObjectSummary;
+use super::cache::ObjectSummary;
 use super::workloads::WorkloadName;
 use crate::container_states::{ended_state, waiting_state};
 use crate::view::{age, helpers, pod_status};
@@ -27,11 +27,11 @@ pub struct PodSummary {
     created: Option<Time>,
     /// The resources that the pod holds on its node.
     pub requests: NodeAmounts,
-    pub helpers: Vec<HelperSummary>,
+    pub helpers: Vec<SidecarSummary>,
 }
 
 /// A helper of a running pod.
-pub struct HelperSummary {
+pub struct SidecarSummary {
     pub name: String,
     pub origin: String,
     pub problem: Option<String>,
@@ -61,7 +61,7 @@ impl PodSummary {
     pub fn new(pod: &Pod) -> PodSummary {
         let columns = pod_status::summary(pod);
         let requests = NodeAmounts::from(resources::pod_requests(pod.spec()).unwrap_or_default());
-        let helpers = pod.spec().current_helpers().filter(|_| !pod.is_terminal()).map(|helper| HelperSummary {
+        let helpers = pod.spec().current_helpers().filter(|_| !pod.is_terminal()).map(|helper| SidecarSummary {
             name: helper.name().to_owned(),
             origin: helpers::origin(helper),
             problem: helpers::problem(pod, helper),
@@ -127,7 +127,7 @@ pub fn container_state(status: &ContainerStatus) -> StateText {
 }
 
 /// How a deleted pod has ended.
-pub fn gone_state(pod: &GonePod) -> StateText {
+pub fn deleted_state(pod: &GonePod) -> StateText {
     StateText::new(if pod.has_failed { Health::Failing } else { Health::Done }, pod.ending())
 }
 

@@ -25,9 +25,9 @@ use minipod_page::{PageNotice, PageRoute};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-use super::guard::{self, LocalUsers, PageRefusal};
+use super::access::{self, AccessError, LocalUsers};
 use super::keys::AccessKeys;
-use super::sources::PageSources;
+use super::sources::DashboardSources;
 use super::{app, cluster, pod, route};
 
 /// A browser opens at most six connections to one address.
@@ -39,7 +39,7 @@ const CONNECTION_TIME: Duration = Duration::from_secs(20);
 /// The limit of a request's head. Browsers add the cookies of all other ports of loopback to it.
 const HEAD_BYTES: usize = 64 << 10;
 /// The pause after a failed `accept`, which mostly means that the process has no free descriptor.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -59,20 +59,20 @@ const HEADERS: [(&str, &str); 6] = [
 ];
 
 /// The state that all connections share.
-pub struct PageServer {
+pub struct DashboardServer {
     pub keys: AccessKeys,
     /// `None` if the kernel does not name the owner of a connection.
     pub users: Option<LocalUsers>,
-    pub sources: PageSources,
+    pub sources: DashboardSources,
 }
 
-impl PageServer {
+impl DashboardServer {
     /// Serves the connections. It never returns.
     pub async fn accept_all(self: Rc<Self>, listener: TcpListener) {
         let [own, others] = [OWN_CONNECTIONS, OTHER_CONNECTIONS].map(|count| Arc::new(Semaphore::new(count)));
         loop {
             let Ok((stream, client)) = listener.accept().await else {
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
 
@@ -90,7 +90,7 @@ impl PageServer {
     async fn serve(self: Rc<Self>, stream: TcpStream, is_own: bool) {
         let service = service_fn(move |request: Request<Incoming>| {
             let server = Rc::clone(&self);
-            async move { Ok::<_, Infallible>(server.answer(request, is_own).await) }
+            async move { Ok::<_, Infallible>(server.respond(request, is_own).await) }
         });
         let mut builder = http1::Builder::new();
         let connection =
@@ -99,8 +99,8 @@ impl PageServer {
         let _ = tokio::time::timeout(CONNECTION_TIME, connection).await;
     }
 
-    async fn answer(&self, request: Request<Incoming>, is_own: bool) -> Response<Full<Bytes>> {
-        if let Err(refusal) = if is_own { guard::check(&request) } else { Err(PageRefusal::User) } {
+    async fn respond(&self, request: Request<Incoming>, is_own: bool) -> Response<Full<Bytes>> {
+        if let Err(refusal) = if is_own { access::check(&request) } else { Err(AccessError::User) } {
             return response(refusal.status(), TEXT, refusal.text());
         }
 
@@ -125,22 +125,22 @@ impl PageServer {
     }
 
     async fn view(&self, route: Option<PageRoute>) -> String {
-        let look = self.sources.look(route.as_ref()).await;
-        let frame = || look.frame_with_gaps();
+        let context = self.sources.begin_request(route.as_ref()).await;
+        let frame = || context.frame_with_gaps();
         let html = match &route {
             None => Err(PageNotice::WrongAddress),
             Some(PageRoute::App(name)) => {
-                app::view(&look, name).await.map(|app| minipod_page::app_view(&frame(), &app))
+                app::view(&context, name).await.map(|app| minipod_page::app_view(&frame(), &app))
             }
             Some(PageRoute::Pod { namespace, name, deleted_uid, container, is_previous }) => {
-                let gathered = pod::view(&look, (namespace, name), deleted_uid, container, *is_previous).await;
+                let gathered = pod::view(&context, (namespace, name), deleted_uid, container, *is_previous).await;
                 gathered.map(|pod| minipod_page::pod_view(&frame(), &pod))
             }
             Some(route) => {
-                cluster::view(&look, route).await.map(|all| minipod_page::cluster_view(&frame(), &all, route))
+                cluster::view(&context, route).await.map(|all| minipod_page::cluster_view(&frame(), &all, route))
             }
         };
-        html.unwrap_or_else(|notice| minipod_page::notice_view(&look.frame, &notice))
+        html.unwrap_or_else(|notice| minipod_page::notice_view(&context.frame, &notice))
     }
 }
 

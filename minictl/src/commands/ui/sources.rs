@@ -15,7 +15,7 @@ use minipod_proto::v1::{
 use minipod_proto::{Kind, templates};
 
 use super::addresses::{HostRoutes, ServiceSummary};
-use super::board::{AnswerBoard, CallPace, LastAnswer, ObjectSummary, SummaryTable};
+use super::cache::{CachedResponse, ObjectSummary, RefreshPolicy, ResponseCache, SummaryTable};
 use super::pods::{NodeSummary, PodSummary, UsageHistories};
 use super::workloads::WorkloadSummary;
 use crate::connection::Connection;
@@ -27,40 +27,40 @@ use crate::view::age;
 /// The most namespaces that are read one by one, for a login that may not read all. Each takes eleven watches.
 const MAX_NAMESPACES: usize = 8;
 
-pub type WatchBoard<T> = AnswerBoard<SummaryTable<T>>;
+pub type WatchCache<T> = ResponseCache<SummaryTable<T>>;
 /// The objects of one or several watches.
 pub type Watched<T> = ViewPart<Vec<Rc<T>>>;
 
 /// The last answers of all calls.
 #[derive(Default)]
-pub struct PageBoards {
-    pub nodes: WatchBoard<NodeSummary>,
-    pub pods: WatchBoard<PodSummary>,
-    pub workloads: WatchBoard<WorkloadSummary>,
-    pub services: WatchBoard<ServiceSummary>,
-    pub ingresses: WatchBoard<HostRoutes>,
-    pub claims: WatchBoard<PersistentVolumeClaim>,
-    user: AnswerBoard<String>,
-    problems: AnswerBoard<ProblemList>,
-    why: AnswerBoard<String>,
-    pub namespace_exists: AnswerBoard<bool>,
-    pub usage: AnswerBoard<UsageReport>,
-    pub http_routes: AnswerBoard<Vec<HostRoutes>>,
-    pub certificates: AnswerBoard<StateText>,
-    pub claim_sizes: AnswerBoard<Option<MeasuredClaim>>,
-    gone_pods: AnswerBoard<GonePodList>,
-    pub pod: AnswerBoard<Option<Pod>>,
-    pub timelines: AnswerBoard<Timeline>,
-    pub samples: AnswerBoard<()>,
-    pub logs: AnswerBoard<String>,
+pub struct DashboardCaches {
+    pub nodes: WatchCache<NodeSummary>,
+    pub pods: WatchCache<PodSummary>,
+    pub workloads: WatchCache<WorkloadSummary>,
+    pub services: WatchCache<ServiceSummary>,
+    pub ingresses: WatchCache<HostRoutes>,
+    pub claims: WatchCache<PersistentVolumeClaim>,
+    user: ResponseCache<String>,
+    problems: ResponseCache<ProblemList>,
+    why: ResponseCache<String>,
+    pub namespace_exists: ResponseCache<bool>,
+    pub usage: ResponseCache<UsageReport>,
+    pub http_routes: ResponseCache<Vec<HostRoutes>>,
+    pub certificates: ResponseCache<StateText>,
+    pub claim_sizes: ResponseCache<Option<MeasuredClaim>>,
+    gone_pods: ResponseCache<GonePodList>,
+    pub pod: ResponseCache<Option<Pod>>,
+    pub timelines: ResponseCache<Timeline>,
+    pub samples: ResponseCache<()>,
+    pub logs: ResponseCache<String>,
 }
 
 /// The state that outlasts a request.
-pub struct PageSources {
+pub struct DashboardSources {
     pub connection: Connection,
     /// The ports of a cluster on this machine.
     pub site_ports: Option<SitePorts>,
-    pub boards: PageBoards,
+    pub caches: DashboardCaches,
     pub histories: Rc<UsageHistories>,
     first_user: String,
     /// A footnote of every view.
@@ -72,9 +72,9 @@ pub struct PageSources {
 }
 
 /// The sources during one request.
-pub struct ViewSources<'a> {
-    pub sources: &'a PageSources,
-    pub boards: &'a PageBoards,
+pub struct ViewContext<'a> {
+    pub sources: &'a DashboardSources,
+    pub caches: &'a DashboardCaches,
     pub frame: PageFrame,
     pub problems: ViewPart<Rc<ProblemList>>,
     pub now: Time,
@@ -101,24 +101,24 @@ async fn user_name(client: &Client) -> Result<String, CliError> {
     }
 }
 
-impl PageSources {
+impl DashboardSources {
     /// Fails if no API server accepts the login.
-    pub async fn connect(connection: &Connection, flags_note: Option<String>) -> Result<PageSources, CliError> {
-        Ok(PageSources {
+    pub async fn connect(connection: &Connection, flags_note: Option<String>) -> Result<DashboardSources, CliError> {
+        Ok(DashboardSources {
             first_user: user_name(&connection.client).await?,
             flags_note,
             connection: connection.clone(),
             site_ports: SitePorts::of_cluster(&connection.client.servers()),
-            boards: PageBoards::default(),
+            caches: DashboardCaches::default(),
             histories: Rc::default(),
             answered_ms: Rc::new(Cell::new(boot_ms())),
             readable: RefCell::default(),
         })
     }
 
-    pub fn end_unused_watches(&self) {
-        let (PageBoards { nodes, pods, workloads, services, ingresses, claims, .. }, now_ms) =
-            (&self.boards, boot_ms());
+    pub fn stop_unused_watches(&self) {
+        let (DashboardCaches { nodes, pods, workloads, services, ingresses, claims, .. }, now_ms) =
+            (&self.caches, boot_ms());
         nodes.drop_unused(now_ms);
         pods.drop_unused(now_ms);
         workloads.drop_unused(now_ms);
@@ -128,18 +128,18 @@ impl PageSources {
     }
 
     /// Begins a request: asks for the problems, and whether the API server still answers.
-    pub async fn look(&self, route: Option<&PageRoute>) -> ViewSources<'_> {
+    pub async fn begin_request(&self, route: Option<&PageRoute>) -> ViewContext<'_> {
         let client = self.connection.client.clone();
         let problems = async move { client.problems("").await.map_err(CliError::from) };
         let (frame, problems) =
-            tokio::join!(self.frame(), self.boards.problems.ask(String::new(), CallPace::QUICK, problems));
+            tokio::join!(self.frame(), self.caches.problems.fetch(String::new(), RefreshPolicy::QUICK, problems));
         let problems = part_of(problems, frame.outage.is_some());
         let mut namespaces = self.namespaces(route, problems.shown().map(Rc::as_ref));
         let has_more_namespaces = namespaces.len() > MAX_NAMESPACES;
         namespaces.truncate(MAX_NAMESPACES);
-        ViewSources {
+        ViewContext {
             sources: self,
-            boards: &self.boards,
+            caches: &self.caches,
             frame,
             problems,
             now: minipod_clock::now().into(),
@@ -154,9 +154,9 @@ impl PageSources {
         let client = self.connection.client.clone();
         let answered_ms = Rc::clone(&self.answered_ms);
         let call = async move { user_name(&client).await.inspect(|_| answered_ms.set(boot_ms())) };
-        let answer = self.boards.user.ask(String::new(), CallPace::QUICK, call).await;
+        let response = self.caches.user.fetch(String::new(), RefreshPolicy::QUICK, call).await;
         let silence_s = i64::try_from(boot_ms().saturating_sub(self.answered_ms.get()) / 1_000).unwrap_or(i64::MAX);
-        let outage = answer.failure.map(|failure| DataOutage {
+        let outage = response.failure.map(|failure| DataOutage {
             age: age::human(silence_s),
             reason: match failure.is_denied {
                 true => {
@@ -193,8 +193,8 @@ impl PageSources {
 const REFUSED: &str = "the API server has refused the call";
 
 /// During an outage the page shows the old answers under its warning. Otherwise a failure replaces the old answer.
-fn part_of<T>(answer: LastAnswer<T>, has_outage: bool) -> ViewPart<Rc<T>> {
-    match (answer.value, answer.failure) {
+fn part_of<T>(response: CachedResponse<T>, has_outage: bool) -> ViewPart<Rc<T>> {
+    match (response.value, response.failure) {
         (None, None) => ViewPart::Loading,
         (Some(value), failure) if failure.is_none() || has_outage => ViewPart::Shown(value),
         (_, Some(failure)) if failure.is_denied && !has_outage => ViewPart::NotAllowed,
@@ -204,9 +204,9 @@ fn part_of<T>(answer: LastAnswer<T>, has_outage: bool) -> ViewPart<Rc<T>> {
     }
 }
 
-impl ViewSources<'_> {
-    pub fn part<T>(&self, answer: LastAnswer<T>) -> ViewPart<Rc<T>> {
-        part_of(answer, self.frame.outage.is_some())
+impl ViewContext<'_> {
+    pub fn part<T>(&self, response: CachedResponse<T>) -> ViewPart<Rc<T>> {
+        part_of(response, self.frame.outage.is_some())
     }
 
     /// Notes that the view lacks some facts. `subject` is such as `ingresses`.
@@ -229,7 +229,7 @@ impl ViewSources<'_> {
     }
 
     /// The objects of a kind that the login may read.
-    pub async fn objects<T: ObjectSummary>(&self, board: &WatchBoard<T>, kind: Kind) -> Watched<T> {
+    pub async fn objects<T: ObjectSummary>(&self, board: &WatchCache<T>, kind: Kind) -> Watched<T> {
         let objects = self.objects_and_namespaces(board, kind).await.0;
         // The views have their own words for missing nodes and pods.
         if !matches!(kind, Kind::Node | Kind::Pod) {
@@ -241,12 +241,12 @@ impl ViewSources<'_> {
     /// As [`Self::objects`]. The second value has the namespaces that were read, unless the login may read all.
     pub async fn objects_and_namespaces<T: ObjectSummary>(
         &self,
-        board: &WatchBoard<T>,
+        board: &WatchCache<T>,
         kind: Kind,
     ) -> (Watched<T>, Vec<String>) {
         let client = &self.sources.connection.client;
-        let values = |answer: LastAnswer<SummaryTable<T>>| -> Watched<T> {
-            map_part(&self.part(answer), |table| table.values().cloned().collect())
+        let values = |response: CachedResponse<SummaryTable<T>>| -> Watched<T> {
+            map_part(&self.part(response), |table| table.values().cloned().collect())
         };
 
         let everywhere = board.watch(client, kind, "").await;
@@ -270,7 +270,7 @@ impl ViewSources<'_> {
 
     /// The workloads of each kind.
     pub async fn workloads_by_kind(&self) -> Vec<(Kind, Watched<WorkloadSummary>)> {
-        let each = templates::KINDS.map(|kind| async move { (kind, self.objects(&self.boards.workloads, kind).await) });
+        let each = templates::KINDS.map(|kind| async move { (kind, self.objects(&self.caches.workloads, kind).await) });
         join_all(each).await
     }
 
@@ -280,7 +280,7 @@ impl ViewSources<'_> {
         let key = format!("{uid} {} {} {}", request.namespace, request.pod, request.workload);
         let client = self.sources.connection.client.clone();
         let call = async move { client.find_gone_pods(request).await.map_err(CliError::from) };
-        let found = self.part(self.boards.gone_pods.ask(key, CallPace::RARE, call).await);
+        let found = self.part(self.caches.gone_pods.fetch(key, RefreshPolicy::RARE, call).await);
         match found.shown().filter(|list| list.pods.is_empty()).and_then(|list| list.silent_nodes.first_key_value()) {
             Some((node, reason)) => ViewPart::Failed(format!("node {node} has not answered: {reason}")),
             None => found,
@@ -291,14 +291,14 @@ impl ViewSources<'_> {
     pub async fn why(
         &self,
         key: String,
-        pace: CallPace,
+        policy: RefreshPolicy,
         explain: impl Future<Output = Result<String, CliError>> + 'static,
     ) -> ViewPart<String> {
         let call = async move {
             let (text, notes) = collect_stderr(explain).await;
             text.map(|text| text + &notes.join("\n"))
         };
-        map_part(&self.part(self.boards.why.ask(key, pace, call).await), |text| String::clone(text))
+        map_part(&self.part(self.caches.why.fetch(key, policy, call).await), |text| String::clone(text))
     }
 }
 
@@ -342,7 +342,7 @@ pub fn required<T>(part: ViewPart<T>, subject: &str) -> Result<T, PageNotice> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::board::CallFailure;
+    use super::super::cache::CallFailure;
     use super::*;
 
     #[test]
@@ -360,7 +360,7 @@ mod tests {
             (None, Some(true), true, ViewPart::Failed(REFUSED.to_owned())),
         ] {
             let failure = is_denied.map(|is_denied| CallFailure { is_denied, reason: "why".to_owned() });
-            assert_eq!(part_of(LastAnswer { value: value.map(Rc::new), failure }, has_outage), expected);
+            assert_eq!(part_of(CachedResponse { value: value.map(Rc::new), failure }, has_outage), expected);
         }
     }
 

@@ -9,8 +9,8 @@ use minipod_proto::sleep::{CannotWake, Settings, Sleeping, State};
 use minipod_proto::v1::{Object, ObjectMeta};
 use minipod_proto::{Kind, Resource, claims, templates};
 
-use super::board::ObjectSummary;
-use super::release::RevisionSummary;
+use super::cache::ObjectSummary;
+use super::rollout::RevisionSummary;
 use crate::fields;
 use crate::view::age;
 use crate::view::progress::{self, UpdateProgress};

@@ -16,7 +16,7 @@ const REMEDY: &str = "nothing was removed; start the other API servers, remove d
     NAME`, or go on all the same: minictl uninstall --force";
 
 /// The change of the cluster's store that must come before this machine's API server stops.
-pub enum Departure {
+pub enum MemberRemoval {
     /// The machine has no member, or its member stays.
     Nothing,
     /// The machine has the only member.
@@ -44,18 +44,18 @@ impl PeerUrls {
     }
 }
 
-impl Departure {
+impl MemberRemoval {
     /// Asks the API servers for the store's members, and changes nothing. Fails if the cluster would stop, or if that
     /// is not known.
-    pub async fn plan(absence: Absence) -> Result<Departure, CliError> {
+    pub async fn plan(absence: Absence) -> Result<MemberRemoval, CliError> {
         let options = OptionsFile::read(Service::ApiServer)?;
         let dir = StoreDir::of(&options);
         let login = dir.admin_login();
         if !options.has_embedded_store() || !login.exists() {
-            return Ok(Departure::Nothing);
+            return Ok(MemberRemoval::Nothing);
         }
 
-        let Some(urls) = PeerUrls::read(&options, &dir) else { return Ok(Departure::LastServer) };
+        let Some(urls) = PeerUrls::read(&options, &dir) else { return Ok(MemberRemoval::LastServer) };
         let own_server = join::own_server(&login)?;
         let clients = |addresses: Vec<String>| -> Result<Vec<Client>, CliError> {
             addresses.into_iter().map(|address| client_at(&login, &[address])).collect()
@@ -68,31 +68,31 @@ impl Departure {
         let answers = join_all(asked.iter().map(Client::store_status)).await;
         let Some(all) = answers.into_iter().flatten().next().map(|status| status.members) else {
             if urls.others.is_empty() {
-                return Ok(Departure::LastServer);
+                return Ok(MemberRemoval::LastServer);
             }
             let message = "no API server answers, so it is not known whether the cluster can do without this one";
             return Err(CliError::usage(message, REMEDY));
         };
 
         let Some(own) = all.iter().find(|member| member.peer_urls.contains(&urls.own)) else {
-            return Ok(Departure::Nothing);
+            return Ok(MemberRemoval::Nothing);
         };
         if members::other_voters(&all, own).is_empty() {
-            return Ok(Departure::LastServer);
+            return Ok(MemberRemoval::LastServer);
         }
 
         members::check_absence(&all, own, absence).map_err(|why| CliError::usage(why, REMEDY))?;
         if absence == Absence::Stays {
-            return Ok(Departure::Nothing);
+            return Ok(MemberRemoval::Nothing);
         }
 
         let servers = clients(members::staying_servers(&all, own, &own_server))?;
-        Ok(Departure::Remove { member: Box::new(own.clone()), servers })
+        Ok(MemberRemoval::Remove { member: Box::new(own.clone()), servers })
     }
 
     /// Removes the member, if that is the plan.
     pub async fn perform(&self) -> Result<(), CliError> {
-        if let Departure::Remove { member, servers } = self {
+        if let MemberRemoval::Remove { member, servers } = self {
             members::warn_of_two(&members::remove(servers, member).await?);
         }
         Ok(())

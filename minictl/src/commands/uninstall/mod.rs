@@ -11,8 +11,8 @@ use std::process::Command;
 use clap::Args;
 
 use self::files::remove_dir;
-use self::member::Departure;
-use super::join::node_login;
+use self::member::MemberRemoval;
+use super::join::node_kubeconfig;
 use super::up::bin_dir;
 use crate::console::{confirm, print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
@@ -51,27 +51,27 @@ pub struct UninstallArgs {
 pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     services::require_root()?;
     let absence = if options.keep_data && !options.leave { Absence::Stays } else { Absence::Removed };
-    let departure = match Departure::plan(absence).await {
+    let member_removal = match MemberRemoval::plan(absence).await {
         Err(error) if options.force => {
             print_warning!("{}", error.sentence());
-            Departure::Nothing
+            MemberRemoval::Nothing
         }
         planned => planned?,
     };
 
     let agent_options = OptionsFile::read(Service::Agent)?;
     if !options.keep_data {
-        warn_of_losses(&departure, &agent_options);
+        warn_of_losses(&member_removal, &agent_options);
     }
     if !options.yes {
-        ask(options, &departure)?;
+        ask(options, &member_removal)?;
     }
-    match departure.perform().await {
+    match member_removal.perform().await {
         Err(error) if options.force => print_warning!("{}", error.sentence()),
         performed => performed?,
     }
 
-    let node = agent_options.get("MINIPOD_NODE_NAME").filter(|_| node_login(&agent_options).exists());
+    let node = agent_options.get("MINIPOD_NODE_NAME").filter(|_| node_kubeconfig(&agent_options).exists());
     Service::ALL.into_iter().filter(|service| service.is_installed()).try_for_each(Service::stop)?;
     local::remove_all(options.keep_data)?;
     let programs = bin_dir(None)?;
@@ -111,15 +111,15 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     }
 
     print(if options.keep_data { "services and pods are removed\n" } else { "services, pods and data are removed\n" })?;
-    if let Some(node) = node.filter(|_| !options.keep_data && !matches!(departure, Departure::LastServer)) {
+    if let Some(node) = node.filter(|_| !options.keep_data && !matches!(member_removal, MemberRemoval::LastServer)) {
         print_stderr!("if the cluster still lists this node: minictl node remove {}", text::line(&node));
     }
-    if options.keep_programs { Ok(()) } else { remove_programs(&programs, options.keep_data) }
+    if options.keep_programs { Ok(()) } else { remove_binaries(&programs, options.keep_data) }
 }
 
 /// Names the data that exists only on this machine.
-fn warn_of_losses(departure: &Departure, agent_options: &OptionsFile) {
-    if matches!(departure, Departure::LastServer) {
+fn warn_of_losses(member_removal: &MemberRemoval, agent_options: &OptionsFile) {
+    if matches!(member_removal, MemberRemoval::LastServer) {
         print_warning!("this machine has the only API server, and its store is the whole cluster");
     }
 
@@ -139,12 +139,12 @@ fn claim_of(directory: &str) -> Option<String> {
     (!namespace.starts_with('.')).then(|| format!("{namespace}/{name}"))
 }
 
-fn ask(options: &UninstallArgs, departure: &Departure) -> Result<(), CliError> {
+fn ask(options: &UninstallArgs, member_removal: &MemberRemoval) -> Result<(), CliError> {
     print_stderr!("This stops minipod's services, and kills all pods of this machine.");
     if !options.keep_data {
         print_stderr!("It deletes {DATA_DIR} and {}, with the data of all volume claims here.", options::DIR);
     }
-    if let Departure::Remove { member, .. } = departure {
+    if let MemberRemoval::Remove { member, .. } = member_removal {
         print_stderr!("It removes the member {} from the cluster's store.", text::line(&member.name));
     }
     if !std::io::stdin().is_terminal() {
@@ -156,7 +156,7 @@ fn ask(options: &UninstallArgs, departure: &Departure) -> Result<(), CliError> {
 
 /// Removes the programs in the way that fits their installation: with dpkg, or by the file list of the release archive.
 /// For any other installation, such as by cargo, it only prints a message.
-fn remove_programs(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
+fn remove_binaries(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
     let prefix = programs.parent().unwrap_or(programs);
     let owner = services::output(Command::new("dpkg-query").arg("--search").arg(programs.join("minipod")));
     let of_cargo = fs::read_to_string(prefix.join(".crates.toml")).unwrap_or_default();

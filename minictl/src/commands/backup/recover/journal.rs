@@ -65,7 +65,7 @@ impl RecoveryJournal {
     }
 
     /// Writes the journal, with this stage.
-    pub fn reach(&mut self, stage: RecoveryStage) -> Result<(), CliError> {
+    pub fn save_stage(&mut self, stage: RecoveryStage) -> Result<(), CliError> {
         self.stage = stage;
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.dir);
         let content =

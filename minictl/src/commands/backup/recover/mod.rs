@@ -12,11 +12,11 @@ use minipod_proto::data_kinds::{BackupDestination, DestinationSpec, DirectorySpe
 use minipod_proto::v1::{BackupName, Time};
 use minipod_proto::{Kind, Resource};
 
-use super::fetch::{BackupSourceArgs, StoreChoice};
+use super::fetch::{BackupSelector, BackupSourceArgs};
 use super::repository::LATEST;
-use super::restore::objects::Tally;
+use super::restore::objects::FailureCounter;
 use super::restore::{CommonRestoreArgs, RestoreRun, workloads};
-use super::{destination, place};
+use super::{destination, location};
 use crate::commands::join::{self, MachineArgs};
 use crate::commands::{alarms, init, network};
 use crate::connection::{self, Connection, ConnectionArgs};
@@ -61,7 +61,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     Service::ALL.into_iter().try_for_each(Service::require)?;
     clock::require_set()?;
     join::node_name(&options.machine)?;
-    let password = place::read_password(&options.source.password_file)?;
+    let password = location::read_password(&options.source.password_file)?;
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
     address::open_ipv6_if_new(&mut server_options);
     let store = StoreDir::of(&server_options);
@@ -70,7 +70,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
         restore_store(options, &mut server_options, &mut journal).await?;
     } else if options.backup != LATEST && options.backup != journal.backup {
         let message = format!("--backup {}: this machine has begun with backup {}", options.backup, journal.backup);
-        return Err(CliError::usage(message, begin_anew(&store)));
+        return Err(CliError::usage(message, start_over_hint(&store)));
     } else {
         print_stderr!("continuing the recovery from backup {}", text::line(&journal.backup));
     }
@@ -81,37 +81,40 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     let login = ConnectionArgs { kubeconfig: Some(store.admin_login()), server, ..ConnectionArgs::default() };
     let connection = &connection::open(&login)?;
     if let Err(error) = connection.client.who_am_i().await {
-        return Err(CliError::failed(error.to_string(), format!("start it with minictl init; {}", begin_anew(&store))));
+        return Err(CliError::failed(
+            error.to_string(),
+            format!("start it with minictl init; {}", start_over_hint(&store)),
+        ));
     }
     if journal.stage < RecoveryStage::NodesRemoved {
         nodes::remove_old(connection, &mut journal).await?;
     }
     if journal.stage < RecoveryStage::Joined {
         journal.own_node = init::join_own_node(&connection.client, &options.machine).await?;
-        nodes::welcome(connection, &mut journal).await?;
+        nodes::restore_labels_and_taints(connection, &mut journal).await?;
         Service::Scheduler.start()?;
-        journal.reach(RecoveryStage::Joined)?;
+        journal.save_stage(RecoveryStage::Joined)?;
     }
-    network::warn_if_plain(&connection.client).await;
+    network::warn_if_unencrypted(&connection.client).await;
     alarms::warn_of_recovered_targets(connection).await;
     let destination = point_destination(connection, options, &journal.own_node, &password).await?;
     // Pods without claims can start now. The restore below tries again with all machines, and reports the failures.
     RestoreRun::new(connection, &destination, &options.common).images().await;
     await_machines(connection, options, &mut journal).await?;
 
-    let mut tally = Tally::default();
+    let mut failures = FailureCounter::default();
     let restore = RestoreRun::new(connection, &destination, &options.common);
-    nodes::create_lost_pods(connection, &mut journal, &mut tally).await?;
-    restore.cluster(Some(&journal.were_ready), &mut tally).await?;
+    nodes::create_lost_pods(connection, &mut journal, &mut failures).await?;
+    restore.cluster(Some(&journal.were_ready), &mut failures).await?;
     let age = age::since(journal.time, minipod_clock::now().into());
     print_escaped(&format!("the cluster's objects are from backup {}, which is {age} old\n", journal.backup))?;
-    tally.result().map_err(|_| {
+    failures.result().map_err(|_| {
         let hint = "let missing machines join, load missing images, and run the same command again";
         CliError::failed("the cluster runs, but a part of it is not back: see the errors above", hint)
     })
 }
 
-fn begin_anew(store: &StoreDir) -> String {
+fn start_over_hint(store: &StoreDir) -> String {
     let dir = store.0.display();
     format!("to give up that cluster: systemctl stop minipod-apiserver, move {dir} away, and run the command again")
 }
@@ -124,22 +127,22 @@ async fn restore_store(
 ) -> Result<(), CliError> {
     let store = StoreDir::of(server_options);
     if journal.stage == RecoveryStage::Nothing && store.admin_login().exists() {
-        return Err(CliError::usage("this machine has the API server of a cluster already", begin_anew(&store)));
+        return Err(CliError::usage("this machine has the API server of a cluster already", start_over_hint(&store)));
     }
 
-    journal.reach(journal.stage)?;
+    journal.save_stage(journal.stage)?;
     let snapshot = journal.snapshot();
-    let backup = options.source.fetch(StoreChoice::of(&options.backup, StoreChoice::Newest), &snapshot).await?;
+    let backup = options.source.fetch(BackupSelector::of(&options.backup, BackupSelector::Newest), &snapshot).await?;
     let time = Time::from_unix_ms(backup.time_ms);
     print_progress!("the cluster's objects come from backup {} of {time}", text::line(&backup.name));
     journal.backup = backup.name;
     journal.time = Some(time);
 
     let restored = confirm_that_old_is_off(options)
-        .and_then(|()| journal.reach(RecoveryStage::Fetched))
+        .and_then(|()| journal.save_stage(RecoveryStage::Fetched))
         .and_then(|()| Service::Scheduler.stop())
         .and_then(|()| init::restore(&snapshot, server_options))
-        .and_then(|()| journal.reach(RecoveryStage::StoreRestored));
+        .and_then(|()| journal.save_stage(RecoveryStage::StoreRestored));
 
     // The next run fetches both files again if it needs them.
     let _ = [snapshot.with_added_extension("keys"), snapshot].map(fs::remove_file);
@@ -199,7 +202,7 @@ async fn await_machines(
     options: &RecoverArgs,
     journal: &mut RecoveryJournal,
 ) -> Result<(), CliError> {
-    nodes::welcome(connection, journal).await?;
+    nodes::restore_labels_and_taints(connection, journal).await?;
     let absent = Vec::from_iter(journal.absent_nodes.iter().map(Resource::name)).join(", ");
     if !absent.is_empty() {
         print_stderr!("no machine has joined yet under these old names: {absent}. To add one:\n{HOW_TO_JOIN}");
@@ -218,5 +221,5 @@ async fn await_machines(
         }
     }
 
-    nodes::welcome(connection, journal).await
+    nodes::restore_labels_and_taints(connection, journal).await
 }

@@ -8,7 +8,7 @@ use minipod_proto::v1::{Node, Object, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource};
 
 use super::journal::{RecoveryJournal, RecoveryStage};
-use crate::commands::backup::restore::objects::{self, Tally};
+use crate::commands::backup::restore::objects::{self, FailureCounter};
 use crate::commands::backup::restore::workloads;
 use crate::connection::Connection;
 use crate::console::print_progress;
@@ -19,7 +19,7 @@ use crate::{operations, waiting};
 /// How long the API server may take to mark the claims of the deleted nodes as Lost.
 const LOST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The beginnings of the labels and taints that describe a machine or its state. The cluster sets them itself.
-const OF_THE_MACHINE: [&str; 4] = ["kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "minipod.dev/"];
+const SYSTEM_KEY_PREFIXES: [&str; 4] = ["kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "minipod.dev/"];
 /// The label of the nodes that have an API server.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
@@ -33,7 +33,7 @@ pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) 
         journal.were_ready = pods.iter().filter(|pod| pod.condition_true("Ready")).map(workloads::owner_key).collect();
         let bare = pods.iter().filter(|pod| pod.meta().controller().is_none() && !pod.is_terminating());
         journal.lost_pods = bare.map(|pod| crate::objects::json(&pod.clone().into()).to_string()).collect();
-        journal.reach(RecoveryStage::NodesNoted)?;
+        journal.save_stage(RecoveryStage::NodesNoted)?;
     }
 
     // An operation that was under way would begin again, and could overwrite the data of a machine that has survived.
@@ -66,11 +66,11 @@ pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) 
         lost.await?;
     }
 
-    journal.reach(RecoveryStage::NodesRemoved)
+    journal.save_stage(RecoveryStage::NodesRemoved)
 }
 
 /// Gives each node with an old name the old labels and taints, once.
-pub async fn welcome(connection: &Connection, journal: &mut RecoveryJournal) -> Result<(), CliError> {
+pub async fn restore_labels_and_taints(connection: &Connection, journal: &mut RecoveryJournal) -> Result<(), CliError> {
     for node in connection.client.list::<Node>(&Query::all()).await?.items {
         let Some(position) = journal.absent_nodes.iter().position(|old| old.name() == node.name()) else { continue };
         let old = journal.absent_nodes.remove(position);
@@ -80,14 +80,14 @@ pub async fn welcome(connection: &Connection, journal: &mut RecoveryJournal) -> 
             Ok(connection.client.update(with_settings_of(present, &old)).await?)
         };
         waiting::despite_conflicts(update).await?;
-        journal.reach(journal.stage)?;
+        journal.save_stage(journal.stage)?;
     }
 
     Ok(())
 }
 
 fn with_settings_of(mut node: Node, old: &Node) -> Node {
-    let is_of_user = |key: &str| !OF_THE_MACHINE.iter().any(|start| key.starts_with(start));
+    let is_of_user = |key: &str| !SYSTEM_KEY_PREFIXES.iter().any(|start| key.starts_with(start));
     for (key, value) in old.meta().labels.iter().filter(|(key, _)| is_of_user(key) && *key != CONTROL_PLANE) {
         node.meta_mut().labels.entry(key.clone()).or_insert_with(|| value.clone());
     }
@@ -106,15 +106,15 @@ fn with_settings_of(mut node: Node, old: &Node) -> Node {
 pub async fn create_lost_pods(
     connection: &Connection,
     journal: &mut RecoveryJournal,
-    tally: &mut Tally,
+    failures: &mut FailureCounter,
 ) -> Result<(), CliError> {
     for json in std::mem::take(&mut journal.lost_pods) {
         let created = async { objects::create(connection, &mut Catalog::default(), &objects::parse(&json)?).await };
-        if tally.count(created.await).is_none() {
+        if failures.count(created.await).is_none() {
             journal.lost_pods.push(json);
         }
     }
-    journal.reach(journal.stage)
+    journal.save_stage(journal.stage)
 }
 
 #[cfg(test)]

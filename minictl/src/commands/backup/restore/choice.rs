@@ -22,7 +22,7 @@ const MANAGED: [(&str, &str); 3] = [
 
 /// The knowledge about one claim.
 #[derive(Clone, Copy)]
-pub struct ClaimFacts<'a> {
+pub struct ClaimRestoreInputs<'a> {
     /// The object in the backup.
     pub saved: Option<&'a PersistentVolumeClaim>,
     /// Whether the backup has the claim's files.
@@ -55,8 +55,8 @@ pub enum ClaimStep {
     LacksObject,
 }
 
-pub fn claim_step(facts: ClaimFacts<'_>) -> ClaimStep {
-    let ClaimFacts { saved, has_data, is_excluded, existing, overwrites } = facts;
+pub fn claim_step(inputs: ClaimRestoreInputs<'_>) -> ClaimStep {
+    let ClaimRestoreInputs { saved, has_data, is_excluded, existing, overwrites } = inputs;
     if saved.or(existing).is_some_and(is_ephemeral) {
         return ClaimStep::Ephemeral;
     }
@@ -76,7 +76,7 @@ pub fn claim_step(facts: ClaimFacts<'_>) -> ClaimStep {
 }
 
 /// Whether a PersistentVolume keeps its data, and no claim of another name has had it since the backup.
-pub fn is_left_for(volume: &Volume, saved: &PersistentVolumeClaim) -> bool {
+pub fn is_retained_for(volume: &Volume, saved: &PersistentVolumeClaim) -> bool {
     let keeps_data = volume.spec.persistent_volume_reclaim_policy == ReclaimPolicy::Retain;
     volume.spec.claim_ref.as_ref().is_none_or(|last| {
         last.namespace == saved.namespace() && last.name == saved.name() && (keeps_data || last.uid.is_empty())
@@ -132,7 +132,7 @@ pub fn is_wanted(object: &Object) -> bool {
 }
 
 /// Whether this is the account `default` as the API server creates it in each namespace.
-pub fn is_blank_account(object: &Object) -> bool {
+pub fn is_unmodified_default_account(object: &Object) -> bool {
     let meta = object.meta();
     object.kind_of() == Some(Kind::ServiceAccount)
         && meta.name == "default"
@@ -142,7 +142,7 @@ pub fn is_blank_account(object: &Object) -> bool {
 }
 
 /// The claim among `missing` that this object would create empty, if it is a StatefulSet.
-pub fn makes_empty<'a>(object: &Object, missing: &'a BTreeSet<String>) -> Option<&'a String> {
+pub fn would_create_empty_claim<'a>(object: &Object, missing: &'a BTreeSet<String>) -> Option<&'a String> {
     if object.kind_of() != Some(Kind::StatefulSet) {
         return None;
     }
@@ -166,7 +166,7 @@ pub fn rank(object: &Object) -> u8 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::cleaning::tests::saved;
+    use super::super::sanitize::tests::saved;
     use super::*;
 
     fn claim(state: &str) -> Option<PersistentVolumeClaim> {
@@ -212,14 +212,14 @@ mod tests {
             ("none", true, "none", false, LacksObject),
         ] {
             let [in_backup, in_cluster] = [saved, existing].map(claim);
-            let facts = ClaimFacts {
+            let inputs = ClaimRestoreInputs {
                 saved: in_backup.as_ref(),
                 has_data,
                 is_excluded: saved != "failed",
                 existing: in_cluster.as_ref(),
                 overwrites,
             };
-            assert_eq!(claim_step(facts), want, "{saved} {existing}");
+            assert_eq!(claim_step(inputs), want, "{saved} {existing}");
         }
     }
 
@@ -260,7 +260,7 @@ mod tests {
         ] {
             let object = saved(Kind::PersistentVolume, "", &format!("spec: {{{spec}}}"));
             let volume = object.as_document().and_then(Volume::read).expect("a volume");
-            assert_eq!(is_left_for(&volume, &former), want, "{spec}");
+            assert_eq!(is_retained_for(&volume, &former), want, "{spec}");
         }
     }
 
@@ -268,7 +268,7 @@ mod tests {
     fn a_stateful_set_is_found_by_the_name_of_its_claim() {
         let set = saved(Kind::StatefulSet, "", "spec: {volumeClaimTemplates: [{metadata: {name: data}}]}");
         for (name, want) in [("data-a-0", true), ("data-a-b-0", false), ("data", false)] {
-            assert_eq!(makes_empty(&set, &[name.to_owned()].into()).is_some(), want, "{name}");
+            assert_eq!(would_create_empty_claim(&set, &[name.to_owned()].into()).is_some(), want, "{name}");
         }
     }
 }

@@ -10,11 +10,11 @@ use minipod_proto::{Kind, Resource, node_loss};
 use minipod_volume_binding::volume::Volume;
 use serde_json::json;
 
-use super::choice::{self, ClaimFacts, ClaimStep};
-use super::filling::GroupFill;
-use super::objects::{self, Tally};
+use super::choice::{self, ClaimRestoreInputs, ClaimStep};
+use super::objects::{self, FailureCounter};
 use super::sources::{self, ClaimSource};
-use super::{RestoreRun, cleaning, rehearsal};
+use super::volume_data::GroupRestore;
+use super::{RestoreRun, sanitize, test_restore};
 use crate::console::{print_note, print_progress, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::view::text;
@@ -53,7 +53,7 @@ struct DecidedClaim<'a> {
 /// The state of the claims after [`NamespaceClaims::prepare`].
 #[derive(Default)]
 pub struct PreparedClaims {
-    pub fills: Vec<GroupFill>,
+    pub fills: Vec<GroupRestore>,
     /// The claims that had data, and get none.
     pub missing: BTreeSet<String>,
     /// The claims that exist, and stay as they are.
@@ -77,7 +77,7 @@ impl<'a> DecidedClaim<'a> {
 
 impl<'a> NamespaceClaims<'a> {
     /// Decides for all claims before it creates one, because the claims of a pod depend on each other.
-    pub async fn prepare(&self, wanted: Vec<WantedClaim<'a>>, tally: &mut Tally) -> PreparedClaims {
+    pub async fn prepare(&self, wanted: Vec<WantedClaim<'a>>, failures: &mut FailureCounter) -> PreparedClaims {
         let mut prepared = PreparedClaims::default();
         let mut others: BTreeSet<&str> = wanted.iter().map(|claim| claim.name).collect();
         let mut decided = Vec::new();
@@ -85,7 +85,7 @@ impl<'a> NamespaceClaims<'a> {
             match self.decide(claim).await {
                 Ok(claim) => decided.push(claim),
                 Err(error) => {
-                    tally.count::<()>(Err(error));
+                    failures.count::<()>(Err(error));
                     prepared.missing.insert(claim.name.to_owned());
                 }
             }
@@ -101,7 +101,7 @@ impl<'a> NamespaceClaims<'a> {
         for claim in &decided {
             let name = claim.wanted.name;
             let performed = self.perform(claim, mixed.get(name).copied()).await;
-            if tally.count(performed).is_none() {
+            if failures.count(performed).is_none() {
                 prepared.missing.insert(name.to_owned());
             } else if let Some(source) = claim.filled_from() {
                 let from = if source.copy.name == name { String::new() } else { source.copy.name.clone() };
@@ -116,7 +116,7 @@ impl<'a> NamespaceClaims<'a> {
         PreparedClaims { fills: groups.into_values().collect(), ..prepared }
     }
 
-    fn is_rehearsal(&self) -> bool {
+    fn is_test_restore(&self) -> bool {
         self.from != self.target
     }
 
@@ -124,23 +124,23 @@ impl<'a> NamespaceClaims<'a> {
         text::line(&format!("{}/{claim}", self.target)).into_owned()
     }
 
-    fn empty_fill(&self, source: ClaimSource<'_>) -> GroupFill {
+    fn empty_fill(&self, source: ClaimSource<'_>) -> GroupRestore {
         let spec = RestoreSpec {
             destination: self.run.destination.to_owned(),
             backup: source.backup.name.clone(),
             node: self.run.node.to_owned(),
             overwrite: self.run.overwrites,
-            from_namespace: if self.is_rehearsal() { self.from.to_owned() } else { String::new() },
+            from_namespace: if self.is_test_restore() { self.from.to_owned() } else { String::new() },
             ..RestoreSpec::default()
         };
-        GroupFill { namespace: self.target.to_owned(), spec, time: Time::from_unix_ms(source.copy.time_ms) }
+        GroupRestore { namespace: self.target.to_owned(), spec, time: Time::from_unix_ms(source.copy.time_ms) }
     }
 
     async fn decide(&self, mut wanted: WantedClaim<'a>) -> Result<DecidedClaim<'a>, CliError> {
         let existing = self.existing(wanted).await?;
         let is_replaced = self.run.overwrites && existing.as_ref().is_some_and(|claim| !choice::needs_data(claim));
         if let Some(source) = wanted.source.filter(|_| is_replaced && !self.run.has_chosen)
-            && let Some(expected) = self.passed_over(source)
+            && let Some(expected) = self.skipped_backup(source)
         {
             // The other copy may be months old.
             let message = format!("claim {} keeps its data: {expected} has no good copy", self.key(wanted.name));
@@ -155,7 +155,7 @@ impl<'a> NamespaceClaims<'a> {
         let saved = if existing.is_none() { self.saved(wanted).await } else { None };
         let has_failed = self.base.is_some_and(|(backup, _)| sources::was_meant_to_have(backup, wanted.name));
         let has_copy = self.all.iter().flat_map(|backup| &backup.claims).any(|copy| copy.name == wanted.name);
-        let step = choice::claim_step(ClaimFacts {
+        let step = choice::claim_step(ClaimRestoreInputs {
             saved: saved.as_ref(),
             has_data: wanted.source.is_some(),
             is_excluded: !has_failed && !has_copy,
@@ -186,7 +186,7 @@ impl<'a> NamespaceClaims<'a> {
         let connection = self.run.connection;
         let kind = Kind::PersistentVolumeClaim;
         let found = operations::find(connection, kind, &operations::named(self.target, wanted.name)).await?;
-        found.iter().try_for_each(objects::require_lasting)?;
+        found.iter().try_for_each(objects::require_not_terminating)?;
         let Some(claim) = found.as_ref().and_then(Object::as_claim) else { return Ok(None) };
         let Some(node) = claim.node() else { return Ok(Some(claim.clone())) };
         let is_replaced = self.run.overwrites && wanted.source.is_some();
@@ -251,8 +251,8 @@ impl<'a> NamespaceClaims<'a> {
     }
 
     /// The backup that the user expects, if `source` only stands in for it.
-    fn passed_over(&self, source: ClaimSource<'_>) -> Option<&str> {
-        let recent = sources::since_whole(self.all).iter().map(|backup| backup.name.as_str());
+    fn skipped_backup(&self, source: ClaimSource<'_>) -> Option<&str> {
+        let recent = sources::since_last_full(self.all).iter().map(|backup| backup.name.as_str());
         let expected = self.run.backup.map_or_else(|| recent.collect(), |name| vec![name]);
         expected.first().copied().filter(|_| !expected.contains(&source.backup.name.as_str()))
     }
@@ -260,7 +260,7 @@ impl<'a> NamespaceClaims<'a> {
     fn warn_of_source(&self, key: &str, source: ClaimSource<'_>, existing: Option<&PersistentVolumeClaim>) {
         let ClaimSource { backup, copy } = source;
         let mut warnings = Vec::new();
-        if let Some(expected) = self.passed_over(source) {
+        if let Some(expected) = self.skipped_backup(source) {
             warnings.push(format!("comes from backup {}, because {expected} has no good copy", backup.name));
         }
         if !copy.excluded.is_empty() {
@@ -284,7 +284,7 @@ impl<'a> NamespaceClaims<'a> {
         let name = claim.wanted.name;
         let own = ClaimSource::newest(self.all, name, true).map(|_| self.run.destination.to_owned());
         let hint = match own.or_else(|| self.other_destination(claim.existing.as_ref())) {
-            Some(_) if self.is_rehearsal() => "another backup has it: rehearse with the backup latest".to_owned(),
+            Some(_) if self.is_test_restore() => "another backup has it: rehearse with the backup latest".to_owned(),
             Some(destination) => format!(
                 "another backup has it: minictl backup restore latest --claim {name} --from {destination} -n {}",
                 self.from
@@ -301,12 +301,12 @@ impl<'a> NamespaceClaims<'a> {
         let connection = self.run.connection;
         let key = self.key(name);
         let has_data = step == ClaimStep::CreateAndFill;
-        let mut claim = cleaning::claim(saved, name, has_data);
+        let mut claim = sanitize::claim(saved, name, has_data);
         self.target.clone_into(&mut claim.meta_mut().namespace);
 
         let spec = claim.spec.get_or_insert_default();
-        if self.is_rehearsal() && !has_data && !saved.is_directory() {
-            rehearsal::use_directory(spec);
+        if self.is_test_restore() && !has_data && !saved.is_directory() {
+            test_restore::use_directory(spec);
             print_stderr!("rehearsal: claim {key} gets an empty directory in place of its PersistentVolume");
         } else if step == ClaimStep::BindAgain {
             self.free_volume(saved).await?;
@@ -339,7 +339,7 @@ impl<'a> NamespaceClaims<'a> {
             found => found?,
         };
         let volume = found.as_ref().and_then(Object::as_document).and_then(Volume::read);
-        let Some(volume) = volume.filter(|volume| choice::is_left_for(volume, saved)) else {
+        let Some(volume) = volume.filter(|volume| choice::is_retained_for(volume, saved)) else {
             return Err(CliError::failed(
                 format!("claim {} is not restored: its PersistentVolume {name} is gone or taken", saved.key()),
                 "no backup has such data; bring that volume back or create the claim, and restore again",

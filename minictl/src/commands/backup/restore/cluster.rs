@@ -8,10 +8,10 @@ use minipod_proto::v1::{BackupSummary, PersistentVolumeClaim, Time};
 use minipod_proto::{Kind, Resource};
 
 use super::claims::{NamespaceClaims, WantedClaim};
-use super::objects::Tally;
+use super::objects::FailureCounter;
 use super::sources::{self, ClaimSource};
 use super::startup::{self, WatchedApps};
-use super::{RestoreRun, choice, filling};
+use super::{RestoreRun, choice, volume_data};
 use crate::commands::backup::repository;
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
@@ -24,7 +24,7 @@ impl RestoreRun<'_> {
     pub async fn cluster(
         &self,
         were_ready: Option<&BTreeSet<String>>,
-        tally: &mut Tally,
+        failures: &mut FailureCounter,
     ) -> Result<BTreeSet<String>, CliError> {
         let of_cluster = self.backups("").await?;
         match self.backup {
@@ -34,10 +34,10 @@ impl RestoreRun<'_> {
 
         // The images come first, because the restore of a claim prefers a node that can get them.
         for error in self.images().await {
-            tally.count::<()>(Err(error));
+            failures.count::<()>(Err(error));
         }
 
-        let existing = self.lasting_claims().await?;
+        let existing = self.persistent_claims().await?;
         // All runs of a recovery are one restore.
         let earlier = existing.iter().filter(|_| were_ready.is_none()).map(|claim| claim.data().changed_by).collect();
         let directories = existing.iter().filter(|claim| claim.is_directory());
@@ -54,26 +54,26 @@ impl RestoreRun<'_> {
         for namespace in namespaces {
             let own = directories.clone().filter(|claim| claim.namespace() == namespace);
             let listed = self.backups(namespace).await;
-            let listed = if own.clone().next().is_some() { tally.count(listed) } else { listed.ok() };
+            let listed = if own.clone().next().is_some() { failures.count(listed) } else { listed.ok() };
             let Some(all) = listed else { continue };
             let wanted: Vec<_> = own.map(|claim| self.wanted(&all, claim)).collect();
             warn_of_unknown_claims(namespace, &all, &wanted);
 
             let claims = NamespaceClaims { run: self, from: namespace, target: namespace, all: &all, base: None };
-            let prepared = claims.prepare(wanted, tally).await;
+            let prepared = claims.prepare(wanted, failures).await;
             missing.extend(prepared.missing.iter().map(|name| format!("{namespace}/{name}")));
             filled.extend(prepared.filled().iter().map(|name| format!("{namespace}/{name}")));
             fills.extend(prepared.fills);
             lists.insert(namespace, all);
         }
 
-        self.fill(&fills, tally).await;
-        startup::check(self, &WatchedApps::Cluster { claims: filled, were_ready }, tally).await?;
-        let shown = self.print_table(&lists, &missing, &earlier, tally).await?;
-        Ok(filling::backups(&fills).filter(|name| shown.contains(name)).collect())
+        self.fill(&fills, failures).await;
+        startup::check(self, &WatchedApps::Cluster { claims: filled, were_ready }, failures).await?;
+        let shown = self.print_table(&lists, &missing, &earlier, failures).await?;
+        Ok(volume_data::backups(&fills).filter(|name| shown.contains(name)).collect())
     }
 
-    async fn lasting_claims(&self) -> Result<Vec<PersistentVolumeClaim>, CliError> {
+    async fn persistent_claims(&self) -> Result<Vec<PersistentVolumeClaim>, CliError> {
         let mut claims = self.connection.client.list::<PersistentVolumeClaim>(&Query::all()).await?.items;
         claims.retain(|claim| !choice::is_ephemeral(claim) && !choice::is_deleted(claim));
         Ok(claims)
@@ -93,7 +93,7 @@ impl RestoreRun<'_> {
         lists: &BTreeMap<&str, Vec<BackupSummary>>,
         missing: &BTreeSet<String>,
         earlier: &BTreeSet<String>,
-        tally: &mut Tally,
+        failures: &mut FailureCounter,
     ) -> Result<BTreeSet<String>, CliError> {
         let client = &self.connection.client;
         let restores = client.list_objects(Kind::VolumeRestore, &Query::all()).await?.items;
@@ -101,10 +101,10 @@ impl RestoreRun<'_> {
         let mut shown = BTreeSet::new();
         let mut table = Table::new(&["NAMESPACE", "CLAIM", "DATA", "NODE", "BACKUP", "AGE"]);
 
-        for claim in self.lasting_claims().await? {
+        for claim in self.persistent_claims().await? {
             // A promotion takes along only those claims of a pod that have a standby copy.
-            if claim.is_directory() && choice::needs_data(&claim) && tally.result().is_ok() {
-                tally.fail(format!("claim {} has no data yet", claim.key()), "run the same command again");
+            if claim.is_directory() && choice::needs_data(&claim) && failures.result().is_ok() {
+                failures.fail(format!("claim {} has no data yet", claim.key()), "run the same command again");
             }
 
             let changed_by = Some(claim.data().changed_by).filter(|uid| !earlier.contains(uid)).unwrap_or_default();
@@ -142,7 +142,7 @@ impl RestoreRun<'_> {
 
 /// The backups of a namespace may be newer than the store.
 fn warn_of_unknown_claims(namespace: &str, all: &[BackupSummary], known: &[WantedClaim<'_>]) {
-    let saved = sources::since_whole(all).iter().flat_map(|backup| &backup.claims).map(|copy| copy.name.as_str());
+    let saved = sources::since_last_full(all).iter().flat_map(|backup| &backup.claims).map(|copy| copy.name.as_str());
     let unknown: BTreeSet<&str> = saved.filter(|name| known.iter().all(|claim| claim.name != *name)).collect();
     if !unknown.is_empty() {
         print_warning!(

@@ -13,17 +13,17 @@
 
 mod choice;
 mod claims;
-mod cleaning;
 mod cluster;
-mod filling;
 mod images;
 mod namespace;
 pub mod objects;
 mod plans;
-mod rehearsal;
-mod releases;
+mod revisions;
+mod sanitize;
 mod sources;
 mod startup;
+mod test_restore;
+mod volume_data;
 pub mod workloads;
 
 use std::time::Duration;
@@ -39,7 +39,7 @@ use crate::console::print_escaped;
 use crate::error::CliError;
 use crate::operations::{self, TimeLimit};
 use crate::targets;
-use objects::Tally;
+use objects::FailureCounter;
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
@@ -159,14 +159,14 @@ pub async fn run(connection: &Connection, options: &RestoreArgs) -> Result<(), C
     };
 
     let target = options.into_namespace.as_deref().unwrap_or(&connection.namespace);
-    let mut tally = Tally::default();
+    let mut failures = FailureCounter::default();
     let backups = match (options.repository.cluster, chosen.is_empty()) {
-        (true, _) => run.cluster(None, &mut tally).await?,
-        (false, true) => run.namespace(target, &mut tally).await?,
-        (false, false) => run.chosen_claims(target, &chosen, options.into.as_deref(), &mut tally).await?,
+        (true, _) => run.cluster(None, &mut failures).await?,
+        (false, true) => run.namespace(target, &mut failures).await?,
+        (false, false) => run.chosen_claims(target, &chosen, options.into.as_deref(), &mut failures).await?,
     };
 
-    tally.result()?;
+    failures.result()?;
     match Vec::from_iter(backups).as_slice() {
         [] => print_escaped("no claim needs a backup's data\n"),
         [only] => print_escaped(&format!("backup {only} restored\n")),

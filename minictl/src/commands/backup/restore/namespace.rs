@@ -8,11 +8,11 @@ use minipod_proto::v1::{BackupSummary, Object, Time};
 use minipod_proto::{Kind, Resource};
 
 use super::claims::{NamespaceClaims, WantedClaim};
-use super::objects::{self, Tally};
-use super::rehearsal::Rehearsal;
+use super::objects::{self, FailureCounter};
 use super::sources::{self, ClaimSource};
 use super::startup::{self, WatchedApps};
-use super::{RestoreRun, choice, filling, plans, releases};
+use super::test_restore::TestRestore;
+use super::{RestoreRun, choice, plans, revisions, volume_data};
 use crate::commands::backup::repository::{self, LATEST};
 use crate::console::{print_note, print_stderr, print_warning};
 use crate::error::CliError;
@@ -24,11 +24,15 @@ use crate::view::text;
 impl RestoreRun<'_> {
     /// The claims come first, so that no StatefulSet creates them empty. The data comes after the workloads, so that
     /// the API server can choose nodes that fit their pods.
-    pub(super) async fn namespace(&self, target: &str, tally: &mut Tally) -> Result<BTreeSet<String>, CliError> {
+    pub(super) async fn namespace(
+        &self,
+        target: &str,
+        failures: &mut FailureCounter,
+    ) -> Result<BTreeSet<String>, CliError> {
         let connection = self.connection;
         let from = connection.namespace.as_str();
         let all = self.backups(from).await?;
-        let recent = match sources::since_whole(&all) {
+        let recent = match sources::since_last_full(&all) {
             recent @ [_, ..] if self.backup.is_none() => recent,
             _ => std::slice::from_ref(repository::find(&all, self.backup.unwrap_or(LATEST))?),
         };
@@ -37,15 +41,18 @@ impl RestoreRun<'_> {
         if let Some(fuller) = sources::fuller(&all, base) {
             print_note!("backup {} has these kinds; restore it afterwards to add them", fuller.name);
         }
-        let saved = objects::read(connection, &self.backup_name(from, &base.name), tally).await?;
-        let mut created: Vec<Object> =
-            saved.iter().filter(|object| choice::is_wanted(object)).filter_map(releases::proven).collect();
-        releases::take_last_good(&mut created, &saved);
-        releases::keep_image_versions(&mut created, &saved, &loaded_images::visible(&connection.client).await);
+        let saved = objects::read(connection, &self.backup_name(from, &base.name), failures).await?;
+        let mut created: Vec<Object> = saved
+            .iter()
+            .filter(|object| choice::is_wanted(object))
+            .filter_map(revisions::with_last_good_revision)
+            .collect();
+        revisions::take_last_good(&mut created, &saved);
+        revisions::keep_image_versions(&mut created, &saved, &loaded_images::visible(&connection.client).await);
         if target == from {
             objects::ensure_namespace(connection, objects::namespace_of(&saved, from)).await?;
         } else {
-            created = Rehearsal { from, to: target }.begin(connection, &saved, created).await?;
+            created = TestRestore { from, to: target }.begin(connection, &saved, created).await?;
         }
 
         let with_data = recent.iter().flat_map(|backup| &backup.claims).map(|copy| copy.name.as_str());
@@ -53,7 +60,7 @@ impl RestoreRun<'_> {
         let names: BTreeSet<&str> = with_data.chain(listed.map(Resource::name)).collect();
         let wanted = names.into_iter().map(|name| WantedClaim { name, source: self.source(&all, name) });
         let claims = NamespaceClaims { run: self, from, target, all: &all, base: Some((base, &saved)) };
-        let prepared = claims.prepare(wanted.collect(), tally).await;
+        let prepared = claims.prepare(wanted.collect(), failures).await;
 
         let (plans, mut others): (Vec<_>, Vec<_>) =
             created.into_iter().partition(|object| object.kind_of() == Some(Kind::BackupPlan));
@@ -61,7 +68,7 @@ impl RestoreRun<'_> {
         others.sort_by_key(choice::rank);
         let mut catalog = Catalog::default();
         for object in &others {
-            tally.count(self.create_unless_empty(&mut catalog, object, &prepared.missing).await);
+            failures.count(self.create_unless_empty(&mut catalog, object, &prepared.missing).await);
         }
         for job in saved.iter().filter(|object| object.kind_of() == Some(Kind::Job) && !choice::is_wanted(object)) {
             if job.meta().controller().is_none() {
@@ -70,20 +77,20 @@ impl RestoreRun<'_> {
         }
         let apps = WatchedApps::Of { namespace: target, objects: &others, claims: prepared.filled() };
         // A plan comes after the data. Its backups of a namespace without data would replace the good ones.
-        if self.fill(&prepared.fills, tally).await {
-            let is_whole = tally.result().is_ok();
+        if self.fill(&prepared.fills, failures).await {
+            let is_whole = failures.result().is_ok();
             for plan in &plans {
-                tally.count(plans::create(connection, plan, is_whole).await);
+                failures.count(plans::create(connection, plan, is_whole).await);
             }
         } else if !plans.is_empty() {
             print_warning!("the backup plans are left out until all data is back; restore again");
         }
         // A new quota refuses objects until the API server has counted the existing ones.
         for quota in &quotas {
-            tally.count(self.create_unless_empty(&mut catalog, quota, &prepared.missing).await);
+            failures.count(self.create_unless_empty(&mut catalog, quota, &prepared.missing).await);
         }
-        startup::check(self, &apps, tally).await?;
-        Ok(filling::backups(&prepared.fills).chain([base.name.clone()]).collect())
+        startup::check(self, &apps, failures).await?;
+        Ok(volume_data::backups(&prepared.fills).chain([base.name.clone()]).collect())
     }
 
     pub(super) async fn chosen_claims(
@@ -91,7 +98,7 @@ impl RestoreRun<'_> {
         target: &str,
         names: &[&str],
         new_name: Option<&str>,
-        tally: &mut Tally,
+        failures: &mut FailureCounter,
     ) -> Result<BTreeSet<String>, CliError> {
         let from = self.connection.namespace.as_str();
         let all = self.backups(from).await?;
@@ -112,29 +119,29 @@ impl RestoreRun<'_> {
             }
         }
 
-        let base = sources::since_whole(&all).first().filter(|backup| backup.damage.is_empty());
+        let base = sources::since_last_full(&all).first().filter(|backup| backup.damage.is_empty());
         let saved = match base {
             Some(backup) => objects::read_quietly(self.connection, &self.backup_name(from, &backup.name)).await,
             None => Vec::new(),
         };
         let mut namespace = objects::namespace_of(&saved, from);
         if target != from {
-            namespace = Rehearsal { from, to: target }.namespace(namespace);
+            namespace = TestRestore { from, to: target }.namespace(namespace);
         }
 
         objects::ensure_namespace(self.connection, namespace).await?;
         let base = base.map(|backup| (backup, saved.as_slice()));
-        let prepared = NamespaceClaims { run: self, from, target, all: &all, base }.prepare(wanted, tally).await;
+        let prepared = NamespaceClaims { run: self, from, target, all: &all, base }.prepare(wanted, failures).await;
         for name in &prepared.kept {
             let hint = "add --overwrite to replace its data, or give --into a name that no claim has";
-            tally.fail(format!("claim {name} exists, and is not restored"), hint);
+            failures.fail(format!("claim {name} exists, and is not restored"), hint);
         }
 
-        if !self.fill(&prepared.fills, tally).await
+        if !self.fill(&prepared.fills, failures).await
             && let Some(name) = new_name
         {
             let claim = operations::named(target, name);
-            if prepared.created.contains(name) && tally.count(self.delete_unfilled(&claim).await) == Some(true) {
+            if prepared.created.contains(name) && failures.count(self.delete_unfilled(&claim).await) == Some(true) {
                 print_stderr!("claim {name} is deleted again, because it has got no data");
             } else if !self.overwrites {
                 print_note!("backups are incomplete while claim {name} waits for its data");
@@ -142,9 +149,9 @@ impl RestoreRun<'_> {
             }
         }
 
-        startup::check(self, &WatchedApps::Of { namespace: target, objects: &[], claims: prepared.filled() }, tally)
+        startup::check(self, &WatchedApps::Of { namespace: target, objects: &[], claims: prepared.filled() }, failures)
             .await?;
-        Ok(filling::backups(&prepared.fills).collect())
+        Ok(volume_data::backups(&prepared.fills).collect())
     }
 
     /// The copy that the command line means.
@@ -173,8 +180,8 @@ impl RestoreRun<'_> {
         missing: &BTreeSet<String>,
     ) -> Result<(), CliError> {
         let is_limit = matches!(object.kind_of(), Some(Kind::ResourceQuota | Kind::LimitRange));
-        let is_rehearsal = object.meta().namespace != self.connection.namespace;
-        match choice::makes_empty(object, missing) {
+        let is_test_restore = object.meta().namespace != self.connection.namespace;
+        match choice::would_create_empty_claim(object, missing) {
             Some(claim) if operations::find(self.connection, Kind::StatefulSet, object.meta()).await?.is_none() => {
                 Err(CliError::failed(
                     format!("statefulset/{} is left out, as it would create claim {claim} empty", object.meta().name),
@@ -182,7 +189,7 @@ impl RestoreRun<'_> {
                 ))
             }
             _ => match objects::create(self.connection, catalog, object).await {
-                Err(CliError::Client(ClientError::Denied { .. })) if is_limit && is_rehearsal => {
+                Err(CliError::Client(ClientError::Denied { .. })) if is_limit && is_test_restore => {
                     let name = crate::objects::name(object);
                     print_stderr!("rehearsal: {name} is left out, because you may not create it");
                     Ok(())

@@ -7,7 +7,7 @@ use minipod_client::{ClientError, HttpRequest};
 use minipod_proto::Kind;
 use minipod_proto::v1::{BackupName, Namespace, Object, ObjectMeta};
 
-use super::{choice, cleaning};
+use super::{choice, sanitize};
 use crate::connection::Connection;
 use crate::console::{self, print_escaped, print_warning};
 use crate::error::CliError;
@@ -16,11 +16,11 @@ use crate::{objects, operations};
 
 /// Counts the failures of a restore. A failure does not stop the other steps.
 #[derive(Default)]
-pub struct Tally {
+pub struct FailureCounter {
     failed: usize,
 }
 
-impl Tally {
+impl FailureCounter {
     /// Prints an error. Returns the value of a success.
     pub fn count<T>(&mut self, result: Result<T, CliError>) -> Option<T> {
         self.failed += usize::from(result.is_err());
@@ -39,14 +39,18 @@ impl Tally {
 }
 
 /// The objects of a backup that the user may read. Names the kinds of the others.
-pub async fn read(connection: &Connection, backup: &BackupName, tally: &mut Tally) -> Result<Vec<Object>, CliError> {
+pub async fn read(
+    connection: &Connection,
+    backup: &BackupName,
+    failures: &mut FailureCounter,
+) -> Result<Vec<Object>, CliError> {
     let mut objects = Vec::new();
     let mut withheld = BTreeSet::new();
     for saved in connection.client.read_backup(backup).await? {
         if saved.json.is_empty() {
             withheld.insert(saved.withheld);
         } else {
-            objects.extend(tally.count(parse(&saved.json)));
+            objects.extend(failures.count(parse(&saved.json)));
         }
     }
 
@@ -65,7 +69,7 @@ pub async fn read_quietly(connection: &Connection, backup: &BackupName) -> Vec<O
 
 /// Reads one saved object.
 pub fn parse(json: &str) -> Result<Object, CliError> {
-    cleaning::parse(json).map_err(|why| {
+    sanitize::parse(json).map_err(|why| {
         CliError::failed(format!("read an object of the backup: {why}"), "compare the versions: minictl version")
     })
 }
@@ -73,13 +77,13 @@ pub fn parse(json: &str) -> Result<Object, CliError> {
 /// The metadata of the saved namespace, or only its name if the backup lacks it.
 pub fn namespace_of(saved: &[Object], name: &str) -> ObjectMeta {
     let found = saved.iter().find(|object| object.kind_of() == Some(Kind::Namespace));
-    found.map_or_else(|| operations::named("", name), |found| cleaning::object(found).meta().clone())
+    found.map_or_else(|| operations::named("", name), |found| sanitize::object(found).meta().clone())
 }
 
 /// Creates the namespace if it is missing. A user who may not read it must have it already.
 pub async fn ensure_namespace(connection: &Connection, meta: ObjectMeta) -> Result<(), CliError> {
     match operations::find(connection, Kind::Namespace, &meta).await {
-        Ok(Some(existing)) => return require_lasting(&existing),
+        Ok(Some(existing)) => return require_not_terminating(&existing),
         Err(ClientError::Denied { .. }) => return Ok(()),
         found => found?,
     };
@@ -89,7 +93,7 @@ pub async fn ensure_namespace(connection: &Connection, meta: ObjectMeta) -> Resu
 }
 
 /// Fails for an object that exists, but will soon be gone.
-pub fn require_lasting(existing: &Object) -> Result<(), CliError> {
+pub fn require_not_terminating(existing: &Object) -> Result<(), CliError> {
     if existing.meta().deletion_timestamp.is_none() {
         return Ok(());
     }
@@ -98,7 +102,7 @@ pub fn require_lasting(existing: &Object) -> Result<(), CliError> {
 
 /// Creates an object, unless one of its name exists.
 pub async fn create(connection: &Connection, catalog: &mut Catalog, saved: &Object) -> Result<(), CliError> {
-    let object = cleaning::object(saved);
+    let object = sanitize::object(saved);
     let meta = object.meta();
 
     // The API server may refuse an object before it notices that the name is taken. So a refusal is followed by a read.
@@ -106,11 +110,14 @@ pub async fn create(connection: &Connection, catalog: &mut Catalog, saved: &Obje
         Some(kind) => match connection.client.create_object(object.clone(), false).await {
             Ok(_) => None,
             Err(error) => match connection.client.get_object(kind, &meta.namespace, &meta.name).await {
-                Ok(existing) if choice::is_blank_account(&existing) && !choice::is_blank_account(&object) => {
+                Ok(existing)
+                    if choice::is_unmodified_default_account(&existing)
+                        && !choice::is_unmodified_default_account(&object) =>
+                {
                     let patch = objects::json(&object).to_string();
                     connection.client.patch_object(kind, &meta.namespace, &meta.name, &patch).await.map(|_| None)?
                 }
-                Ok(existing) => require_lasting(&existing).map(|()| Some((error, true)))?,
+                Ok(existing) => require_not_terminating(&existing).map(|()| Some((error, true)))?,
                 Err(_) => Some((error, false)),
             },
         },
@@ -129,7 +136,7 @@ pub async fn create(connection: &Connection, catalog: &mut Catalog, saved: &Obje
         None => "created",
         Some((error, exists)) if exists || error.is_already_exists() => "exists, and is kept",
         Some((error, _)) => {
-            let (service, port) = cleaning::without_taken_port(&object, &error.to_string()).ok_or(error)?;
+            let (service, port) = sanitize::without_taken_port(&object, &error.to_string()).ok_or(error)?;
             print_warning!("{} gets a new node port, because {port} is taken", objects::name(&object));
             return Box::pin(create(connection, catalog, &service)).await;
         }

@@ -6,7 +6,7 @@ use minipod_proto::data_kinds::{
 };
 use minipod_proto::v1::Object;
 
-use super::{cleaning, objects};
+use super::{objects, sanitize};
 use crate::connection::Connection;
 use crate::console::print_warning;
 use crate::error::CliError;
@@ -21,7 +21,7 @@ pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> 
     let plan = BackupPlan::read(saved).ok_or_else(unreadable)?;
     let restorer = client.who_am_i().await.ok().map(|answer| answer.user);
     let (spec, mut reasons) = restored_spec(&plan, restorer.as_deref(), is_whole);
-    let object = cleaning::object(&new_object(Kind::BackupPlan, &plan.metadata, &spec));
+    let object = sanitize::object(&new_object(Kind::BackupPlan, &plan.metadata, &spec));
 
     if operations::find(connection, Kind::BackupPlan, &plan.metadata).await?.is_some() {
         reasons.clear();
@@ -100,7 +100,7 @@ mod tests {
             ),
         ] {
             let meta = r#"annotations: {minipod.dev/author: '{"name": "dev"}'}"#;
-            let saved = cleaning::tests::saved(Kind::BackupPlan, meta, &format!("spec: {{{fields}}}"));
+            let saved = sanitize::tests::saved(Kind::BackupPlan, meta, &format!("spec: {{{fields}}}"));
             let plan = BackupPlan::read(&saved).expect("a plan");
             let (spec, reasons) = restored_spec(&plan, restorer, true);
             assert!(restored_spec(&plan, restorer, false).0.suspend);

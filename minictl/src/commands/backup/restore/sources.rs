@@ -40,7 +40,7 @@ impl<'a> ClaimSource<'a> {
 
 /// The newest backup that has the objects of the whole namespace, followed by all later backups. Without such a
 /// backup, the result begins with the oldest one that has any objects.
-pub fn since_whole(all: &[BackupSummary]) -> &[BackupSummary] {
+pub fn since_last_full(all: &[BackupSummary]) -> &[BackupSummary] {
     let whole = all.iter().rposition(|backup| backup.damage.is_empty() && !backup.is_partial);
     let first = whole.or_else(|| all.iter().position(|backup| backup.damage.is_empty()));
     &all[first.unwrap_or(0)..]
@@ -143,6 +143,9 @@ mod tests {
         all[3].is_partial = true;
         all[1].lacks_kinds = true;
         assert_eq!([fuller(&all, &all[1]), fuller(&all, &all[0])], [Some(&all[0]), None]);
-        assert_eq!([since_whole(&all), since_whole(&all[2..]), since_whole(&[])], [&all[1..], &all[3..], &[]]);
+        assert_eq!(
+            [since_last_full(&all), since_last_full(&all[2..]), since_last_full(&[])],
+            [&all[1..], &all[3..], &[]]
+        );
     }
 }

@@ -8,7 +8,7 @@ use minipod_proto::{Kind, Phase, Resource, claims, sleep};
 use tokio::time::Instant;
 
 use super::RestoreRun;
-use super::objects::Tally;
+use super::objects::FailureCounter;
 use super::workloads::{self, Application};
 use crate::connection::Connection;
 use crate::console::print_stderr;
@@ -22,7 +22,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long controllers may take to create pods, and nodes to report the first failure of a pod.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest pause between two lists of the pods. It grows with the length of the wait.
-const MIN_PAUSE: Duration = Duration::from_millis(200);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The reasons of a container whose node has not got the image. A single failed pull is none of them.
 const NO_IMAGE: [&str; 3] = ["ErrImageNeverPull", "ImagePullBackOff", "InvalidImageName"];
 
@@ -37,7 +37,7 @@ pub enum WatchedApps<'a> {
 
 /// A reason why an application does not run.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Obstacle {
+enum StartupBlocker {
     NoImage { image: String, node: String },
     NoPod { namespace: String, workload: String },
     NotReady { namespace: String, pod: String, status: String },
@@ -57,23 +57,27 @@ impl WatchedApps<'_> {
         }
     }
 
-    async fn look(&self, connection: &Connection, apps: &[Application]) -> Result<BTreeSet<Obstacle>, CliError> {
+    async fn poll_blockers(
+        &self,
+        connection: &Connection,
+        apps: &[Application],
+    ) -> Result<BTreeSet<StartupBlocker>, CliError> {
         let namespace = if let WatchedApps::Of { namespace, .. } = self { *namespace } else { "" };
-        Ok(self.obstacles(apps, &workloads::visible(connection, Kind::Pod, namespace).await?))
+        Ok(self.blockers(apps, &workloads::visible(connection, Kind::Pod, namespace).await?))
     }
 
-    fn obstacles(&self, apps: &[Application], pods: &[Object]) -> BTreeSet<Obstacle> {
+    fn blockers(&self, apps: &[Application], pods: &[Object]) -> BTreeSet<StartupBlocker> {
         let pods = pods.iter().filter_map(Object::as_pod).filter(|pod| !pod.is_terminal() && !pod.is_terminating());
         let without_pod = apps.iter().filter(|app| self.expects_pod(app) && !pods.clone().any(|pod| app.has(pod)));
-        let without_pod = without_pod.map(|app| Obstacle::NoPod {
+        let without_pod = without_pod.map(|app| StartupBlocker::NoPod {
             namespace: app.object.meta().namespace.clone(),
             workload: objects::name(&app.object),
         });
-        let mut found: BTreeSet<Obstacle> = without_pod.collect();
+        let mut found: BTreeSet<StartupBlocker> = without_pod.collect();
         let is_recovery = matches!(self, WatchedApps::Cluster { were_ready: Some(_), .. });
         for pod in pods {
-            let counts = |obstacle: &Obstacle| is_recovery && matches!(obstacle, Obstacle::NoImage { .. });
-            found.extend(obstacles_of(pod).into_iter().filter(|obstacle| counts(obstacle) || self.has(apps, pod)));
+            let counts = |blocker: &StartupBlocker| is_recovery && matches!(blocker, StartupBlocker::NoImage { .. });
+            found.extend(blockers_of(pod).into_iter().filter(|blocker| counts(blocker) || self.has(apps, pod)));
         }
 
         found
@@ -96,7 +100,7 @@ impl WatchedApps<'_> {
     }
 }
 
-fn obstacles_of(pod: &Pod) -> Vec<Obstacle> {
+fn blockers_of(pod: &Pod) -> Vec<StartupBlocker> {
     let is_of_job = pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name());
     let is_working = is_of_job && pod.phase() == Phase::Running;
     if is_working || pod.condition_true("Ready") || pod.condition_true(sleep::POD_CONDITION) {
@@ -107,54 +111,61 @@ fn obstacles_of(pod: &Pod) -> Vec<Obstacle> {
     let mut found = Vec::from_iter(statuses.filter_map(|status| {
         waiting_state(status).filter(|waiting| NO_IMAGE.contains(&waiting.reason.as_str()))?;
         let image = pod.spec().container(&status.name).map_or(&status.image, |container| &container.image).clone();
-        Some(Obstacle::NoImage { image, node: pod.spec().node_name.clone() })
+        Some(StartupBlocker::NoImage { image, node: pod.spec().node_name.clone() })
     }));
     if found.is_empty() {
         let status = pod_status::summary(pod).status;
-        found.push(Obstacle::NotReady { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), status });
+        found.push(StartupBlocker::NotReady {
+            namespace: pod.namespace().to_owned(),
+            pod: pod.name().to_owned(),
+            status,
+        });
     }
 
     found
 }
 
 /// Waits until all watched pods are ready, and counts a failure for each remaining obstacle.
-pub async fn check(run: &RestoreRun<'_>, watched: &WatchedApps<'_>, tally: &mut Tally) -> Result<(), CliError> {
+pub async fn check(
+    run: &RestoreRun<'_>,
+    watched: &WatchedApps<'_>,
+    failures: &mut FailureCounter,
+) -> Result<(), CliError> {
     let apps = watched.applications(run.connection).await?;
     // A node that has failed to get an image before its restore tries again after a pause.
     let kept = loaded_images::visible(&run.connection.client).await;
-    let is_lasting =
-        |obstacle: &Obstacle| matches!(obstacle, Obstacle::NoImage { image, .. } if !images::is_kept(&kept, image));
+    let is_lasting = |blocker: &StartupBlocker| matches!(blocker, StartupBlocker::NoImage { image, .. } if !images::is_kept(&kept, image));
     let begun = Instant::now();
     let deadline = run.limit.deadline_or(START_TIMEOUT);
 
     // Pods may wait for each other. So after any lasting failure, the wait only collects the further ones.
-    let mut last_hope = begun;
-    let mut obstacles = watched.look(run.connection, &apps).await?;
-    if !obstacles.is_empty() {
+    let mut last_without_failure = begun;
+    let mut blockers = watched.poll_blockers(run.connection, &apps).await?;
+    if !blockers.is_empty() {
         print_stderr!("waiting until the pods are ready");
     }
 
-    while !obstacles.is_empty() && Instant::now() < deadline.min(last_hope + REACTION_TIMEOUT) {
-        tokio::time::sleep((begun.elapsed() / 10).clamp(MIN_PAUSE, REACTION_TIMEOUT / 5)).await;
-        obstacles = watched.look(run.connection, &apps).await?;
-        if tally.result().is_ok() && !obstacles.iter().any(is_lasting) {
-            last_hope = Instant::now();
+    while !blockers.is_empty() && Instant::now() < deadline.min(last_without_failure + REACTION_TIMEOUT) {
+        tokio::time::sleep((begun.elapsed() / 10).clamp(MIN_POLL_INTERVAL, REACTION_TIMEOUT / 5)).await;
+        blockers = watched.poll_blockers(run.connection, &apps).await?;
+        if failures.result().is_ok() && !blockers.iter().any(is_lasting) {
+            last_without_failure = Instant::now();
         }
     }
 
     workloads::warn_of_absent_images(run.connection, &apps).await;
-    for obstacle in obstacles {
-        match obstacle {
-            Obstacle::NoImage { image, node } => tally.fail(
+    for blocker in blockers {
+        match blocker {
+            StartupBlocker::NoImage { image, node } => failures.fail(
                 format!("the image {image} is missing on node {node}"),
                 "its pods start when the registry has it, or after: minictl image load FILE. For an image that a \
                  compose file builds: minictl compose up --build",
             ),
-            Obstacle::NoPod { namespace, workload } => tally.fail(
+            StartupBlocker::NoPod { namespace, workload } => failures.fail(
                 format!("{workload} of namespace {namespace} has no pod"),
                 format!("minictl why {workload} -n {namespace}"),
             ),
-            Obstacle::NotReady { namespace, pod, status } => tally.fail(
+            StartupBlocker::NotReady { namespace, pod, status } => failures.fail(
                 format!("pod {namespace}/{pod} is not ready: {status}"),
                 format!("minictl why {pod} -n {namespace}"),
             ),
@@ -168,7 +179,7 @@ pub async fn check(run: &RestoreRun<'_>, watched: &WatchedApps<'_>, tally: &mut 
 mod tests {
     use minipod_proto::manifest;
 
-    use super::super::cleaning::tests::saved;
+    use super::super::sanitize::tests::saved;
     use super::*;
 
     #[test]
@@ -179,7 +190,7 @@ mod tests {
         let [own, other] = ["shop/web", "bank/web"].map(|key| BTreeSet::from([key.to_owned()]));
         for (were_ready, want) in [(None, 0), (Some(&other), 0), (Some(&own), 1)] {
             let watched = WatchedApps::Cluster { claims: BTreeSet::new(), were_ready };
-            assert_eq!(watched.obstacles(&[], &[pod.clone().into()]).len(), want);
+            assert_eq!(watched.blockers(&[], &[pod.clone().into()]).len(), want);
         }
     }
 
@@ -203,7 +214,7 @@ mod tests {
             let app = Application::read(saved(Kind::Deployment, meta, &spec));
             let json = manifest::parse_value(&format!("{{{pod}}}")).expect("YAML");
             let watched = WatchedApps::Of { namespace: "", objects: &[], claims: ["data"].into() };
-            let found = watched.obstacles(&[app], &[Object::from_json(Kind::Pod, json).expect("a pod")]);
+            let found = watched.blockers(&[app], &[Object::from_json(Kind::Pod, json).expect("a pod")]);
             assert!(format!("{found:?}").starts_with(want), "{pod}: {found:?}");
         }
     }

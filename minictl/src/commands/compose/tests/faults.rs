@@ -7,10 +7,10 @@ use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use serde_json::json;
 
-use super::{DB, MIGRATE, WEB, first_up, in_release, named, names, patched, plan, pod, stored_by, variant, watched};
-use crate::commands::compose::addresses::{checked_address, gets_further_port};
+use super::{DB, MIGRATE, WEB, first_up, in_rollout, named, names, patched, plan, pod, stored_by, variant, watched};
+use crate::commands::compose::addresses::{checked_address, gains_port};
 use crate::commands::compose::build_order;
-use crate::commands::compose::changes::{ProjectChanges, ServiceChoice};
+use crate::commands::compose::changes::{ProjectChanges, ServiceSelection};
 use crate::commands::compose::stages::{AppliedGroup, after_apply};
 use crate::commands::compose::up::backup_obstacle;
 
@@ -20,7 +20,7 @@ fn each_service_gets_a_shared_content_in_its_own_turn() {
     for (section, object) in [("secrets", "secret/NAME-secret-key"), ("configs", "configmap/NAME-config-key")] {
         let [migrate, web] = [MIGRATE, WEB].map(|service| service.replace("app", &format!("app, {section}: [key]")));
         let plan = plan(&[DB, &migrate, &format!("{web}{settings}")]);
-        let changes = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &first_up(), false);
+        let changes = ProjectChanges::decide(&plan, &ServiceSelection::new(&plan, &[], true), &first_up(), false);
         assert_eq!((names(&changes.first).as_str(), changes.groups.len()), ("", 3));
         for group in &changes.groups[1..] {
             let mut sources = group.needs.clone();
@@ -54,7 +54,7 @@ fn only_a_port_that_answers_has_an_address() {
     let stored = [patched(&service, &json!({"status": {"loadBalancer": {"ingress": listed}}}))];
     for (ports, expected) in [("8080:81", false), ("8081:80", true), ("8080:80/udp", true)] {
         let planned = named(&stored_by(&[&ONE_PORT.replace("8080:80", ports)]), "service/web-published");
-        assert_eq!(gets_further_port(&stored, &planned), expected, "{ports}");
+        assert_eq!(gains_port(&stored, &planned), expected, "{ports}");
     }
 }
 
@@ -131,7 +131,7 @@ fn a_build_follows_the_builds_of_its_contexts() {
 #[test]
 fn a_refused_pod_is_named_at_once() {
     let conditions = json!([{"type": "ReplicaFailure", "status": "True", "message": "exceeded quota"}]);
-    let workload = in_release(DB, &json!({"phase": "Watching", "set": "db-2"}), 0);
+    let workload = in_rollout(DB, &json!({"phase": "Watching", "set": "db-2"}), 0);
     let workload = patched(&workload, &json!({"status": {"conditions": conditions}}));
     let project = watched([workload.clone()]);
     let stage = after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::ZERO, &project);

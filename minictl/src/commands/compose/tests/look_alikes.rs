@@ -13,8 +13,8 @@ use minipod_volume_binding::anchor::HostPathAnchor;
 use serde_json::json;
 
 use super::{NoFiles, named, names, patched, pod};
-use crate::commands::compose::changes::{ProjectChanges, ServiceChoice, find_same};
-use crate::commands::compose::closing::{PortClosing, is_entrance};
+use crate::commands::compose::changes::{ProjectChanges, ServiceSelection, find_same};
+use crate::commands::compose::closing::{PortClosing, accepts_external_traffic};
 use crate::commands::compose::data_warnings;
 use crate::commands::compose::origin::ORIGIN_ANNOTATION;
 use crate::commands::compose::removal::{KeepReason, ServiceRemoval, reason_to_keep};
@@ -55,9 +55,9 @@ fn renamed(project: ComposeProject, name: &str) -> ComposeProject {
     ComposeProject { name: name.to_owned(), ..project }
 }
 
-fn translated(project: &ComposeProject) -> (ComposePlan, ServiceChoice) {
+fn translated(project: &ComposeProject) -> (ComposePlan, ServiceSelection) {
     let plan = translate(project, &NoFiles, &PinnedImages::new()).unwrap_or_else(|problems| panic!("{problems}"));
-    let choice = ServiceChoice::new(&plan, &[], true);
+    let choice = ServiceSelection::new(&plan, &[], true);
     (plan, choice)
 }
 
@@ -101,7 +101,7 @@ impl Namespace {
         let applied: Vec<&Object> =
             choice.objects(&plan).filter(|object| object.kind_of() != Some(Kind::Namespace)).collect();
 
-        let mut next = self.without(&[closed, changes.in_the_way, changes.lost, applied.clone()].concat());
+        let mut next = self.without(&[closed, changes.conflicting, changes.obsolete, applied.clone()].concat());
         next.0.extend(applied.into_iter().cloned());
         next
     }
@@ -182,7 +182,7 @@ fn recording_the_origin_changes_no_pod_template_and_repeats_no_job() {
 
     let scope = old.scope(&project);
     scope.record_origins(&mut plan);
-    assert!(old.has("job/seed") && ProjectChanges::decide(&plan, &choice, &scope, false).in_the_way.is_empty());
+    assert!(old.has("job/seed") && ProjectChanges::decide(&plan, &choice, &scope, false).conflicting.is_empty());
     for (old, new) in old.0.iter().zip(choice.objects(&plan)) {
         assert_eq!(templates::pod_of(old), templates::pod_of(new));
     }
@@ -329,7 +329,8 @@ fn ports_and_routes_close_first() {
         let (plan, choice) = translated(&new);
 
         let closings = ProjectChanges::decide(&plan, &choice, &stored.scope(&new), false).closings;
-        let found: String = closings.iter().filter(|closing| is_entrance(closing.stored)).map(left_open).collect();
+        let found: String =
+            closings.iter().filter(|closing| accepts_external_traffic(closing.stored)).map(left_open).collect();
         assert_eq!(found, expected, "{before} to {now}");
     }
 }

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::super::workloads::POD_SPECS;
-use super::{ORIGINAL, POLICY, Rehearsal};
+use super::{ORIGINAL, POLICY, TestRestore};
 use crate::{objects, operations};
 
 /// The beginnings of the labels and annotations that the namespace keeps. Policies and Gateways of other namespaces
@@ -25,7 +25,7 @@ const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// Why a rehearsal leaves an object out.
 #[derive(Debug, thiserror::Error)]
-pub enum Omission {
+pub enum SkipReason {
     #[error("it would take the original's host names")]
     HostNames,
     #[error("it leads out of the namespace")]
@@ -38,7 +38,7 @@ pub enum Omission {
     WrongValue(ValueTypeError),
 }
 
-impl Rehearsal<'_> {
+impl TestRestore<'_> {
     /// The metadata of the new namespace.
     pub fn namespace(self, original: ObjectMeta) -> ObjectMeta {
         let [labels, annotations] = [original.labels, original.annotations].map(|mut entries| {
@@ -57,9 +57,9 @@ impl Rehearsal<'_> {
 
     /// The object for the new namespace, and a phrase for each change. A kind that is not named here stays out.
     /// `original` is the saved namespace.
-    pub(super) fn copy(self, saved: Object, original: &ObjectMeta) -> Result<(Object, Vec<String>), Omission> {
-        let kind = saved.kind_of().ok_or(Omission::UnknownEffect)?;
-        let mut json = objects::json(&super::super::cleaning::object(&saved));
+    pub(super) fn copy(self, saved: Object, original: &ObjectMeta) -> Result<(Object, Vec<String>), SkipReason> {
+        let kind = saved.kind_of().ok_or(SkipReason::UnknownEffect)?;
+        let mut json = objects::json(&super::super::sanitize::object(&saved));
         let mut changes = Vec::new();
         let pod_spec = POD_SPECS.iter().find(|(known, _)| *known == kind);
         if let Some((_, pointer)) = pod_spec {
@@ -93,12 +93,12 @@ impl Rehearsal<'_> {
                 changes.extend(annotations.map(|_| "has no annotations".to_owned()));
             }
             Kind::NetworkPolicy => edit_spec(&mut json, |spec| self.change_policy(spec, original, &mut changes))?,
-            Kind::Ingress => return Err(Omission::HostNames),
-            Kind::Endpoints | Kind::EndpointSlice => return Err(Omission::LeadsOut),
+            Kind::Ingress => return Err(SkipReason::HostNames),
+            Kind::Endpoints | Kind::EndpointSlice => return Err(SkipReason::LeadsOut),
             Kind::ConfigMap | Kind::Secret | Kind::ServiceAccount | Kind::Role | Kind::LimitRange => {}
             Kind::ResourceQuota | Kind::PodDisruptionBudget | Kind::HorizontalPodAutoscaler => {}
             _ if pod_spec.is_some() => {}
-            _ => return Err(Omission::UnknownEffect),
+            _ => return Err(SkipReason::UnknownEffect),
         }
 
         json["metadata"]["namespace"] = self.to.into();
@@ -109,7 +109,7 @@ impl Rehearsal<'_> {
     /// Turns an account of the original into one of the copy, and returns false for any other subject. A team must get
     /// no rights in a namespace that the admission policies for its own one do not select.
     fn adopt(self, subject: &mut Subject) -> bool {
-        let Rehearsal { from, to } = self;
+        let TestRestore { from, to } = self;
         if subject.kind == Kind::ServiceAccount.name() && ["", from].contains(&subject.namespace.as_str()) {
             to.clone_into(&mut subject.namespace);
         } else if subject.name == format!("system:serviceaccounts:{from}") {
@@ -129,9 +129,9 @@ impl Rehearsal<'_> {
         spec: &mut NetworkPolicySpec,
         original: &ObjectMeta,
         changes: &mut Vec<String>,
-    ) -> Result<(), Omission> {
+    ) -> Result<(), SkipReason> {
         if spec.policy_types == [NetworkPolicyType::Egress] {
-            return Err(Omission::LeadsOut);
+            return Err(SkipReason::LeadsOut);
         }
         if !std::mem::take(&mut spec.egress).is_empty() {
             changes.push("has no rules for egress".to_owned());
@@ -235,9 +235,9 @@ fn change_volume(volume: &mut Volume, changes: &mut Vec<String>) {
     }
 }
 
-fn change_service(spec: &mut ServiceSpec, changes: &mut Vec<String>) -> Result<(), Omission> {
+fn change_service(spec: &mut ServiceSpec, changes: &mut Vec<String>) -> Result<(), SkipReason> {
     if spec.r#type == ServiceType::ExternalName {
-        return Err(Omission::LeadsOut);
+        return Err(SkipReason::LeadsOut);
     }
 
     // These fields matter only outside of the cluster.
@@ -264,12 +264,12 @@ fn change_service(spec: &mut ServiceSpec, changes: &mut Vec<String>) -> Result<(
 /// Changes the spec of a document in the type of its kind.
 fn edit_spec<T: JsonField + Default>(
     json: &mut Value,
-    change: impl FnOnce(&mut T) -> Result<(), Omission>,
-) -> Result<(), Omission> {
+    change: impl FnOnce(&mut T) -> Result<(), SkipReason>,
+) -> Result<(), SkipReason> {
     let mut spec = T::default();
     let mut faults = Vec::new();
     spec.read(json["spec"].take(), &mut faults);
-    faults.pop().map_or_else(|| change(&mut spec), |fault| Err(Omission::WrongValue(fault)))?;
+    faults.pop().map_or_else(|| change(&mut spec), |fault| Err(SkipReason::WrongValue(fault)))?;
     json["spec"] = spec.write();
     Ok(())
 }
@@ -294,10 +294,10 @@ fn items<'a>(json: &'a mut Value, pointer: &str) -> std::slice::IterMut<'a, Valu
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::cleaning::{self, tests::saved};
+    use super::super::super::sanitize::{self, tests::saved};
     use super::*;
 
-    const REHEARSAL: Rehearsal<'_> = Rehearsal { from: "gone", to: "copy" };
+    const TEST_RESTORE: TestRestore<'_> = TestRestore { from: "gone", to: "copy" };
     /// Parts of the original that no copy may have.
     const TAKEN: [&str; 7] = ["gone", "31000", "hostNetwork", "hostPID", "LoadBalancer", "ReadWriteMany", "\"egress"];
 
@@ -338,13 +338,13 @@ mod tests {
             (Kind::NetworkPolicy, "", policy, "{\"podSelector\":{}}"),
         ] {
             let original = saved(kind, &format!("namespace: gone, {meta}"), fields);
-            let (copy, changes) = REHEARSAL.copy(original, &namespace).expect(fields);
+            let (copy, changes) = TEST_RESTORE.copy(original, &namespace).expect(fields);
             let text = objects::json(&copy).to_string();
             assert!(text.contains(want) && !TAKEN.iter().any(|word| text.contains(word)), "{text}");
             assert!(copy.meta().namespace == "copy" && !changes.is_empty(), "{text}");
         }
 
-        let namespace = REHEARSAL.namespace(namespace);
+        let namespace = TEST_RESTORE.namespace(namespace);
         assert_eq!(Vec::from_iter(namespace.labels.values()), ["baseline"]);
         for (level, want) in [("privileged", Some("baseline")), ("baseline", None), ("restricted", None)] {
             let other = saved(Kind::Namespace, &format!("labels: {{{ENFORCE_LABEL}: {level}}}"), "");
@@ -361,9 +361,9 @@ mod tests {
             saved(Kind::Service, "", "spec: {type: ExternalName}"),
             saved(Kind::NetworkPolicy, "", "spec: {policyTypes: [Egress], egress: [{}]}"),
             saved(Kind::Deployment, "", "spec: {template: {spec: {volumes: [{iscsi: {}}]}}}"),
-            cleaning::parse(route).expect("an object"),
+            sanitize::parse(route).expect("an object"),
         ] {
-            assert!(REHEARSAL.copy(object.clone(), &ObjectMeta::default()).is_err(), "{object:?}");
+            assert!(TEST_RESTORE.copy(object.clone(), &ObjectMeta::default()).is_err(), "{object:?}");
         }
     }
 

@@ -4,7 +4,7 @@ use minipod_client::ClientError;
 use minipod_proto::v1::{FindGonePodsRequest, GonePod, GonePodList, Time};
 use minipod_proto::{Kind, kept_logs, templates};
 
-use super::lines::Lines;
+use super::lines::LineBuffer;
 use super::requests::{self, LogsArgs};
 use super::{LogOutput, print_log};
 use crate::connection::Connection;
@@ -157,7 +157,7 @@ async fn print_pod(
 
         let request = requests::request(connection, options, &pod.name, name);
         let logs = connection.client.gone_pod_logs(pod, request.clone()).await;
-        print_log(logs, &request, Lines::new(options.prefix_of(&request)), options, output).await?;
+        print_log(logs, &request, LineBuffer::new(options.prefix_of(&request)), options, output).await?;
     }
 
     if let Some(flags) = gone_pods::flags_for_failure(pod, named, options.previous).filter(|_| !is_one_of_many) {

@@ -27,7 +27,7 @@ async fn repositories(connection: &Connection, options: &RepositoryArgs) -> Resu
 }
 
 /// A closed output, as after `| head`, must neither end the work nor hide damage from the exit code.
-fn tell(repository: &BackupName, sentence: &str) -> Result<(), CliError> {
+fn print_result(repository: &BackupName, sentence: &str) -> Result<(), CliError> {
     match print(&format!("{}\n", text::line(&format!("{}: {sentence}", repository::owner(repository))))) {
         Err(CliError::Closed) => Ok(()),
         printed => printed,
@@ -45,12 +45,12 @@ pub async fn verify(connection: &Connection, options: &VerifyArgs) -> Result<(),
 }
 
 async fn verify_one(connection: &Connection, repository: &BackupName, percent: u32) -> Result<(), CliError> {
-    let place = repository::place(repository);
+    let place = repository::describe_location(repository);
     print_stderr!("reading the backups of {}", text::line(&place));
     let found = connection.client.verify_backups(repository, percent).await?;
-    tell(repository, &backups::verified(&found))?;
+    print_result(repository, &backups::verified(&found))?;
     for sentence in found.backups.iter().flat_map(backups::damage) {
-        tell(repository, &sentence)?;
+        print_result(repository, &sentence)?;
     }
     if !found.backups.iter().any(|backup| backup.is_damaged()) {
         return Ok(());
@@ -70,9 +70,12 @@ pub async fn prune(connection: &Connection, options: &RepositoryArgs) -> Result<
         match connection.client.prune_backups(repository).await {
             Ok(pruned) => {
                 let [freed, used, held] = [pruned.freed_bytes, pruned.used_bytes, pruned.held_bytes].map(text::size);
-                tell(repository, &format!("{freed} freed, {used} used"))?;
+                print_result(repository, &format!("{freed} freed, {used} used"))?;
                 if pruned.held_bytes > 0 {
-                    tell(repository, &format!("{held} stay for damaged backups, until you delete these backups"))?;
+                    print_result(
+                        repository,
+                        &format!("{held} stay for damaged backups, until you delete these backups"),
+                    )?;
                 }
             }
             Err(error) => errors.push(error.into()),

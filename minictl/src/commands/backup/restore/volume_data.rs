@@ -5,44 +5,44 @@ use minipod_proto::data_kinds::{MoveSpec, Phase, RestoreSpec, VolumeRestore, new
 use minipod_proto::v1::{ObjectMeta, Time};
 
 use super::RestoreRun;
-use super::objects::Tally;
+use super::objects::FailureCounter;
 use crate::console::print_progress;
 use crate::error::CliError;
 use crate::operations;
 use crate::view::text;
 
 /// The restore of the claims that were saved at one instant.
-pub struct GroupFill {
+pub struct GroupRestore {
     pub namespace: String,
     pub spec: RestoreSpec,
     pub time: Time,
 }
 
 /// The backups from which the data comes.
-pub fn backups(fills: &[GroupFill]) -> impl Iterator<Item = String> {
+pub fn backups(fills: &[GroupRestore]) -> impl Iterator<Item = String> {
     fills.iter().map(|fill| fill.spec.backup.clone())
 }
 
 impl RestoreRun<'_> {
     /// Starts all restores, and waits for them. Returns whether all have succeeded.
-    pub(super) async fn fill(&self, fills: &[GroupFill], tally: &mut Tally) -> bool {
+    pub(super) async fn fill(&self, fills: &[GroupRestore], failures: &mut FailureCounter) -> bool {
         let mut started = Vec::new();
         for fill in fills {
-            started.extend(tally.count(self.start(fill).await).map(|meta| (fill, meta)));
+            started.extend(failures.count(self.start(fill).await).map(|meta| (fill, meta)));
         }
 
         let mut succeeded = 0;
-        for (GroupFill { namespace, spec, time }, meta) in started {
+        for (GroupRestore { namespace, spec, time }, meta) in started {
             let ended = operations::follow(self.connection, Kind::VolumeRestore, &meta, self.limit).await;
             if ended.is_err()
                 && self.promotes
                 && let Some(claim) = self.with_newer_standby(&meta).await
             {
-                succeeded += usize::from(tally.count(self.promote(namespace, claim).await).is_some());
+                succeeded += usize::from(failures.count(self.promote(namespace, claim).await).is_some());
                 continue;
             }
 
-            let Some(ended) = tally.count(ended) else { continue };
+            let Some(ended) = failures.count(ended) else { continue };
             let claims = Vec::from_iter(spec.claims.iter().map(|claim| format!("{namespace}/{}", claim.name)));
             let line = format!(
                 "claim {} restored on node {} from backup {}, with every write before {time}",
@@ -88,7 +88,7 @@ impl RestoreRun<'_> {
     }
 
     /// Starts a VolumeRestore, or finds the one that an earlier run has started.
-    async fn start(&self, GroupFill { namespace, spec, .. }: &GroupFill) -> Result<ObjectMeta, CliError> {
+    async fn start(&self, GroupRestore { namespace, spec, .. }: &GroupRestore) -> Result<ObjectMeta, CliError> {
         let meta = operations::named(namespace, spec.claims.first().map_or("", |claim| &claim.name));
         let object = new_object(Kind::VolumeRestore, &meta, spec);
         let running = operations::start(self.connection, Kind::VolumeRestore, &object).await?;

@@ -44,39 +44,39 @@ fn owner_of_own_connection() -> io::Result<Option<u32>> {
 
 /// The reason for which a request gets nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PageRefusal {
+pub enum AccessError {
     User,
     HostName,
     Site,
     Writing,
 }
 
-impl PageRefusal {
+impl AccessError {
     pub fn status(self) -> StatusCode {
-        if self == PageRefusal::Writing { StatusCode::METHOD_NOT_ALLOWED } else { StatusCode::FORBIDDEN }
+        if self == AccessError::Writing { StatusCode::METHOD_NOT_ALLOWED } else { StatusCode::FORBIDDEN }
     }
 
     pub fn text(self) -> &'static str {
         match self {
-            PageRefusal::User => "Only the user who has started this page may open it.\n",
-            PageRefusal::HostName => "This page answers only at 127.0.0.1 and localhost. From afar, use ssh -L.\n",
-            PageRefusal::Site => "Another site cannot open this page. Paste the address into a new tab.\n",
-            PageRefusal::Writing => "This page only reads, so it answers only GET.\n",
+            AccessError::User => "Only the user who has started this page may open it.\n",
+            AccessError::HostName => "This page answers only at 127.0.0.1 and localhost. From afar, use ssh -L.\n",
+            AccessError::Site => "Another site cannot open this page. Paste the address into a new tab.\n",
+            AccessError::Writing => "This page only reads, so it answers only GET.\n",
         }
     }
 }
 
 /// Checks the method, the host name and the origin of a request.
-pub fn check<B>(request: &Request<B>) -> Result<(), PageRefusal> {
+pub fn check<B>(request: &Request<B>) -> Result<(), AccessError> {
     let headers = request.headers();
     let host = only_host(headers).filter(|host| is_loopback(host) && request.uri().authority().is_none());
-    let own_origin = format!("http://{}", host.ok_or(PageRefusal::HostName)?);
+    let own_origin = format!("http://{}", host.ok_or(AccessError::HostName)?);
     // The other ports of loopback are `same-site`. An address that the user has entered is `none`.
     let is_own_site = headers.get_all("sec-fetch-site").iter().all(|site| site == "same-origin" || site == "none");
     if !is_own_site || headers.get_all(ORIGIN).iter().any(|origin| origin != own_origin.as_str()) {
-        return Err(PageRefusal::Site);
+        return Err(AccessError::Site);
     }
-    if request.method() == Method::GET { Ok(()) } else { Err(PageRefusal::Writing) }
+    if request.method() == Method::GET { Ok(()) } else { Err(AccessError::Writing) }
 }
 
 fn only_host(headers: &HeaderMap) -> Option<&str> {
@@ -92,7 +92,7 @@ fn is_loopback(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::PageRefusal::{HostName, Site, Writing};
+    use super::AccessError::{HostName, Site, Writing};
     use super::*;
 
     #[test]

@@ -21,12 +21,12 @@ const ORIGINAL: &str = "minipod.dev/rehearsal-of";
 
 /// The two namespaces.
 #[derive(Clone, Copy)]
-pub struct Rehearsal<'a> {
+pub struct TestRestore<'a> {
     pub from: &'a str,
     pub to: &'a str,
 }
 
-impl Rehearsal<'_> {
+impl TestRestore<'_> {
     /// Creates the namespace and isolates it. Returns the copies of `wanted`, which are some of the `saved` objects.
     pub async fn begin(
         self,
@@ -72,20 +72,20 @@ impl Rehearsal<'_> {
         let client = &connection.client;
         let policies = client.list_objects(Kind::NetworkPolicy, &Query::namespace(self.to)).await?.items;
         if let Some(open) = policies.iter().find(|policy| changes::opens_egress(policy)) {
-            return Err(self.refusal(open, "lets pods out"));
+            return Err(self.isolation_error(open, "lets pods out"));
         }
 
         match policies.iter().find(|policy| policy.meta().name == POLICY) {
             Some(policy) if policy.meta().annotations.get(ORIGINAL).is_some_and(|from| from == self.from) => {
                 return Ok(());
             }
-            Some(policy) => return Err(self.refusal(policy, "belongs to the rehearsal of another namespace")),
+            Some(policy) => return Err(self.isolation_error(policy, "belongs to the rehearsal of another namespace")),
             None => {}
         }
 
         for kind in workloads::POD_SPECS.map(|(kind, _)| kind).into_iter().chain([Kind::PersistentVolumeClaim]) {
             if let Some(object) = workloads::visible(connection, kind, self.to).await?.first() {
-                return Err(self.refusal(object, "shows that the namespace is in use"));
+                return Err(self.isolation_error(object, "shows that the namespace is in use"));
             }
         }
 
@@ -93,7 +93,7 @@ impl Rehearsal<'_> {
         Ok(())
     }
 
-    fn refusal(self, object: &Object, why: &str) -> CliError {
+    fn isolation_error(self, object: &Object, why: &str) -> CliError {
         let message = format!("--into-namespace {}: its {} {why}", self.to, crate::objects::name(object));
         CliError::failed(message, "nothing was restored; name a new or empty namespace")
     }

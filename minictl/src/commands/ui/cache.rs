@@ -17,30 +17,30 @@ use crate::connection::WITHOUT_WARNINGS;
 use crate::error::CliError;
 
 /// How long a view waits for a call that it has started. Most calls are faster, so the view has their new answers.
-const GLANCE: Duration = Duration::from_millis(250);
+const FRESH_RESPONSE_WAIT: Duration = Duration::from_millis(250);
 /// An answer that no view has read for this time is dropped. A visible tab asks every two seconds.
 const UNUSED_MS: u64 = 15_000;
 /// The longest pause after a failure, and the pause after a denial.
 const AFTER_FAILURE_MS: u64 = 5_000;
 const AFTER_DENIAL_MS: u64 = 15_000;
 /// The most answers on one board. One view needs at most 63: seven kinds in nine places.
-const MAX_ANSWERS: usize = 128;
+const MAX_ENTRIES: usize = 128;
 
 /// How often a call is repeated, and how long it may take.
 #[derive(Clone, Copy)]
-pub struct CallPace {
+pub struct RefreshPolicy {
     /// The least time from the beginning of one call to the next.
-    pub pause_ms: u64,
+    pub interval_ms: u64,
     pub limit: Duration,
 }
 
-impl CallPace {
+impl RefreshPolicy {
     /// With each refresh of a tab.
-    pub const QUICK: CallPace = CallPace { pause_ms: 1_000, limit: Duration::from_secs(6) };
+    pub const QUICK: RefreshPolicy = RefreshPolicy { interval_ms: 1_000, limit: Duration::from_secs(6) };
     /// For answers that take several calls.
-    pub const SLOW: CallPace = CallPace { pause_ms: 5_000, limit: Duration::from_secs(20) };
+    pub const SLOW: RefreshPolicy = RefreshPolicy { interval_ms: 5_000, limit: Duration::from_secs(20) };
     /// For calls that reach all nodes, or read a disk.
-    pub const RARE: CallPace = CallPace { pause_ms: 30_000, limit: Duration::from_secs(20) };
+    pub const RARE: RefreshPolicy = RefreshPolicy { interval_ms: 30_000, limit: Duration::from_secs(20) };
 }
 
 /// Why the last call has failed.
@@ -61,14 +61,14 @@ impl From<CliError> for CallFailure {
 }
 
 /// The last answer of a call, and a failure that came after it. Both are `None` at first.
-pub struct LastAnswer<T> {
+pub struct CachedResponse<T> {
     pub value: Option<Rc<T>>,
     pub failure: Option<CallFailure>,
 }
 
-impl<T> LastAnswer<T> {
-    fn of(value: Option<T>) -> LastAnswer<T> {
-        LastAnswer { value: value.map(Rc::new), failure: None }
+impl<T> CachedResponse<T> {
+    fn of(value: Option<T>) -> CachedResponse<T> {
+        CachedResponse { value: value.map(Rc::new), failure: None }
     }
 
     pub fn is_denied(&self) -> bool {
@@ -77,7 +77,7 @@ impl<T> LastAnswer<T> {
 }
 
 struct Slot<T> {
-    answer: watch::Sender<LastAnswer<T>>,
+    response: watch::Sender<CachedResponse<T>>,
     task: Option<JoinHandle<()>>,
     /// The times are on the clock of `boot_ms`, so the answers from before a laptop's sleep are dropped.
     begun_ms: u64,
@@ -85,13 +85,13 @@ struct Slot<T> {
 }
 
 impl<T> Slot<T> {
-    fn is_due(&self, pause_ms: u64, now_ms: u64) -> bool {
-        let pause_ms = match &self.answer.borrow().failure {
+    fn is_due(&self, interval_ms: u64, now_ms: u64) -> bool {
+        let interval_ms = match &self.response.borrow().failure {
             Some(CallFailure { is_denied: true, .. }) => AFTER_DENIAL_MS,
-            Some(_) => pause_ms.min(AFTER_FAILURE_MS),
-            None => pause_ms,
+            Some(_) => interval_ms.min(AFTER_FAILURE_MS),
+            None => interval_ms,
         };
-        self.task.as_ref().is_none_or(|task| task.is_finished() && now_ms >= self.begun_ms + pause_ms)
+        self.task.as_ref().is_none_or(|task| task.is_finished() && now_ms >= self.begun_ms + interval_ms)
     }
 }
 
@@ -104,74 +104,75 @@ impl<T> Drop for Slot<T> {
 }
 
 /// The answers of one sort of call. The key is a text with everything that the answer depends on.
-pub struct AnswerBoard<T>(RefCell<BTreeMap<String, Slot<T>>>);
+pub struct ResponseCache<T>(RefCell<BTreeMap<String, Slot<T>>>);
 
-impl<T> Default for AnswerBoard<T> {
+impl<T> Default for ResponseCache<T> {
     fn default() -> Self {
-        AnswerBoard(RefCell::default())
+        ResponseCache(RefCell::default())
     }
 }
 
-impl<T: 'static> AnswerBoard<T> {
+impl<T: 'static> ResponseCache<T> {
     /// The last answer of `call`, which runs only if it is due.
-    pub async fn ask(
+    pub async fn fetch(
         &self,
         key: String,
-        pace: CallPace,
+        policy: RefreshPolicy,
         call: impl Future<Output = Result<T, CliError>> + 'static,
-    ) -> LastAnswer<T> {
+    ) -> CachedResponse<T> {
         let call = Box::pin(call);
-        let task = move |answer: watch::Sender<LastAnswer<T>>| async move {
-            let late = || CliError::FailedWithoutHint(format!("no answer within {} s", pace.limit.as_secs()));
-            match tokio::time::timeout(pace.limit, call).await.unwrap_or_else(|_| Err(late())) {
-                Ok(value) => drop(answer.send_replace(LastAnswer::of(Some(value)))),
-                Err(error) => answer.send_modify(|last| last.failure = Some(error.into())),
+        let task = move |response: watch::Sender<CachedResponse<T>>| async move {
+            let late = || CliError::FailedWithoutHint(format!("no answer within {} s", policy.limit.as_secs()));
+            match tokio::time::timeout(policy.limit, call).await.unwrap_or_else(|_| Err(late())) {
+                Ok(value) => drop(response.send_replace(CachedResponse::of(Some(value)))),
+                Err(error) => response.send_modify(|last| last.failure = Some(error.into())),
             }
         };
-        self.read(key, pace.pause_ms, task).await
+        self.read(key, policy.interval_ms, task).await
     }
 
     async fn read<F: Future<Output = ()> + 'static>(
         &self,
         key: String,
-        pause_ms: u64,
-        task: impl FnOnce(watch::Sender<LastAnswer<T>>) -> F,
-    ) -> LastAnswer<T> {
-        let (mut answer, has_begun) = self.begin_if_due(key, pause_ms, boot_ms(), task);
+        interval_ms: u64,
+        task: impl FnOnce(watch::Sender<CachedResponse<T>>) -> F,
+    ) -> CachedResponse<T> {
+        let (mut response, has_begun) = self.begin_if_due(key, interval_ms, boot_ms(), task);
         if has_begun {
-            let _ = tokio::time::timeout(GLANCE, answer.changed()).await;
+            let _ = tokio::time::timeout(FRESH_RESPONSE_WAIT, response.changed()).await;
         }
-        let last = answer.borrow();
-        LastAnswer { value: last.value.clone(), failure: last.failure.clone() }
+        let last = response.borrow();
+        CachedResponse { value: last.value.clone(), failure: last.failure.clone() }
     }
 
     fn begin_if_due<F: Future<Output = ()> + 'static>(
         &self,
         key: String,
-        pause_ms: u64,
+        interval_ms: u64,
         now_ms: u64,
-        task: impl FnOnce(watch::Sender<LastAnswer<T>>) -> F,
-    ) -> (watch::Receiver<LastAnswer<T>>, bool) {
+        task: impl FnOnce(watch::Sender<CachedResponse<T>>) -> F,
+    ) -> (watch::Receiver<CachedResponse<T>>, bool) {
         self.drop_unused(now_ms);
         let mut slots = self.0.borrow_mut();
-        if slots.len() >= MAX_ANSWERS
+        if slots.len() >= MAX_ENTRIES
             && !slots.contains_key(&key)
             && let Some(oldest) = slots.iter().min_by_key(|(_, slot)| slot.read_ms).map(|(key, _)| key.clone())
         {
             slots.remove(&oldest);
         }
 
-        let empty = || Slot { answer: watch::Sender::new(LastAnswer::of(None)), task: None, begun_ms: 0, read_ms: 0 };
+        let empty =
+            || Slot { response: watch::Sender::new(CachedResponse::of(None)), task: None, begun_ms: 0, read_ms: 0 };
         let slot = slots.entry(key).or_insert_with(empty);
         slot.read_ms = now_ms;
-        let is_due = slot.is_due(pause_ms, now_ms);
+        let is_due = slot.is_due(interval_ms, now_ms);
         if is_due {
             // The API server would repeat its warnings in the terminal with each call.
-            slot.task = Some(tokio::task::spawn_local(WITHOUT_WARNINGS.scope((), task(slot.answer.clone()))));
+            slot.task = Some(tokio::task::spawn_local(WITHOUT_WARNINGS.scope((), task(slot.response.clone()))));
             slot.begun_ms = now_ms;
         }
 
-        (slot.answer.subscribe(), is_due)
+        (slot.response.subscribe(), is_due)
     }
 
     /// Drops the answers that no view reads any more, and ends their calls.
@@ -188,17 +189,17 @@ pub trait ObjectSummary: Sized + 'static {
 /// The summaries of the objects of one watch, by their keys.
 pub type SummaryTable<T> = BTreeMap<String, Rc<T>>;
 
-impl<T: ObjectSummary> AnswerBoard<SummaryTable<T>> {
+impl<T: ObjectSummary> ResponseCache<SummaryTable<T>> {
     /// The objects of a kind in a namespace, or in all for an empty name. A watch keeps them up to date.
-    pub async fn watch(&self, client: &Client, kind: Kind, namespace: &str) -> LastAnswer<SummaryTable<T>> {
+    pub async fn watch(&self, client: &Client, kind: Kind, namespace: &str) -> CachedResponse<SummaryTable<T>> {
         let client = client.clone();
         let query = Query::namespace(namespace);
-        let task = move |answer: watch::Sender<LastAnswer<SummaryTable<T>>>| async move {
-            if let Err(error) = follow(&client, kind, &query, &answer).await {
-                answer.send_modify(|last| last.failure = Some(CliError::from(error).into()));
+        let task = move |response: watch::Sender<CachedResponse<SummaryTable<T>>>| async move {
+            if let Err(error) = follow(&client, kind, &query, &response).await {
+                response.send_modify(|last| last.failure = Some(CliError::from(error).into()));
             }
         };
-        self.read(format!("{}/{namespace}", kind.name()), CallPace::QUICK.pause_ms, task).await
+        self.read(format!("{}/{namespace}", kind.name()), RefreshPolicy::QUICK.interval_ms, task).await
     }
 }
 
@@ -207,7 +208,7 @@ async fn follow<T: ObjectSummary>(
     client: &Client,
     kind: Kind,
     query: &Query,
-    answer: &watch::Sender<LastAnswer<SummaryTable<T>>>,
+    response: &watch::Sender<CachedResponse<SummaryTable<T>>>,
 ) -> Result<(), ClientError> {
     // The watch sends the present objects one by one, so a large list is never in memory.
     let mut changes = client.watch_objects(kind, query, 0).await?;
@@ -220,9 +221,9 @@ async fn follow<T: ObjectSummary>(
         }
     }
 
-    answer.send_replace(LastAnswer::of(Some(table)));
+    response.send_replace(CachedResponse::of(Some(table)));
     while let Ok(Some(change)) = changes.next().await {
-        answer.send_modify(|last| apply(Rc::make_mut(last.value.get_or_insert_default()), change.kind));
+        response.send_modify(|last| apply(Rc::make_mut(last.value.get_or_insert_default()), change.kind));
     }
     Ok(())
 }
@@ -257,28 +258,28 @@ mod tests {
     #[tokio::test]
     async fn a_call_that_hangs_delays_no_view_and_then_fails() {
         let test = async {
-            let board = AnswerBoard::<u8>::default();
-            let pace = CallPace { pause_ms: 0, limit: Duration::from_secs(3_600) };
-            assert_eq!(board.ask("a".into(), pace, ready(Ok(1))).await.value, Some(Rc::new(1)));
-            let meanwhile = board.ask("a".into(), pace, pending()).await;
+            let board = ResponseCache::<u8>::default();
+            let policy = RefreshPolicy { interval_ms: 0, limit: Duration::from_secs(3_600) };
+            assert_eq!(board.fetch("a".into(), policy, ready(Ok(1))).await.value, Some(Rc::new(1)));
+            let meanwhile = board.fetch("a".into(), policy, pending()).await;
             assert!(meanwhile.value == Some(Rc::new(1)) && meanwhile.failure.is_none());
-            let late = board.ask("b".into(), CallPace { limit: Duration::ZERO, ..pace }, pending()).await;
+            let late = board.fetch("b".into(), RefreshPolicy { limit: Duration::ZERO, ..policy }, pending()).await;
             assert_eq!(late.failure.expect("a failure").reason, "no answer within 0 s");
         };
         LocalSet::new().run_until(test).await;
     }
 
     #[tokio::test]
-    async fn a_call_keeps_its_pause_and_ends_without_a_reader() {
+    async fn a_call_respects_its_interval_and_stops_without_a_reader() {
         let test = async {
-            let board = AnswerBoard::<u8>::default();
+            let board = ResponseCache::<u8>::default();
             for (now_ms, is_due) in [(0, true), (999, false), (1_000, true), (1_001, false)] {
                 assert_eq!(board.begin_if_due("a".into(), 1_000, now_ms, |_| ready(())).1, is_due, "{now_ms}");
                 yield_now().await;
             }
 
             let held = Rc::new(());
-            for number in 0..2 * MAX_ANSWERS {
+            for number in 0..2 * MAX_ENTRIES {
                 let held = Rc::clone(&held);
                 board.begin_if_due(number.to_string(), 0, 2_000, |_| async move {
                     pending::<()>().await;
@@ -286,7 +287,7 @@ mod tests {
                 });
             }
 
-            assert_eq!(board.0.borrow().len(), MAX_ANSWERS);
+            assert_eq!(board.0.borrow().len(), MAX_ENTRIES);
             board.drop_unused(2_000 + UNUSED_MS);
             let ended = async {
                 while Rc::strong_count(&held) > 1 {

@@ -18,33 +18,33 @@ use crate::view::why::why;
 
 /// Maximum time of a step. This is generous, because the machine may be small and may have just compiled everything.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A pause that gives the user time to read.
 const READING_PAUSE: Duration = Duration::from_secs(2);
 pub const NAMESPACE: &str = "default";
 
 /// Runs the steps of a chapter on the cluster and prints them.
 #[derive(Debug, Clone)]
-pub struct Stage {
+pub struct DemoRunner {
     pub client: Client,
     namespace: &'static str,
     examples: PathBuf,
     fast: bool,
 }
 
-impl Stage {
-    pub fn new(client: Client, examples: PathBuf, fast: bool) -> Stage {
-        Stage { client, namespace: NAMESPACE, examples, fast }
+impl DemoRunner {
+    pub fn new(client: Client, examples: PathBuf, fast: bool) -> DemoRunner {
+        DemoRunner { client, namespace: NAMESPACE, examples, fast }
     }
 
     /// The stage for a chapter whose objects are in another namespace.
-    pub fn in_namespace(&self, namespace: &'static str) -> Stage {
-        Stage { namespace, ..self.clone() }
+    pub fn in_namespace(&self, namespace: &'static str) -> DemoRunner {
+        DemoRunner { namespace, ..self.clone() }
     }
 
     /// Prints the title of a chapter and what it will prove.
     pub async fn chapter(&self, title: &str, claim: &str) {
-        self.rest().await;
+        self.pause_for_reading().await;
         print_progress!("\n==> {title}");
         for line in claim.lines() {
             print_progress!("    {}", line.trim());
@@ -68,7 +68,7 @@ impl Stage {
         }
     }
 
-    pub async fn rest(&self) {
+    pub async fn pause_for_reading(&self) {
         if !self.fast {
             sleep(READING_PAUSE).await;
         }
@@ -156,7 +156,7 @@ impl Stage {
                 let last = why(&pod, None, &self.events(&pod).await.unwrap_or_default(), minipod_clock::now().into());
                 return Err(CliError::Waited { what: what.to_owned(), seconds: STEP_TIMEOUT.as_secs(), last });
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -170,18 +170,18 @@ impl Stage {
     pub async fn until_some<T>(
         &self,
         what: &str,
-        mut look: impl AsyncFnMut() -> Result<Result<T, String>, CliError>,
+        mut poll: impl AsyncFnMut() -> Result<Result<T, String>, CliError>,
     ) -> Result<T, CliError> {
         let start = Instant::now();
         loop {
-            let last = match look().await? {
+            let last = match poll().await? {
                 Ok(found) => return Ok(found),
                 Err(last) => last,
             };
             if start.elapsed() > STEP_TIMEOUT {
                 return Err(CliError::Waited { what: what.to_owned(), seconds: STEP_TIMEOUT.as_secs(), last });
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -213,8 +213,8 @@ impl Stage {
         };
         let mut logs = self.client.logs(request).await?;
         let mut bytes = Vec::new();
-        while let Some(piece) = logs.next().await? {
-            bytes.extend_from_slice(&piece);
+        while let Some(chunk) = logs.next().await? {
+            bytes.extend_from_slice(&chunk);
         }
 
         Ok(String::from_utf8_lossy(&bytes).into_owned())

@@ -11,7 +11,7 @@ use crate::error::CliError;
 /// A shorter password could be guessed by somebody who has the backups.
 const MIN_PASSWORD_CHARS: usize = 32;
 /// The variable with which AWS's own tools get a file of trusted certificates.
-const CA_VARIABLE: &str = "AWS_CA_BUNDLE";
+const CA_ENV_VAR: &str = "AWS_CA_BUNDLE";
 pub const DEFAULT_REGION: &str = "us-east-1";
 
 /// Parses `NODE:/PATH`.
@@ -41,7 +41,7 @@ pub fn bucket(url: &str) -> Result<S3Spec, String> {
 }
 
 /// The login at an S3 server.
-pub struct S3Login {
+pub struct S3Credentials {
     pub access_key: String,
     pub secret_key: String,
     /// Empty unless the keys are temporary.
@@ -50,27 +50,27 @@ pub struct S3Login {
     pub ca_pem: String,
 }
 
-impl S3Login {
-    pub fn from_environment() -> Result<S3Login, CliError> {
+impl S3Credentials {
+    pub fn from_environment() -> Result<S3Credentials, CliError> {
         let [access, secret, _] = S3_KEYS;
         let read = |name: &str| {
             let value = std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|it| !it.is_empty());
             let hint = format!("--s3 takes the keys from the variables {access} and {secret}");
             value.ok_or_else(|| CliError::usage(format!("the variable {name} is not set"), hint))
         };
-        let ca_pem = match std::env::var_os(CA_VARIABLE).filter(|path| !path.is_empty()) {
+        let ca_pem = match std::env::var_os(CA_ENV_VAR).filter(|path| !path.is_empty()) {
             Some(path) => fs::read_to_string(&path).map_err(CliError::file("read", &path))?,
             None => String::new(),
         };
         let session_token = read(S3_TOKEN_KEY).unwrap_or_default();
-        Ok(S3Login { access_key: read(access)?, secret_key: read(secret)?, session_token, ca_pem })
+        Ok(S3Credentials { access_key: read(access)?, secret_key: read(secret)?, session_token, ca_pem })
     }
 }
 
 /// A bucket with the keys of the environment. Its calls block, and need the present runtime meanwhile.
 pub fn open_bucket(spec: &S3Spec) -> Result<SharedStorage, CliError> {
     let S3Spec { endpoint, region, bucket, prefix, host_style, .. } = spec.clone();
-    let S3Login { access_key, secret_key, session_token, ca_pem } = S3Login::from_environment()?;
+    let S3Credentials { access_key, secret_key, session_token, ca_pem } = S3Credentials::from_environment()?;
     let settings =
         S3Config { endpoint, region, bucket, prefix, access_key, secret_key, session_token, host_style, ca_pem };
     Ok(minipod_backup::s3(&settings, tokio::runtime::Handle::current())?)

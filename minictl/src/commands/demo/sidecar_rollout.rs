@@ -8,7 +8,7 @@ use minipod_proto::v1::{Namespace, Pod};
 use minipod_proto::{Kind, Resource};
 
 use super::processes::{self, Process};
-use super::stage::Stage;
+use super::runner::DemoRunner;
 use crate::container_states::status_of;
 use crate::error::CliError;
 use crate::operations;
@@ -20,7 +20,7 @@ const PODS: usize = 3;
 const PROXY_IMAGE: &str = "minipod.local/nginx:latest";
 
 /// `images` has the names of the images on the nodes.
-pub async fn run(stage: &Stage, images: &[String]) -> Result<(), CliError> {
+pub async fn run(stage: &DemoRunner, images: &[String]) -> Result<(), CliError> {
     let stage = &stage.in_namespace(NAMESPACE);
     let claim = "A Sidecar gives a log collector to all pods of a namespace.\n\
                  Helpers get new versions while a visitor asks. No app restarts, and no request fails.";
@@ -30,12 +30,12 @@ pub async fn run(stage: &Stage, images: &[String]) -> Result<(), CliError> {
     stage.apply("release-collector.yaml").await?;
     let before = ready_apps(stage).await?;
     stage.patch(Kind::Sidecar, "logs", r#"{"spec":{"files":{"/etc/version":"2"}}}"#).await?;
-    until_released(stage, "logs").await?;
+    until_rolled_out(stage, "logs").await?;
     for pod in before.keys() {
         stage.until_logged(pod, "collector", &["collector version 2"]).await?;
     }
     if images.iter().any(|image| image == PROXY_IMAGE) {
-        release_proxy(stage).await?;
+        roll_out_proxy(stage).await?;
     } else {
         stage.say("the demo leaves out release-proxy.yaml, because only a checkout has the image of nginx");
     }
@@ -53,43 +53,43 @@ pub async fn run(stage: &Stage, images: &[String]) -> Result<(), CliError> {
     Ok(())
 }
 
-async fn release_proxy(stage: &Stage) -> Result<(), CliError> {
-    stage.rest().await;
+async fn roll_out_proxy(stage: &DemoRunner) -> Result<(), CliError> {
+    stage.pause_for_reading().await;
     stage.say("now nginx joins the running pods as their proxy, and then gets a new version");
     for object in stage.read("release-proxy.yaml")? {
         stage.client.create_object(object, false).await?;
     }
 
-    until_released(stage, "proxy").await?;
+    until_rolled_out(stage, "proxy").await?;
     stage.patch(Kind::Service, "blog", r#"{"spec":{"ports":[{"port":80,"targetPort":8000}]}}"#).await?;
     stage.until_logged("visitor", "app", &["proxy version 1"]).await?;
     stage.patch(Kind::Sidecar, "proxy", r#"{"spec":{"files":{"/etc/nginx/version.conf":"set $version 2;"}}}"#).await?;
-    until_released(stage, "proxy").await?;
+    until_rolled_out(stage, "proxy").await?;
     stage.until_logged("visitor", "app", &["proxy version 2"]).await.map(drop)
 }
 
 /// Waits until all pods are ready. Returns the process and the restart count of each app, by the pod's name.
-async fn ready_apps(stage: &Stage) -> Result<BTreeMap<String, (Process, i32)>, CliError> {
+async fn ready_apps(stage: &DemoRunner) -> Result<BTreeMap<String, (Process, i32)>, CliError> {
     let app_of = |pod: &Pod| {
         let process = processes::of_pod(pod.uid()).remove("app")?;
         Some((pod.name().to_owned(), (process, status_of(pod, "app")?.restart_count)))
     };
-    let look = async || {
+    let poll = async || {
         let pods = stage.client.list::<Pod>(&Query::namespace(NAMESPACE)).await?.items;
         let apps: BTreeMap<_, _> = pods.iter().filter(|pod| pod.condition_true("Ready")).filter_map(app_of).collect();
         Ok(if apps.len() == PODS { Ok(apps) } else { Err(format!("{} of {PODS} are ready", apps.len())) })
     };
-    stage.until_some("the blog and its visitor are ready", look).await
+    stage.until_some("the blog and its visitor are ready", poll).await
 }
 
-async fn until_released(stage: &Stage, name: &str) -> Result<(), CliError> {
+async fn until_rolled_out(stage: &DemoRunner, name: &str) -> Result<(), CliError> {
     stage.show_command(&format!("rollout status sidecar/{name}"));
-    let look = async || {
+    let poll = async || {
         let object = stage.client.get_object(Kind::Sidecar, NAMESPACE, name).await?;
         let Sidecar { metadata, status, .. } = object.as_document().and_then(Sidecar::read).unwrap_or_default();
         let is_complete = status.observed_generation == metadata.generation && status.phase == Phase::Complete;
         Ok(if is_complete { Ok(status.message) } else { Err(status.message) })
     };
-    stage.quote(&stage.until_some(&format!("the release of {name} is complete"), look).await?);
+    stage.quote(&stage.until_some(&format!("the release of {name} is complete"), poll).await?);
     Ok(())
 }

@@ -19,7 +19,7 @@ use crate::view::release;
 const HASH: &str = "pod-template-hash";
 
 /// The object that a restore creates. It differs only for a Sidecar whose last release had failed or not ended.
-pub fn proven(saved: &Object) -> Option<Object> {
+pub fn with_last_good_revision(saved: &Object) -> Option<Object> {
     let unfinished = saved.as_document().and_then(Sidecar::read).filter(|it| it.status.phase != Phase::Complete);
     let Some(Sidecar { spec, status, .. }) = unfinished else { return Some(saved.clone()) };
     let name = objects::name(saved);
@@ -48,7 +48,7 @@ pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
     for object in created.iter_mut().filter(|object| object.kind_of() == Some(Kind::Deployment)) {
         let Some(ReleaseVerdict { phase, set, stable, .. }) = ReleaseVerdict::of(object.meta()) else { continue };
         let Some((good, failed)) = find(Kind::ReplicaSet, &stable).zip(find(Kind::ReplicaSet, &set)) else { continue };
-        if !has_gone_back(phase) {
+        if !has_rolled_back(phase) {
             continue;
         }
 
@@ -79,7 +79,7 @@ pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
     }
 }
 
-fn has_gone_back(phase: ReleasePhase) -> bool {
+fn has_rolled_back(phase: ReleasePhase) -> bool {
     matches!(phase, ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting)
 }
 
@@ -90,7 +90,7 @@ pub fn keep_image_versions(created: &mut [Object], saved: &[Object], loaded: &[C
     for object in created.iter_mut().filter(|object| object.kind_of() == Some(Kind::Deployment)) {
         let Some(ReleaseVerdict { phase, set, stable, .. }) = ReleaseVerdict::of(object.meta()) else { continue };
         let Some(newest) = find(&set) else { continue };
-        let restored = find(&stable).filter(|_| has_gone_back(phase)).unwrap_or(newest);
+        let restored = find(&stable).filter(|_| has_rolled_back(phase)).unwrap_or(newest);
         let name = objects::name(object);
         let changed = release::changed_images(restored.meta(), newest.meta());
 
@@ -134,7 +134,7 @@ fn replace_image(template: &mut Json, image: &str, pinned: &str) {
 mod tests {
     use minipod_cluster_images::ImageVersion;
 
-    use super::super::cleaning::tests::saved;
+    use super::super::sanitize::tests::saved;
     use super::*;
 
     fn named(name: &str, kind: Kind, annotations: &str, fields: &str) -> Object {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_release_that_has_gone_back_is_restored_as_its_last_good_revision() {
+    fn only_a_rolled_back_deployment_is_restored_as_its_last_good_revision() {
         let spec = |label: &str| format!("spec: {{template: {{metadata: {{labels: {{version: {label}}}}}}}}}");
         for (phase, want, unwanted) in
             [("RolledBack", "good", "wrong"), ("Waiting", "good", "wrong"), ("Held", "wrong", "good")]

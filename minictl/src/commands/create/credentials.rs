@@ -17,7 +17,7 @@ use crate::error::CliError;
 
 /// The logins that `create` prints.
 #[derive(Debug, Subcommand)]
-pub enum NewLogin {
+pub enum CredentialsCommand {
     /// A token with which a service account logs in. For the tokens of new machines see: minictl token create.
     Token(TokenArgs),
     /// A kubeconfig with the server, its CA and a token of a service account, for a colleague or a program.
@@ -59,10 +59,14 @@ pub struct KubeconfigArgs {
 }
 
 /// Prints the login.
-pub async fn run(connection: &Connection, wanted: &NewLogin, format: Option<SimpleFormat>) -> Result<(), CliError> {
+pub async fn run(
+    connection: &Connection,
+    wanted: &CredentialsCommand,
+    format: Option<SimpleFormat>,
+) -> Result<(), CliError> {
     print(&match wanted {
-        NewLogin::Token(options) => token(connection, options, format).await?,
-        NewLogin::Kubeconfig(options) => kubeconfig(connection, options).await?,
+        CredentialsCommand::Token(options) => token(connection, options, format).await?,
+        CredentialsCommand::Kubeconfig(options) => kubeconfig(connection, options).await?,
     })
 }
 
@@ -97,7 +101,7 @@ async fn token(connection: &Connection, options: &TokenArgs, format: Option<Simp
 
 /// Reads the certificate of the cluster's CA from the namespace's ConfigMap `kube-root-ca.crt`. A new namespace gets
 /// this ConfigMap a moment after its creation, so the function waits up to 5 s.
-async fn authority(connection: &Connection) -> Result<String, CliError> {
+async fn ca_certificate(connection: &Connection) -> Result<String, CliError> {
     let start = std::time::Instant::now();
     loop {
         match connection.client.get::<ConfigMap>(&connection.namespace, "kube-root-ca.crt").await {
@@ -134,7 +138,7 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
     }
 
     let issued = client.create_token(&request(connection, &options.name, options.duration)).await?;
-    let authority = authority(connection).await?;
+    let authority = ca_certificate(connection).await?;
     let name = &options.name;
     let end = issued.expires.unwrap_or_default();
     print_stderr!("the login ends at {end}, or with: minictl delete serviceaccount {name} -n {namespace}");
