@@ -1,4 +1,4 @@
-//! Lists backups, and reads their files.
+//! Lists the backups in a repository from their manifests, and reads the files stored with them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,12 +15,12 @@ use crate::{
     repository::Repository,
 };
 
-/// Enough for 50,000 claims.
+/// Enough for 50,000 volumes.
 const MAX_MANIFEST_BYTES: u64 = 16 << 20;
 pub(crate) const SNAPSHOT_MISSING: &str = "its snapshot is gone or cannot be read";
 pub(crate) const BLOBS_MISSING: &str = "some of its blocks are missing or damaged";
 
-/// All snapshot files, also foreign ones. A damaged one is `None`.
+/// All snapshot files, including those of other tools. A damaged file maps to `None`.
 pub(crate) struct Snapshots(pub BTreeMap<Id, Option<Snapshot>>);
 
 impl Snapshots {
@@ -28,7 +28,7 @@ impl Snapshots {
         files.read_all(SNAPSHOTS, |_| true).map(Snapshots)
     }
 
-    /// The top directory of the snapshot that a manifest names.
+    /// The root tree of the snapshot with this id, as recorded in a manifest.
     pub(crate) fn top(&self, id: &str) -> Option<Id> {
         let id = Id::parse(id)?;
         let renamed = || self.0.values().flatten().find(|snapshot| snapshot.original == Some(id));
@@ -36,7 +36,7 @@ impl Snapshots {
     }
 }
 
-/// As [`Snapshots::top`], mostly with one read.
+/// Like [`Snapshots::top`], but usually needs only one read.
 pub(crate) fn find_top(files: &RepositoryFiles, id: &str) -> Result<Option<Id>, Error> {
     let Some(parsed) = Id::parse(id) else { return Ok(None) };
     match files.read_json::<Snapshot>(SNAPSHOTS, parsed)? {
@@ -45,12 +45,12 @@ pub(crate) fn find_top(files: &RepositoryFiles, id: &str) -> Result<Option<Id>, 
     }
 }
 
-/// A snapshot that is a manifest, or may have been one.
+/// A manifest snapshot, or a damaged snapshot that may have been one.
 pub(crate) struct StoredManifest {
     pub id: Id,
-    /// `None`: the snapshot's file is damaged.
+    /// The root tree, or `None` if the snapshot file is damaged.
     pub top: Option<Id>,
-    /// If it cannot be read, it has only a name and its damage.
+    /// If the manifest is unreadable, only `name` and `damage` are set.
     pub manifest: Manifest,
 }
 
@@ -66,7 +66,7 @@ impl StoredManifest {
 
 pub(crate) struct Catalog {
     pub snapshots: Snapshots,
-    /// In the order in which they were written. The last one of a name hides the others.
+    /// In write order. The last manifest with a given name supersedes (hides) the earlier ones.
     pub manifests: Vec<StoredManifest>,
 }
 
@@ -123,7 +123,7 @@ fn manifest_json(snapshot: &Snapshot, blobs: &ReloadingReader) -> Result<Vec<u8>
 impl Repository {
     /// The backups with their known damage, the oldest first. Of several with one name, only the last one counts.
     ///
-    /// A damaged snapshot file that no manifest names may have been a manifest. It is listed as `unreadable-ID`.
+    /// A damaged snapshot file that no manifest references may have been a manifest. It is listed as `unreadable-ID`.
     pub fn backups(&self) -> Result<Vec<Manifest>, Error> {
         let Catalog { snapshots, manifests } = Catalog::load(&self.files).context("list the backups")?;
         let record = DamageRecord::load(&self.files).context("list the backups")?;

@@ -1,4 +1,4 @@
-//! Errors as one line of text.
+//! The error type of the backup crate: a one-line message with a classified cause.
 
 use std::{error::Error as StdError, io};
 
@@ -13,7 +13,7 @@ pub struct Error {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Cause {
     Full,
-    /// With the part of the repository that has the bad pack.
+    /// Holds the first id byte of the bad pack, if known.
     Damage(Option<u8>),
     Volume,
     WrongPassword,
@@ -26,12 +26,13 @@ impl Error {
         self.cause == Cause::Full
     }
 
-    /// Whether the cause lies in the volume's own files, such as their depth, or too many changes for the pause.
+    /// Whether the volume's own files caused the error, such as too deep a tree or too many changes to copy while the
+    /// pod is frozen.
     pub fn is_about_volume(&self) -> bool {
         self.cause == Cause::Volume
     }
 
-    /// Whether some content of the repository is missing or wrong.
+    /// Whether some content of the repository is missing or corrupt.
     pub fn is_damage(&self) -> bool {
         matches!(self.cause, Cause::Damage(_))
     }
@@ -41,7 +42,7 @@ impl Error {
         self.cause == Cause::WrongPassword
     }
 
-    /// If a pack is the cause: the part that [`crate::Repository::verify`] has to read to find the damage.
+    /// If a pack caused the error, the id prefix to pass to [`crate::Repository::verify`] to find the damage.
     pub fn suspect_id_prefix(&self) -> Option<u8> {
         if let Cause::Damage(part) = self.cause { part } else { None }
     }
@@ -58,7 +59,7 @@ impl Error {
         Error { text: text.as_ref().replace(char::is_control, " "), cause: Cause::Other }
     }
 
-    /// The storage has answered, and its content is missing or wrong. A storage that fails is no damage.
+    /// The storage responded, but the content is missing or corrupt. A failing storage does not count as damage.
     pub(crate) fn damage(text: impl AsRef<str>) -> Error {
         Error { cause: Cause::Damage(None), ..Error::new(text) }
     }
@@ -98,7 +99,7 @@ impl From<minipod_tree_copy::Error> for Error {
     }
 }
 
-/// Names the operation that failed.
+/// Adds the failed operation to an error.
 pub(crate) trait Context<T> {
     fn context(self, operation: impl std::fmt::Display) -> Result<T, Error>;
 }

@@ -1,4 +1,4 @@
-//! The encrypted files of a repository, by their ids.
+//! Reads and writes the encrypted, content-addressed files of a restic repository: packs, indexes, snapshots and locks.
 
 use std::{
     collections::BTreeMap,
@@ -30,19 +30,20 @@ pub(crate) const LOCKS: &str = "locks";
 
 /// The first byte of a file whose JSON is compressed.
 const COMPRESSED: u8 = 2;
-/// A smaller file takes one block of a disk anyway.
+/// Smaller files are not worth compressing, because they occupy one disk block anyway.
 const SMALL_JSON_BYTES: usize = 4000;
 /// Three times the largest index file of restic.
 const MAX_JSON_BYTES: u64 = 64 << 20;
-/// A quarter of an index is hashes, which do not compress. So a node cannot fill the memory with a few small files.
+/// The maximum compression ratio of an index file. A quarter of a real index is incompressible hashes. The limit keeps
+/// a node from exhausting memory with a few small files.
 const MAX_INDEX_RATIO: u64 = 20;
-/// restic's own packs can be larger than a message of the wire.
+/// The size of one ranged read. Packs written by restic can exceed the message limit of `storage::wire`.
 const READ_BYTES: u64 = 32 << 20;
-/// Hides the round trips to S3, where each snapshot is a request.
+/// Hides S3 latency, since each snapshot takes one request.
 const PARALLEL_READS: usize = 8;
-/// A faster storage is not worth a thread.
+/// Reads faster than this are not worth parallelizing.
 const SLOW_READ: Duration = Duration::from_millis(5);
-/// A reader begins again so often if files vanish between their list and their read.
+/// How many times a reader starts over when files vanish between listing and reading.
 const ATTEMPTS: usize = 20;
 
 #[derive(Clone)]
@@ -50,7 +51,8 @@ pub(crate) struct RepositoryFiles {
     pub storage: SharedStorage,
     pub cipher: Cipher,
     pub may_compress: bool,
-    /// For a prune, which deletes larger packs right after it has written one.
+    /// Whether writes may use the reserved disk space. Set for a prune, which deletes larger packs right after writing
+    /// one.
     pub may_use_reserve: bool,
 }
 
@@ -65,7 +67,7 @@ impl RepositoryFiles {
         Ok(files.into_iter().filter_map(|(name, size)| Some((Id::parse(&name)?, size))).collect())
     }
 
-    /// `None`: the file is gone. A file that ends within the range gives fewer bytes.
+    /// Returns `None` if the file is missing, and fewer bytes if it ends within the range.
     pub(crate) fn read(&self, dir: &str, id: Id, range: Range<u64>) -> Result<Option<Bytes>, Error> {
         let name = name(dir, id);
         let mut parts = Vec::new();
@@ -84,7 +86,8 @@ impl RepositoryFiles {
         Ok(if parts.len() == 1 { parts.pop() } else { Some(parts.concat().into()) })
     }
 
-    /// Reads a whole file, and says whether it has its hash. A second read tells damage from a fault on the way.
+    /// Reads a whole file and reports whether its hash matches. Reads it again on a mismatch, to distinguish stored
+    /// damage from a transmission error.
     pub(crate) fn read_checked(&self, dir: &str, id: Id, size: u64) -> Result<Option<(Bytes, bool)>, Error> {
         let read = || Ok(self.read(dir, id, 0..size)?.map(|bytes| (bytes.clone(), Id::of(&bytes) == id)));
         match read() {
@@ -93,7 +96,7 @@ impl RepositoryFiles {
         }
     }
 
-    /// `None`: the content is damaged, or its JSON is longer than the limit.
+    /// Returns `None` if the content is damaged, or its JSON is longer than the limit.
     pub(crate) fn decode<T: DeserializeOwned>(&self, sealed: &[u8], limit_bytes: u64) -> Option<T> {
         let mut json = self.cipher.open(sealed)?;
         if let [COMPRESSED, compressed @ ..] = &json[..] {
@@ -109,13 +112,13 @@ impl RepositoryFiles {
         self.decode(sealed, limit_bytes.min(MAX_JSON_BYTES))
     }
 
-    /// `None`: the file is gone or damaged.
+    /// Returns `None` if the file is missing or damaged.
     pub(crate) fn read_json<T: DeserializeOwned>(&self, dir: &str, id: Id) -> Result<Option<T>, Error> {
         let read = self.read_checked(dir, id, MAX_JSON_BYTES)?;
         Ok(read.filter(|(_, is_whole)| *is_whole).and_then(|(sealed, _)| self.decode_in(dir, &sealed)))
     }
 
-    /// Reads the files of a directory whose size is wanted. A damaged file is `None`.
+    /// Reads the files in a directory that pass a size filter. A damaged file maps to `None`.
     pub(crate) fn read_all<T: DeserializeOwned>(
         &self,
         dir: &'static str,

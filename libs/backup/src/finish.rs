@@ -1,4 +1,4 @@
-//! Checks the snapshots of a backup, and writes its last one.
+//! Completes a backup: checks its volume snapshots, then writes the final snapshot that holds the manifest.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,11 +26,11 @@ use crate::{
 type NamedFile = (String, Box<dyn Read + Send>);
 
 impl Repository {
-    /// Completes a backup with one more snapshot, which has these files and `manifest.json` at its top. It reads the
-    /// files one after the other, and returns the manifest that it has written.
+    /// Completes a backup by writing a snapshot with these files and `manifest.json` in its root. Reads the files
+    /// sequentially and returns the manifest as written.
     ///
-    /// Each snapshot is first walked against the stored index. If one lacks something, the claims of its group move to
-    /// [`Manifest::missing`].
+    /// Each volume snapshot is first checked against the stored index. If one is incomplete, all PVCs in its
+    /// consistency group move to [`Manifest::missing`].
     pub fn finish(&self, manifest: &Manifest, files: Vec<(String, Box<dyn Read + Send>)>) -> Result<Manifest, Error> {
         let finish = || {
             check_names(&files)?;
@@ -40,7 +40,7 @@ impl Repository {
         finish().context(format_args!("finish backup {}", manifest.name))
     }
 
-    /// As [`Repository::finish`], for a backup that exists. It keeps its files, and its place among the backups.
+    /// Like [`Repository::finish`], for an existing backup, which keeps its files and its position in the backup list.
     pub fn amend(&self, manifest: &Manifest) -> Result<Manifest, Error> {
         self.amend_with_blobs(manifest, SavedBlobs::default())
     }
@@ -54,7 +54,7 @@ impl Repository {
             let manifest = Manifest { first_sequence: Some(old.manifest.sort_order()), ..manifest.clone() };
             let written = self.write_manifest(&catalog, manifest, old.top, Vec::new(), blobs.files);
             if written.as_ref().is_err_and(Error::is_damage) {
-                // The list of backups then shows that another try is of no use.
+                // Record the damage, so that the backup list shows that retrying is pointless.
                 self.verify_packs(BTreeSet::new())?;
             }
             written
@@ -86,7 +86,7 @@ impl Repository {
         files.push((MANIFEST_FILE.to_owned(), Box::new(Cursor::new(json.clone()))));
         let top = self.store_files(&reader, base, files, stored)?;
 
-        // A fault may concern older backups too, and the new blobs may have healed some.
+        // The damage may affect older backups too, and the new blobs may have healed some.
         let suspects = reader.suspects();
         let is_sound = damaged_groups.is_empty()
             && suspects.is_empty()
@@ -103,7 +103,7 @@ impl Repository {
         Ok(manifest)
     }
 
-    /// Returns their directory.
+    /// Stores the files and returns the id of their tree.
     fn store_files(
         &self,
         reader: &Reader,
@@ -144,7 +144,7 @@ fn check_names(files: &[NamedFile]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Why a copy cannot be restored.
+/// Returns the reason why a volume copy cannot be restored, if any.
 fn find_damage(
     claim: &ClaimCopy,
     snapshots: &Snapshots,
@@ -159,7 +159,7 @@ fn find_damage(
     Ok(volume.and_then(|node| node.subtree).is_none().then_some("its snapshot does not have its volume"))
 }
 
-/// `faults` has the reason for each group that has failed.
+/// `damaged_groups` maps each failed consistency group to the reason.
 fn finalize_manifest(manifest: &mut Manifest, sequence: u64, damaged_groups: &BTreeMap<u32, String>) {
     manifest.format = manifest.format.max(FORMAT);
     manifest.sequence = sequence;

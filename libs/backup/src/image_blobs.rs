@@ -1,7 +1,7 @@
-//! Saves the blobs of images, and reads them back.
+//! Backs up container image blobs (layers and configs) and reads them back.
 //!
-//! Each blob is a file at the top of a backup's last snapshot, and has its digest in its name. So a later backup takes
-//! it over without reading it, and checks and prunes of every release treat it as any other file.
+//! Each blob is a file, named after its digest, in the root of a backup's manifest snapshot. A later backup can thus
+//! reuse it without reading it, and every minipod version verifies and prunes it like any other file.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,11 +21,11 @@ use crate::{
     save::{chunker::Stream, writer::Writer},
 };
 
-/// The name of a blob's file is this, and the hex digits of its digest. This is a stored format.
+/// A blob's file name is this prefix followed by its hex digest. This is a stored format.
 const FILE_PREFIX: &str = "image-blob-";
 const DIGEST_PREFIX: &str = "sha256:";
 
-/// Gives the content of a blob by its digest.
+/// Opens an image blob by digest.
 pub type OpenBlob<'a> = &'a dyn Fn(&str) -> io::Result<Box<dyn Read>>;
 
 /// The result of [`Repository::save_blobs`].
@@ -44,7 +44,8 @@ pub struct FoundBlobs {
 
 impl Repository {
     /// Stores the blobs with these SHA-256 digests for [`Repository::amend_with_blobs`]. It opens only those that no
-    /// backup has whole. A blob that cannot be read, or has another digest, is no error: the result names it.
+    /// backup holds intact. A blob that cannot be read, or fails its digest check, is reported in the result instead of
+    /// as an error.
     pub fn save_blobs(&self, digests: &BTreeSet<String>, open: OpenBlob) -> Result<SavedBlobs, Error> {
         let save = || {
             let reader = Reader::reliable(&self.files)?;
@@ -85,8 +86,8 @@ impl FoundBlobs {
     }
 }
 
-/// Finds each digest's file in the newest backup that has one. All backups share the chunks of equal content. So an
-/// older backup has no less damaged copy.
+/// Finds each digest's file in the newest backup that has one. Backups share identical chunks, so an older backup
+/// cannot have a better copy.
 fn newest_files(
     catalog: &Catalog,
     chunks: &dyn BlobSource,
@@ -107,7 +108,7 @@ fn newest_files(
     Ok(found)
 }
 
-/// The blobs in the top directory of a snapshot, each with its digest.
+/// The blobs in the root directory of a snapshot, each with its digest.
 fn files_in(chunks: &dyn BlobSource, top: Id) -> Result<Vec<(String, Node)>, Error> {
     let mut nodes = chunks.nodes(top)?;
     let mut files = Vec::new();
@@ -119,7 +120,7 @@ fn files_in(chunks: &dyn BlobSource, top: Id) -> Result<Vec<(String, Node)>, Err
     Ok(files)
 }
 
-/// Returns the reason if the source is at fault. An error is one of the repository.
+/// Returns `Ok(Some(reason))` if the source failed, and `Err` if the repository did.
 fn store(writer: &mut Writer, file: &mut Node, digest: &str, open: OpenBlob) -> Result<Option<String>, Error> {
     let mut source = match open(digest) {
         Ok(content) => HashedSource { content, hasher: Hasher::new(), failure: None },
@@ -130,7 +131,7 @@ fn store(writer: &mut Writer, file: &mut Node, digest: &str, open: OpenBlob) -> 
     Ok((!is_whole).then(|| source.failure.unwrap_or_else(|| format!("the blob {digest} has arrived damaged"))))
 }
 
-/// Ends at the first error of its content, and keeps that error.
+/// Hashes what it reads. On the first read error it reports end of file and records the error.
 struct HashedSource {
     content: Box<dyn Read>,
     hasher: Hasher,

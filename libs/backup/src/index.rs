@@ -1,4 +1,4 @@
-//! The index says which pack has which blobs. In memory it takes 60 bytes for a blob.
+//! The repository index, which maps blobs to the packs that contain them. It uses 60 bytes of memory per blob.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,23 +15,23 @@ use crate::{
     maintenance::damage_record::DamageRecord,
 };
 
-/// An index file ends after so many blobs, at about 500 kB. A full disk has room for that in its reserve.
+/// The maximum number of blobs per index file, about 500 kB. That fits in the reserved space of a full disk.
 pub(crate) const FILE_BLOBS: usize = 10_000;
-/// Each save adds small index files. A prune joins them if there are more than these.
+/// Each save adds small index files. A prune merges them once there are more than this many.
 const SMALL_FILES: usize = 8;
 
-/// The entry of one pack.
+/// The index entry that lists one pack's blobs.
 #[derive(Deserialize, Serialize)]
 pub(crate) struct PackListing {
     pub id: Id,
     pub blobs: Box<[Slot]>,
-    /// Only if the blobs do not give the size.
+    /// Set only if the pack size cannot be computed from its blobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     size: Option<u64>,
     /// The pack is damaged, and `blobs` has only those that can still be read. restic ignores this field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_damaged: bool,
-    /// The index file in which saves and restic find this listing, if there is one yet.
+    /// The index file that contains this listing, once it is written.
     #[serde(skip)]
     file: Option<Id>,
 }
@@ -74,12 +74,12 @@ impl<L> IndexFile<L> {
 #[derive(Default)]
 pub(crate) struct PackListings {
     pub packs: Vec<PackListing>,
-    /// The records of damage, by their files.
+    /// The damage records, by index file.
     pub records: BTreeMap<Id, DamageRecord>,
-    /// The files at the time of the load.
+    /// The index files that existed at load time.
     pub loaded: Vec<Id>,
     pub unreadable_files: u64,
-    /// The files that say something that no longer holds.
+    /// Index files with outdated entries.
     stale: BTreeSet<Id>,
 }
 
@@ -108,7 +108,7 @@ impl PackListings {
         self.stale.is_empty() && self.packs.iter().all(|listing| listing.file.is_some())
     }
 
-    /// Notes that a listing which was taken from `packs` will not return.
+    /// Marks a listing that was taken out of `packs` as permanently removed.
     pub(crate) fn discard(&mut self, listing: PackListing) {
         self.stale.extend(listing.file);
     }
@@ -188,7 +188,7 @@ impl PackListings {
     }
 }
 
-/// Finds blobs in listings.
+/// A lookup table from blobs to their pack listings.
 pub(crate) struct Index {
     listings: PackListings,
     /// Sorted by the blobs' keys.
@@ -196,7 +196,7 @@ pub(crate) struct Index {
 }
 
 struct Entry {
-    /// The start of the blob's hash, which decides most comparisons without a look at the listing.
+    /// The start of the blob's hash, which decides most comparisons without loading the listing.
     prefix: u32,
     pack: u32,
     slot: u32,
@@ -224,7 +224,8 @@ impl Index {
         Index { listings, entries }
     }
 
-    /// The blobs on which a new backup may rely: those in the stored index whose pack is there, with the right size.
+    /// Loads only the blobs that a new backup may rely on: those in the stored index whose pack exists with the right
+    /// size.
     pub(crate) fn reliable(files: &RepositoryFiles) -> Result<Index, Error> {
         // A save writes its packs before their index. So a running save looks sound only if the index is read first.
         let mut listings = PackListings::load(files)?;
@@ -245,7 +246,7 @@ impl Index {
         self.entries.len()
     }
 
-    /// A number below `len` that belongs to this blob alone.
+    /// A unique number for this blob, less than `len`.
     pub(crate) fn number(&self, key: Key) -> Option<usize> {
         let compare =
             |entry: &Entry| entry.prefix.cmp(&prefix(key.0)).then_with(|| entry.find(&self.listings).1.key().cmp(&key));
@@ -257,7 +258,7 @@ impl Index {
         self.number(key).is_some()
     }
 
-    /// Each pack that has the blob, with its place there.
+    /// Every pack that contains the blob, with the blob's location in it.
     pub(crate) fn copies(&self, key: Key) -> impl Iterator<Item = (Id, &Slot)> {
         let entries = &self.entries[self.number(key).unwrap_or(self.len())..];
         entries.iter().map(|entry| entry.find(&self.listings)).take_while(move |(_, slot)| slot.key() == key)

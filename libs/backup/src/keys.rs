@@ -15,7 +15,7 @@ use crate::{
 
 /// scrypt's N, which takes 4 MiB with r = 8. A password of 256 random bits needs no slow derivation.
 const COST: u32 = 4096;
-/// The most memory that a key file may ask for. The files of the program rustic need 128 MiB.
+/// The maximum scrypt memory that a key file may require. Key files written by rustic need 128 MiB.
 const MAX_MEMORY_BYTES: u64 = 256 << 20;
 /// scrypt's p multiplies the time. restic chooses about 10 on a fast machine.
 const MAX_PARALLELISM: u32 = 256;
@@ -52,7 +52,7 @@ pub fn new_password() -> String {
     hex::encode(random::<32>())
 }
 
-/// The password of a namespace's repository. It tells nothing about the cluster's password.
+/// Derives the password of a namespace's repository. It reveals nothing about the cluster password.
 pub fn namespace_password(cluster_password: &str, namespace: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, cluster_password.as_bytes());
     hex::encode(hmac::sign(&key, namespace.as_bytes()))
@@ -98,7 +98,7 @@ pub(crate) fn create(storage: &dyn Storage, password: &str) -> Result<Cipher, Er
     Ok(Cipher::new(&key))
 }
 
-/// `None`: the file belongs to another password.
+/// Returns `None` if the password does not match this key file.
 fn unlock(content: &[u8], password: &str) -> Result<Option<Cipher>, Error> {
     let file: KeyFile = serde_json::from_slice(content).context("decode the file")?;
     let Some(plain) = cipher(&file, password)?.open(&file.data.0) else { return Ok(None) };
@@ -117,7 +117,7 @@ pub(crate) fn find(storage: &dyn Storage, password: &str) -> Result<Option<Ciphe
         match unlock(&content, password).context(format_args!("use keys/{id}")) {
             Ok(Some(master)) => return Ok(Some(master)),
             Ok(None) => {}
-            // Another file may still fit.
+            // Another key file may still match.
             Err(error) => outcome = Err(error),
         }
     }

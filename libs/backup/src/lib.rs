@@ -1,12 +1,20 @@
-//! Backups of volumes and of objects, in the repository format of restic. All calls block.
+//! Backs up volumes and API objects in restic's repository format. All calls block.
 //!
-//! A [`Storage`] holds the files of a [`Repository`]. A backup is one snapshot for each claim, and a last snapshot with
-//! the [`Manifest`]. Without that last snapshot a backup is not complete.
+//! A [`Storage`] holds the files of a [`Repository`]. A backup consists of one snapshot per PersistentVolumeClaim (PVC)
+//! and a final snapshot with the [`Manifest`]. Without the final snapshot, the backup is incomplete.
 //!
-//! A node saves a volume in three steps, so that the pod is frozen only for the second one:
-//! [`Repository::save_tree`], [`PreCopy::capture`] and [`Repository::save_instant`].
+//! A node saves a volume in three steps, and the pod is frozen only during the second: [`Repository::save_pre_copy`],
+//! [`PreCopy::capture`] and [`Repository::save_capture`].
 //!
-//! `format` has restic's format, `save` writes it, and `care` verifies, deletes and prunes.
+//! | module | purpose |
+//! |---|---|
+//! | `repository`, `keys` | open, create and unlock a repository |
+//! | `save`, `finish`, `image_blobs` | write a backup |
+//! | `catalog`, `manifest`, `restore` | list and restore backups |
+//! | `maintenance` | verify, repair, delete and prune |
+//! | `format` | restic's file formats and terms (blob, pack, index, snapshot) |
+//! | `files`, `index`, `reader` | read and write encrypted files, and locate blobs in them |
+//! | `storage`, `node_access` | directory, S3 and remote backends, and wrappers that restrict them |
 
 mod catalog;
 mod error;
@@ -46,7 +54,7 @@ pub use storage::{
     wire::{remote, serve, serve_destination},
 };
 
-/// The wall clock, in the type of the times in restic's files.
+/// The current time, as the timestamp type used in restic's files.
 fn now() -> jiff::Timestamp {
     minipod_clock::now().try_into().unwrap_or_default()
 }

@@ -1,4 +1,5 @@
-//! The description of a complete backup. This is a stored format.
+//! The backup manifest, which describes a finished backup and its PersistentVolumeClaims (PVCs). This is a stored
+//! format.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::error::{Context, Error};
 /// The name of the manifest in the last snapshot of a backup.
 pub(crate) const MANIFEST_FILE: &str = "manifest.json";
 pub(crate) const FORMAT: u32 = 1;
-/// A key of [`Manifest::missing`] that begins so goes on with the name of an image. No claim has a blank in its name.
+/// The prefix of an image name in [`Manifest::missing`]. PVC names cannot contain spaces.
 pub const MISSING_IMAGE: &str = "image ";
 
 /// The contents of a backup.
@@ -24,11 +25,11 @@ pub struct Manifest {
     pub plan: String,
     /// Empty for a backup of the cluster.
     pub namespace: String,
-    /// The user who asked for the backup.
+    /// The user who requested the backup.
     pub author: String,
-    /// The backup's time, since 1970.
+    /// The backup time, in milliseconds since the Unix epoch.
     pub time_ms: i64,
-    /// The backup has only chosen claims.
+    /// Whether the backup covers only selected PVCs.
     pub is_partial: bool,
     /// The saved volumes.
     pub claims: Vec<ClaimCopy>,
@@ -36,56 +37,57 @@ pub struct Manifest {
     pub objects: u64,
     /// The namespaces that a backup of the cluster covers.
     pub namespaces: Vec<String>,
-    /// Things that the backup does not have.
+    /// Messages that describe what the backup omits.
     pub left_out: Vec<String>,
-    /// Each manifest of a repository has a higher number than those before it, whatever the clocks say. Manifests of
-    /// earlier releases have 0. All others were written after a walk of their snapshots against the index.
+    /// Increases with each manifest in a repository, independently of clocks. It is 0 in manifests from earlier
+    /// releases. A nonzero value means that the snapshots were checked against the index before the manifest was
+    /// written.
     pub sequence: u64,
-    /// For an amended backup, the `sequence` of its first manifest. That is its place among the backups.
+    /// For an amended backup, the `sequence` of its first manifest. It determines the order of the backups.
     pub first_sequence: Option<u64>,
-    /// The claims whose data the backup should have, but lacks. A backup of the cluster has `NAMESPACE/NAME` here, or
+    /// The PVCs whose data the backup should have, but lacks. A backup of the cluster has `NAMESPACE/NAME` here, or
     /// `NAMESPACE/` for a whole namespace, or [`MISSING_IMAGE`] and a name. `left_out` has the reasons.
     pub missing: Vec<String>,
-    /// The sentence of `left_out` for each image of `missing`, and in a backup of a namespace for each claim.
+    /// The `left_out` message for each image in `missing` and, in a namespace backup, for each PVC.
     pub reasons: BTreeMap<String, String>,
     /// The backup lacks objects of kinds that its author may not list.
     pub lacks_kinds: bool,
-    /// The number of claims in all parts of a backup of the cluster.
+    /// For a cluster backup, the number of PVCs across all namespaces.
     pub total_claims: u64,
-    /// The size of these claims.
+    /// The total size of those PVCs.
     pub total_bytes: u64,
-    /// Why the backup's own files cannot be read. Only a list of backups sets it.
+    /// Why the backup's own files cannot be read. Only `Repository::backups` sets it.
     #[serde(skip)]
     pub damage: Option<String>,
 }
 
-/// The saved volume of a claim.
+/// The saved volume of a PVC.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ClaimCopy {
-    /// The claim's name.
+    /// The PVC's name.
     pub name: String,
-    /// The claim's uid.
+    /// The PVC's UID.
     pub uid: String,
     /// The node that had the volume.
     pub node: String,
     /// The id of the snapshot.
     pub snapshot: String,
-    /// The instant of the copy, since 1970.
+    /// The point in time of the copy, in milliseconds since the Unix epoch.
     pub time_ms: i64,
     /// The size of all files.
     pub bytes: u64,
     /// The number of files.
     pub files: u64,
-    /// The claims of one group were saved at the same instant.
+    /// The consistency group: PVCs with the same number were captured at the same point in time.
     pub group: u32,
     /// The [`Manifest::sequence`] of the first manifest that had this copy.
     pub sequence: u64,
-    /// The space that a restore needs: without holes, and with each hard link once. Earlier releases have none.
+    /// The space that a restore needs: without holes, and with each hard link once. Earlier releases did not record it.
     pub disk_bytes: Option<u64>,
     /// The patterns of the paths that are left out.
     pub excluded: Vec<String>,
-    /// Why the copy cannot be restored. Only a list of backups sets it.
+    /// Why the copy cannot be restored. Only `Repository::backups` sets it.
     #[serde(skip)]
     pub damage: Option<String>,
 }
@@ -119,7 +121,7 @@ impl Manifest {
         check_format(serde_json::from_slice::<Version>(json).context("decode the manifest")?.format)?;
         let mut manifest: Manifest = serde_json::from_slice(json).context("decode the manifest")?;
         if manifest.sequence == 0 {
-            // Earlier releases have stored only the sentence.
+            // Earlier releases stored only the message.
             manifest.lacks_kinds = manifest.left_out.iter().any(|sentence| sentence.contains(" may not list "));
         }
         Ok(manifest)

@@ -1,6 +1,7 @@
-//! The access of a node to a repository.
+//! Restricts what a cluster node may write to a backup repository.
 //!
-//! A node has the repository's key. With manifests of its own making, it could make a schedule delete all true backups.
+//! A node knows the repository key. If it could forge manifests, it could make a schedule's retention delete all
+//! genuine backups.
 
 use std::{io, ops::Range, sync::Arc};
 
@@ -14,12 +15,12 @@ use crate::{
     storage::{SharedStorage, Storage, views::append_only},
 };
 
-/// A claim's snapshot has about 1 kB.
+/// The snapshot file of a volume is about 1 kB.
 const MAX_SNAPSHOT_BYTES: u64 = 16 << 10;
 
 impl Repository {
-    /// The repository's storage for a node that saves volumes. It is [`append_only`], and accepts no manifest, no
-    /// foreign snapshot and no record of damage.
+    /// The storage to give to a node that backs up volumes. It is [`append_only`], and rejects manifests, non-minipod
+    /// snapshots and damage records.
     pub fn for_node(&self) -> SharedStorage {
         append_only(Arc::new(NodeStorage(self.files.clone())))
     }

@@ -1,4 +1,4 @@
-//! Reads blobs.
+//! Reads and verifies blobs from the packs of a repository, with a cache for small reads.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -62,7 +62,7 @@ pub(crate) trait BlobSource {
         }
     }
 
-    /// The top directory of a volume in the snapshot of its claim.
+    /// The volume's root directory within the snapshot of a PVC.
     fn volume(&self, top: Id, claim: &str) -> Result<Node, Error> {
         self.child(self.child(Some(top), CLAIMS)?.subtree, claim)
     }
@@ -91,11 +91,11 @@ impl Window {
     }
 }
 
-/// Reads the blobs of one state of the index.
+/// Reads blobs using a fixed copy of the index.
 pub(crate) struct Reader {
     pub files: RepositoryFiles,
     pub index: Index,
-    /// The window that was used last comes first.
+    /// The cache, most recently used first.
     windows: Mutex<VecDeque<Window>>,
     suspects: Mutex<BTreeSet<Id>>,
 }
@@ -109,12 +109,12 @@ impl Reader {
         Ok(Reader::new(files, Index::reliable(files)?))
     }
 
-    /// The packs that did not have a blob at its place.
+    /// The packs in which a blob could not be read at its indexed location.
     pub(crate) fn suspects(&self) -> BTreeSet<Id> {
         lock(&self.suspects).clone()
     }
 
-    /// `None`: this copy of the blob is gone or damaged.
+    /// Returns `None` if this copy of the blob is missing or damaged.
     pub(crate) fn read_copy(&self, pack: Id, slot: &Slot) -> Result<Option<BlobContent>, Error> {
         let content = self.sealed(pack, slot)?.and_then(|sealed| BlobContent::open(&sealed, slot, &self.files.cipher));
         if content.is_none() {
@@ -166,7 +166,7 @@ impl BlobSource for Reader {
     }
 }
 
-/// Reads blobs while a prune may move them to other packs.
+/// Reads blobs, and reloads the index when a concurrent prune has moved them to other packs.
 pub(crate) struct ReloadingReader {
     files: RepositoryFiles,
     /// The first read loads the index.

@@ -1,4 +1,4 @@
-//! Opens and creates repositories.
+//! Opens and creates restic repositories. A backup destination has one for the cluster and one per namespace.
 
 use std::{
     io,
@@ -34,7 +34,7 @@ struct Config {
     version: u32,
     id: Id,
     chunker_polynomial: String,
-    /// Only agents of earlier releases read this field and the next ones. They keep their memory small.
+    /// Only older node agents read this field and the following ones. The values keep their memory use low.
     #[serde(skip_deserializing)]
     compression: i32,
     #[serde(skip_deserializing)]
@@ -45,9 +45,9 @@ struct Config {
     treepack_growfactor: u32,
 }
 
-/// A repository of restic, with its key. It keeps no index between calls, so it takes little memory.
+/// An unlocked restic repository. It caches no index between calls, so it uses little memory.
 ///
-/// Calls that read may run beside all others, and saves beside each other. Each other call must be the only writer.
+/// Reads may run concurrently with anything, and saves with each other. Any other call must be the only writer.
 pub struct Repository {
     pub(crate) files: RepositoryFiles,
     pub(crate) polynomial: Polynomial,
@@ -78,7 +78,8 @@ impl Repository {
 
     /// Creates the repository if the storage has none. Two processes must not create the same one at the same time.
     ///
-    /// The password must be random, like that of [`new_password`](crate::new_password): a guess costs little.
+    /// The password must be random, like that of [`new_password`](crate::new_password): the key derivation is cheap, so
+    /// guessing is fast.
     pub fn open_or_create(storage: SharedStorage, password: &str) -> Result<Repository, Error> {
         static CREATING: Mutex<()> = Mutex::new(());
         if let Some(repository) = Repository::open(storage.clone(), password)? {
@@ -92,7 +93,7 @@ impl Repository {
     }
 
     fn create(storage: SharedStorage, password: &str) -> Result<Repository, Error> {
-        // The key comes before the config. After a crash between the two, the next try goes on with that key.
+        // The key is written before the config. After a crash between the two, the next attempt reuses that key.
         let master = match keys::find(&*storage, password)? {
             Some(master) => master,
             None if storage.list("index").context("list index")?.is_empty() => keys::create(&*storage, password)?,

@@ -1,4 +1,4 @@
-//! Restores a volume. Threads fetch the large blobs ahead of the writing.
+//! Restores a volume from a snapshot. Background threads prefetch the large blobs.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -24,11 +24,11 @@ use crate::{
     task::Task,
 };
 
-/// Hides round trips, and decrypts on several processors. A blob has 1.5 MiB on average and 8 MiB at most.
+/// Prefetching hides latency and decrypts on several cores. Blobs average 1.5 MiB and are at most 8 MiB.
 const MAX_QUEUED_ITEMS: usize = 8;
 
 impl Repository {
-    /// Restores a claim's snapshot into an empty directory, and syncs it. `progress` grows by the restored bytes.
+    /// Restores a PVC's snapshot into an empty directory, and syncs it. `progress` grows by the restored bytes.
     pub fn restore_tree(
         &self,
         snapshot: &str,
@@ -64,7 +64,7 @@ enum RestoreItem {
     Chunk(Id, Option<Task<Vec<u8>>>),
 }
 
-/// The entries of a snapshot and their chunks, in the order of a walk.
+/// The entries of a snapshot and their chunks, in depth-first order.
 struct RestoreQueue {
     blobs: Arc<ReloadingReader>,
     /// The open directories, with their paths. The builder checks each path, and limits their depth.
@@ -110,7 +110,7 @@ impl RestoreQueue {
     }
 
     fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
-        // The second name of a file has not taken its chunks.
+        // An additional hard link to a file does not consume its chunks.
         while self.pop_chunk().is_some() {}
         if self.queue.is_empty() {
             self.chunks.clear();
@@ -119,7 +119,7 @@ impl RestoreQueue {
         Ok(if let Some(RestoreItem::Entry(entry)) = self.queue.pop_front() { Some(entry) } else { None })
     }
 
-    /// `zeros` has the lengths of the chunks that have only zeros. A hole is one such chunk again and again.
+    /// `zeros` caches the lengths of all-zero chunks. A hole in a sparse file repeats one such chunk.
     fn fill(&mut self, mut file: NewFile, zeros: &mut HashMap<Id, u64>, progress: &AtomicU64) -> Result<(), Error> {
         while let Some(RestoreItem::Chunk(id, task)) = self.pop_chunk() {
             self.read_ahead()?;

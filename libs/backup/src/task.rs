@@ -1,17 +1,17 @@
-//! Work that gets a thread only if it is large enough.
+//! A unit of work that runs on its own thread if it is large enough, and inline otherwise.
 
 use std::thread::{self, JoinHandle};
 
 use crate::error::{Context, Error};
 
-/// A drop waits for the thread, so that nothing writes to a repository after a call has failed.
+/// Dropping a task joins the thread, so that nothing writes to a repository after a call has failed.
 pub(crate) struct Task<T> {
     done: Option<T>,
     thread: Option<JoinHandle<Result<T, Error>>>,
 }
 
 impl<T: Send + 'static> Task<T> {
-    /// Without a thread, the work is done at once.
+    /// Starts the work on a thread, or runs it immediately if it needs none.
     pub(crate) fn start(
         needs_thread: bool,
         work: impl FnOnce() -> Result<T, Error> + Send + 'static,

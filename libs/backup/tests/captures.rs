@@ -1,4 +1,4 @@
-//! Changes that size and time do not show, and changes after the instant.
+//! Tests point-in-time captures: changes that size and timestamps do not reveal, and changes made after the capture.
 
 use std::{
     fs,
@@ -13,7 +13,7 @@ use rustix::fs::inotify;
 
 use crate::fixture::{Fixture, describe, fill, later, python};
 
-/// A process that keeps the file `mapped` mapped. It ends with its input.
+/// A process that keeps the file `mapped` mapped. It exits when its stdin closes.
 struct MmapWriter(Child);
 
 impl MmapWriter {
@@ -163,7 +163,7 @@ fn only_a_changed_file_is_opened() {
     fs::rename(fixture.path("volume/a"), fixture.path("volume/bb")).unwrap();
     let watch = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
 
-    // Some kernels report the descriptors that only name a file, which the first pass takes.
+    // Some kernels also report the `O_PATH` descriptors that the first pass opens.
     inotify::add_watch(&watch, fixture.path("volume/c"), inotify::WatchFlags::ACCESS).unwrap();
     let pre_copy = fixture.pre_copy("second", Some(&first));
     fixture.write("c/changed", "new");

@@ -1,4 +1,4 @@
-//! Lists of backups, and their files.
+//! Tests of listing and amending backups, and of reading their files.
 
 use std::{fs, io::Cursor, sync::Arc};
 

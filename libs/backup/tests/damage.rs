@@ -1,4 +1,4 @@
-//! Damage is found and shown, and the next backup is whole.
+//! Tests that repository damage is detected and reported, and that the next backup is intact.
 
 use std::{fs, path::PathBuf, sync::Arc};
 
@@ -6,7 +6,7 @@ use minipod_backup::{ClaimCopy, Manifest, SavedVolume, SourceVolume};
 
 use crate::fixture::{Fixture, all_id_prefixes, describe, flip, noise};
 
-/// Backs up a volume with two files in a directory. Returns its pack of directories and its pack of data too.
+/// Backs up a volume with two files in a directory. Returns its tree pack and its data pack too.
 fn first_backup(fixture: &Fixture) -> (SavedVolume, [PathBuf; 2]) {
     fs::create_dir(fixture.path("volume/dir")).unwrap();
     fixture.write("dir/a", noise(5, 50_000));
@@ -58,7 +58,7 @@ fn a_verify_finds_a_wrong_bit_in_its_part_and_only_that_blob_is_stored_again() {
         fixture.repository.repair_index().unwrap();
         assert_eq!(fixture.damaged(), damaged);
 
-        // restic reads the index with the record of damage.
+        // restic can read an index that contains a damage record.
         assert_eq!(fixture.restic(&["--no-lock", "dump", "latest", "/objects"]), "the objects");
         assert_eq!(fixture.back_up("second", Some(&first)).added_bytes / 50_000, damaged.len() as u64);
         assert_eq!(fixture.damaged(), [""; 0]);
@@ -175,7 +175,7 @@ fn a_directory_that_the_parent_has_lost_is_saved_again() {
     let fixture = Fixture::new();
     let (first, _) = first_backup(&fixture);
     let first_index = fixture.files("index");
-    // The second save stores the volume's top again, and shares the unchanged directory with the first one.
+    // The second save stores the volume's root directory again, and shares the unchanged directory with the first one.
     fixture.write("new", "content");
     let second = fixture.save("second", Some(&first));
     first_index.iter().for_each(|file| fs::remove_file(file).unwrap());

@@ -1,4 +1,4 @@
-//! A repository that version 0.1.2 has written. The README beside its archive describes it.
+//! Tests compatibility with a repository written by version 0.1.2. The README next to the archive describes it.
 
 use std::{fs, process::Command};
 

@@ -1,4 +1,4 @@
-//! No error gets lost.
+//! Tests that storage and volume errors make a backup, restore or prune fail.
 
 use std::{
     fs,
@@ -17,7 +17,7 @@ use minipod_backup::{Manifest, Repository, SharedStorage, SourceVolume, Storage,
 
 use crate::fixture::{Fixture, PASSWORD, all_id_prefixes, python, run};
 
-/// Fails one call, after a number of good ones.
+/// A storage that fails one call after a given number of successful ones.
 struct Flaky {
     storage: SharedStorage,
     good_calls: AtomicI64,
@@ -50,7 +50,7 @@ impl Storage for Flaky {
     }
 }
 
-/// Lets the first call of the storage fail, then the second, and so on, until the operation gets through.
+/// Fails the first storage call, then the second, and so on, until the operation succeeds.
 fn fail_each_call(fixture: &Fixture, mut operation: impl FnMut(&Repository) -> Result<(), minipod_backup::Error>) {
     let snapshots = fixture.storage().list("snapshots").unwrap().len();
     for good_calls in 0.. {
@@ -76,7 +76,7 @@ fn each_error_of_the_storage_fails_a_save_and_a_prune() {
 
     let manifest = fixture.repository.backups().unwrap().remove(0);
     fail_each_call(&fixture, |repository| {
-        // The leftovers of a try would give each next one more calls.
+        // Leftovers from one attempt would add calls to the next.
         fixture.repository.prune().unwrap();
         repository.finish(&manifest, Vec::new()).map(drop)
     });
@@ -104,7 +104,7 @@ fn a_damaged_pack_fails_a_restore() {
 #[test]
 fn an_unreadable_file_fails_the_save() {
     if rustix::process::geteuid().is_root() {
-        // Root can read every file. The link also works for a user who cannot enter the program's directory.
+        // Root can read every file. The link also works for a user who cannot enter the test binary's directory.
         let mut again = Command::new("/proc/self/exe");
         again.args(["--exact", "failures::an_unreadable_file_fails_the_save"]).env_remove("TMPDIR").uid(65534);
         return assert!(run(&mut again).contains("1 passed"));

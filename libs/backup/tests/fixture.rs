@@ -1,4 +1,4 @@
-//! A volume, a repository, and a description of trees that does not depend on the code under test.
+//! The fixture of the backup tests: a volume, a repository, and a tree comparison independent of the code under test.
 
 use std::{
     fs,
@@ -20,7 +20,7 @@ pub struct Fixture {
 
 impl Fixture {
     pub fn new() -> Fixture {
-        // /tmp may be a tmpfs, where no sync vouches for a file.
+        // /tmp may be a tmpfs, where ctimes are never trusted.
         Fixture::inside(Path::new(env!("CARGO_TARGET_TMPDIR")))
     }
 
@@ -45,7 +45,7 @@ impl Fixture {
         fs::write(self.path("volume").join(name), content).unwrap();
     }
 
-    /// The volume, after a sync that vouches for all its files.
+    /// The volume, after a sync that makes all its ctimes trusted.
     pub fn tree(&self, backup: &str) -> SourceVolume {
         let root = self.path("volume");
         let now = jiff::Timestamp::now();

@@ -1,4 +1,4 @@
-//! A storage in memory that can be full, and that keeps each of its states.
+//! An in-memory test storage with an optional capacity. It records every state, to simulate crashes.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,7 @@ pub struct State {
     pub capacity_bytes: Option<usize>,
     /// The part of the capacity that only a prune gets for packs.
     pub reserve_bytes: usize,
-    /// After so many lists and reads, these files replace the others.
+    /// After this many lists and reads, these files replace the current ones.
     pub switch: Option<(usize, Files)>,
 }
 

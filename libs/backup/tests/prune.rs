@@ -1,4 +1,4 @@
-//! Crashes, full disks and readers during the work on a repository.
+//! Tests repository maintenance under crashes, full disks and concurrent readers.
 
 use std::{fs, sync::Arc};
 
@@ -50,7 +50,7 @@ fn a_crash_after_any_step_of_a_deletion_loses_nothing() {
         assert_listed_backups_restore(&fixture);
         assert_eq!(fixture.repository.verify(&all_id_prefixes()).unwrap().damaged_files, 0);
         memory.state().files = files;
-        // The next try may crash too.
+        // The next attempt may crash too.
         for files in memory.record(delete) {
             memory.state().files = files;
             assert_listed_backups_restore(&fixture);
@@ -87,7 +87,7 @@ fn a_prune_frees_what_it_can_on_a_full_disk() {
         memory.state().reserve_bytes = free_bytes;
         let pruned = fixture.repository.prune().unwrap();
         assert_eq!(pruned.freed_bytes as usize, size(&before) - size(&memory.state().files));
-        // Room for one file is enough to free all.
+        // Space for one file is enough to free everything.
         assert!(pruned.freed_bytes as usize > if free_bytes == FILE_BYTES { (ROUNDS - 1) * FILE_BYTES } else { 0 });
         assert_listed_backups_restore(&fixture);
     }

@@ -1,4 +1,4 @@
-//! restic reads the repositories that this crate writes.
+//! Tests that the real restic can read the repositories that this crate writes.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,4 @@
-//! The storage in S3, against a small server.
+//! Tests the S3 backend against a small fake server.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -70,7 +70,7 @@ impl Server {
         }
     }
 
-    /// One bit of the first upload changes on its way.
+    /// Corrupts one bit of the first upload, as if in transit.
     fn upload(&mut self, url: &Url, checksum: Option<&str>, mut body: Vec<u8>) -> (u16, Vec<u8>) {
         self.uploads += 1;
         body[0] ^= u8::from(self.uploads == 1);

@@ -1,4 +1,4 @@
-//! Volumes with paths to leave out, with huge holes, and with deep directories.
+//! Tests backups of volumes with excluded paths, huge sparse files and deep directories.
 
 use std::{
     fs::{self, File},

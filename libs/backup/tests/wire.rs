@@ -1,4 +1,4 @@
-//! A storage behind a byte stream.
+//! Tests the remote storage protocol and the wrappers that restrict a storage.
 
 use std::{
     fs,
@@ -40,7 +40,7 @@ fn a_node_saves_and_restores_through_limited_storages() {
     assert_eq!(fs::read(into.join("file")).unwrap(), b"content");
 }
 
-/// A read ends only when two have begun. Its answer is the name, and larger than the buffers of a socket.
+/// A storage whose reads block until two have started. The response is the name, made larger than the socket buffers.
 #[derive(Default)]
 struct BarrierStorage(Mutex<u32>, Condvar);
 
@@ -173,7 +173,7 @@ fn a_limit_refuses_packs_until_others_are_removed() {
 
 #[test]
 fn a_full_disk_loses_its_leftovers_and_still_takes_an_index() {
-    // The mount ends with the shell, which ends with this test.
+    // The mount disappears when the shell exits at the end of this test.
     let dir = tempfile::tempdir().unwrap();
     let mut shell = Command::new("unshare");
     shell.args(["-m", "sh", "-c", "mount -t tmpfs -o size=4m disk $0 && cd $0 && echo && cat"]).arg(dir.path());

@@ -1,4 +1,4 @@
-//! The compression and the encryption of blobs.
+//! Compresses and encrypts restic blobs, which are file chunks or directory listings.
 
 use std::{
     io::{self, Read},
@@ -26,11 +26,11 @@ const TINY_BYTES: usize = 128;
 /// The content of a blob.
 pub(crate) enum BlobContent {
     Plain(Vec<u8>),
-    /// A large directory stays compressed in memory. The number is its plain length.
+    /// A large directory stays compressed in memory. The number is its uncompressed length.
     Compressed(Vec<u8>, NonZeroU32),
 }
 
-/// A blob as a pack has it.
+/// An encrypted blob, as stored in a pack.
 pub(crate) struct SealedBlob {
     pub key: Key,
     pub bytes: Bytes,
@@ -64,7 +64,8 @@ impl BlobContent {
         SealedBlob { key, bytes: cipher.seal(&bytes).into(), uncompressed_length }
     }
 
-    /// `None`: the bytes are not the slot's blob. The cipher alone proves only that they are some blob.
+    /// Decrypts a blob. Returns `None` if it does not match the slot: authentication alone proves only that it is some
+    /// valid blob.
     pub(crate) fn open(sealed: &[u8], slot: &Slot, cipher: &Cipher) -> Option<BlobContent> {
         let bytes = cipher.open(sealed)?;
         let Some(length) = slot.uncompressed_length else {

@@ -1,4 +1,4 @@
-//! Encrypted content is a nonce, the text in AES-256-CTR, and a tag of Poly1305-AES.
+//! restic's authenticated encryption: a nonce, the AES-256-CTR ciphertext, and a Poly1305-AES tag.
 
 use aes256ctr_poly1305aes::{
     Aes256CtrPoly1305Aes, Key, Nonce,
@@ -34,7 +34,7 @@ impl Cipher {
         sealed
     }
 
-    /// `None`: the content is damaged, or belongs to another key.
+    /// Returns `None` if the content is damaged or was encrypted with another key.
     pub(crate) fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = sealed.split_at_checked(NONCE_BYTES)?;
         self.0.decrypt(Nonce::from_slice(nonce), rest).ok()

@@ -1,4 +1,5 @@
-//! The blob of a directory, written and read one node at a time. A million nodes are 300 MB of JSON.
+//! Streaming encoder and decoder for restic tree blobs, which list the entries (nodes) of a directory. A million nodes
+//! are 300 MB of JSON.
 
 use std::{
     io::{self, Cursor, Read, Write},
@@ -15,17 +16,17 @@ use crate::error::{Context, Error};
 
 const START: &[u8] = br#"{"nodes":["#;
 const END: &[u8] = b"]}\n";
-/// Go's JSON for a list that was never made.
+/// How Go encodes a nil slice.
 const NO_LIST: &[u8] = br#"{"nodes":null}"#;
-/// So much JSON waits in memory.
+/// How much JSON is buffered in memory.
 const BUFFER_BYTES: usize = 1 << 20;
-/// The node of a file of 5 TB.
+/// Large enough for the node of a 5 TB file.
 const MAX_NODE_BYTES: usize = 256 << 20;
 
 pub(crate) struct Encoder {
     json: Vec<u8>,
     may_compress: bool,
-    /// The JSON before `json`: its length, its hash and its compressed form.
+    /// The length, hash and compressed form of the JSON already flushed from `json`.
     earlier_bytes: usize,
     hasher: Hasher,
     compressed: Option<zstd::Encoder<'static, Vec<u8>>>,
@@ -75,7 +76,7 @@ impl Encoder {
 pub(crate) struct Nodes {
     json: Vec<u8>,
     position: usize,
-    /// The JSON after `json`.
+    /// Decompresses the input that follows `json`.
     rest: Option<zstd::Decoder<'static, Cursor<Vec<u8>>>>,
 }
 

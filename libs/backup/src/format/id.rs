@@ -1,4 +1,4 @@
-//! The names of blobs and files: the SHA-256 of their content.
+//! restic's ids for blobs and files: the SHA-256 of their content.
 
 use std::{fmt, io};
 

@@ -1,7 +1,7 @@
-//! restic's repository format, without any access to a storage.
+//! restic's repository format, without any I/O.
 //!
 //! A *blob* is a chunk of a file, or the JSON of one directory. A *pack* is a file of blobs, the *index* says which
-//! pack has which blob, and a *snapshot* names the blob of a top directory.
+//! pack has which blob, and a *snapshot* points to the blob of a root directory.
 
 pub(crate) mod blob;
 pub(crate) mod cipher;
@@ -17,7 +17,7 @@ mod tests;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 
-/// Bytes in JSON.
+/// Bytes that are base64-encoded in JSON.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(try_from = "Option<String>", into = "String")]
 pub(crate) struct Base64(pub Vec<u8>);

@@ -1,4 +1,4 @@
-//! The nodes of restic's directories, and their conversion from and to the entries of a walk.
+//! restic's directory entries, which it calls nodes, and their conversion to and from `minipod_tree_copy::Entry`.
 
 use minipod_tree_copy::{Attributes, Entry, FileKind, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ const GO_DEVICE: u32 = 1 << 26;
 const GO_FIFO: u32 = 1 << 25;
 const GO_SOCKET: u32 = 1 << 24;
 const GO_CHARACTER: u32 = 1 << 21;
-/// Setuid, setgid and sticky: the bit of Unix, and the bit of Go.
+/// Setuid, setgid and sticky, each as (Unix bit, Go bit).
 const SPECIAL_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 
 /// restic reads only years with four digits. These are the years 1 and 9999.
@@ -31,13 +31,13 @@ fn from_stored(time: Option<jiff::Timestamp>) -> Timestamp {
 
 /// The value that a snapshot records as a file's ctime.
 ///
-/// A save takes a file's content from the parent if type, size, mtime and ctime are equal, and ignores the inode. Two
-/// files can agree in all four, and change places when their directories are renamed. So the nanoseconds include the
-/// inode, and are even. If the ctime may miss a change, the mark is the present time with odd nanoseconds, which equals
-/// no earlier and no later mark.
+/// A save reuses a file's content from the parent snapshot if type, size, mtime and ctime match; it ignores the inode.
+/// Two files can match in all four and swap paths when their directories are renamed. So the inode is mixed into the
+/// nanoseconds, which are made even. If the ctime cannot be trusted, the marker is the current time with odd
+/// nanoseconds, which matches no earlier or later marker.
 fn change_marker(entry: &Entry, is_ctime_trusted: bool) -> Timestamp {
     const STEPS: u64 = 500_000_000;
-    /// Has no factor in common with `STEPS`, so nearby inodes never get the same mark.
+    /// Coprime to `STEPS`, so nearby inodes never get the same marker.
     const SPREAD: u64 = 309_016_993;
     if !is_ctime_trusted {
         let now = from_stored(Some(crate::now()));
@@ -68,7 +68,7 @@ pub(crate) struct Node {
     pub kind: Type,
     #[serde(skip_serializing_if = "is_default")]
     linktarget: String,
-    /// Only for a target that is no UTF-8.
+    /// Set only if the target is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     linktarget_raw: Option<Base64>,
     #[serde(skip_serializing_if = "is_default")]
@@ -98,7 +98,7 @@ struct ExtendedAttribute {
 }
 
 impl Node {
-    /// `is_ctime_trusted`: every later change of this file changes its ctime.
+    /// `is_ctime_trusted` means that any later change to the file is guaranteed to change its ctime.
     pub(crate) fn of(name: &[u8], entry: &Entry, is_ctime_trusted: bool) -> Result<Node, Error> {
         let (kind, type_bits, device) = match entry.kind {
             FileKind::Directory => (Type::Dir, GO_DIRECTORY, 0),
@@ -153,7 +153,7 @@ impl Node {
         Ok(node)
     }
 
-    /// A file or a directory that only root can read, and that is in no volume.
+    /// A synthetic file or directory outside any volume, readable only by root.
     pub(crate) fn private(name: &str, kind: Type) -> Node {
         let mode = if kind == Type::Dir { GO_DIRECTORY | 0o700 } else { 0o600 };
         let now = Some(crate::now());
@@ -172,7 +172,7 @@ impl Node {
         quoting::unquote(&self.name).unwrap_or_else(|| self.name.clone().into_bytes())
     }
 
-    /// The inode of a file that has several names.
+    /// The inode of a file that has several hard links.
     pub(crate) fn shared_inode(&self) -> Option<u64> {
         (self.kind == Type::File && self.links > 1).then_some(self.inode)
     }

@@ -1,4 +1,4 @@
-//! A pack has its encrypted blobs, then an encrypted header that lists them, and then the header's length.
+//! restic's pack file format: encrypted blobs, then an encrypted header that lists them, then the header length.
 
 use std::{num::NonZeroU32, ops::Range};
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::id::Id;
 
-/// The encryption of the header, and its length.
+/// The header's encryption overhead plus the length field.
 const TRAILER_BYTES: u64 = 36;
 /// The bits of the first byte of an entry in the header.
 const TREE: u8 = 1;
@@ -20,11 +20,11 @@ pub(crate) enum Kind {
     Tree,
 }
 
-/// The name of a blob. The hash alone is none, because a file may hold the JSON of a directory.
+/// Identifies a blob. The hash alone is ambiguous, because a file may contain the JSON of a directory.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Key(pub Id, pub Kind);
 
-/// The place of a blob in its pack.
+/// The location of a blob in its pack.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub(crate) struct Slot {
     pub id: Id,

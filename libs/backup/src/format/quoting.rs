@@ -1,4 +1,4 @@
-//! The name of a node is the inside of a string literal of Go, so that JSON can hold any bytes.
+//! Escapes file names as restic does: like the contents of a Go string literal, so that JSON can hold any bytes.
 
 pub(crate) fn quote(name: &[u8]) -> String {
     let mut text = String::with_capacity(name.len());

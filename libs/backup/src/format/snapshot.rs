@@ -1,4 +1,4 @@
-//! The file of a snapshot, and the tags that mark those of minipod.
+//! restic's snapshot file, and the tags that identify minipod's snapshots.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,10 +20,10 @@ pub(crate) struct Snapshot {
     hostname: String,
     #[serde(default)]
     tags: Vec<String>,
-    /// The snapshot's first id. `restic tag` and `restic copy` give it a new one.
+    /// The snapshot's original id. `restic tag` and `restic copy` give it a new one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub original: Option<Id>,
-    /// A copy of the manifest, so that a list of backups needs no index.
+    /// A copy of the manifest, so that listing backups needs no index.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
 }
@@ -45,7 +45,7 @@ impl Snapshot {
         Snapshot { time, tree, paths: vec![path], hostname: host.to_owned(), tags, original: None, description: None }
     }
 
-    /// `None` for a foreign snapshot.
+    /// The backup's name, or `None` if another tool created the snapshot.
     pub(crate) fn backup(&self) -> Option<&str> {
         self.tags
             .iter()

@@ -1,4 +1,4 @@
-//! Seeded tests of the parsers.
+//! Seeded random tests of the parsers for restic's formats.
 
 use std::num::NonZeroU32;
 

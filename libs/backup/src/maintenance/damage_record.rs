@@ -1,7 +1,7 @@
-//! The record of damage. This is a stored format.
+//! The damage record, which lists the snapshots of a repository that cannot be restored. This is a stored format.
 //!
-//! It is an index file without packs, because restic and the agents of earlier releases accept that. Its size is a
-//! multiple of 1,024 bytes, so that a list of backups finds it without reading the whole index.
+//! It is written as an index file without packs, because restic and older node agents accept that. It is padded to a
+//! multiple of 1,024 bytes, so that listing backups can find it without reading the whole index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +19,14 @@ const UNIT_BYTES: usize = 1024;
 #[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub(crate) struct DamageRecord {
-    /// The top directories of the snapshots that cannot be restored.
+    /// The root trees of the snapshots that cannot be restored.
     pub damaged: BTreeSet<Id>,
-    /// Those of them that lack a directory, and the missing and damaged snapshot files. They may need any blob.
+    /// The damaged trees that are missing a directory, plus missing or damaged snapshot files. Their references are
+    /// unknown, so they may need any blob.
     #[serde(rename = "blind")]
     pub unwalkable: BTreeSet<Id>,
-    /// The packs that were there when one of those was found, and the missing ones. A prune spares them, because the
-    /// lost files may come back, in any order.
+    /// Packs protected from pruning: those that existed when an `unwalkable` entry was found, and missing ones. The
+    /// lost files may be copied back later, in any order.
     pub held: BTreeSet<Id>,
 }
 
@@ -35,7 +36,7 @@ impl DamageRecord {
         Ok(DamageRecord::join(found.values().filter_map(|file| file.as_ref()?.damage.as_ref())))
     }
 
-    /// A crash can leave two records.
+    /// Merges records. A crash can leave two of them.
     pub(crate) fn join<'a>(records: impl Iterator<Item = &'a DamageRecord>) -> DamageRecord {
         let mut all = DamageRecord::default();
         for record in records {

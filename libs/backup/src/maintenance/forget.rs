@@ -1,4 +1,4 @@
-//! Deletes the snapshots of backups.
+//! Deletes backups by removing their snapshot files, like `restic forget`.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,10 @@ use crate::{
 };
 
 impl Repository {
-    /// Deletes these backups, and returns the number of deleted snapshots. [`Repository::prune`] frees the space.
+    /// Deletes these backups and returns the number of deleted snapshots. [`Repository::prune`] frees the space.
     ///
-    /// It also deletes minipod's snapshots that no manifest names, and each hidden manifest whose copies are all in the
-    /// one that hides it. It never deletes a foreign snapshot.
+    /// It also deletes minipod snapshots that no manifest references, and superseded manifests whose volume copies are
+    /// all in the newer manifest of the same name. It never deletes snapshots that other tools created.
     pub fn forget(&self, backups: &[String]) -> Result<usize, Error> {
         let forget = || {
             let doomed = choose(&Catalog::load(&self.files)?, &DamageRecord::load(&self.files)?, backups);
@@ -25,7 +25,8 @@ impl Repository {
     }
 }
 
-/// The manifests come first, and of them the hidden ones. So after a crash a backup is either as it was, or gone.
+/// Selects the snapshots to delete, in order: superseded manifests, current manifests, then volumes. A crash therefore
+/// leaves each backup either intact or deleted.
 fn choose(catalog: &Catalog, record: &DamageRecord, backups: &[String]) -> Vec<Id> {
     let is_replaced = |old: &StoredManifest| {
         catalog.visible(&old.manifest.name).filter(|new| new.id != old.id).is_some_and(|new| {
@@ -41,7 +42,7 @@ fn choose(catalog: &Catalog, record: &DamageRecord, backups: &[String]) -> Vec<I
     let needed = named_by(&kept);
     let released = named_by(&gone);
 
-    // A manifest that cannot be read may name any snapshot of its backup. A damaged file may be that of any backup.
+    // An unreadable manifest may reference any snapshot of its backup, and a damaged file may belong to any backup.
     let may_be_named = |backup: &str| {
         let may_be_of_backup = |stored: &StoredManifest| stored.top.is_none() || stored.manifest.name == backup;
         !backups.iter().any(|name| name == backup) && kept.iter().any(|it| !it.is_readable() && may_be_of_backup(it))

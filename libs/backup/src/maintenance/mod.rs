@@ -1,4 +1,4 @@
-//! Finds and records damage, deletes backups, and frees their space. A crash after any step loses nothing.
+//! Repository maintenance: verification, index repair, deleting backups and pruning. Every step is crash-safe.
 
 pub(crate) mod damage_record;
 mod forget;

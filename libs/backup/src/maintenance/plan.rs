@@ -1,4 +1,4 @@
-//! Decides which packs a prune deletes, and which it writes anew.
+//! Plans a prune: decides which packs to delete and which to repack.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,9 @@ use crate::{
     save::writer::{PACK_BLOBS, PACK_BYTES},
 };
 
-/// A pack is written anew if this frees a tenth of it.
+/// A pack is repacked if that frees at least a tenth of it.
 const WASTE_DIVISOR: u64 = 10;
-/// Each backup adds a few small packs. Those of one kind are joined when there are `SMALL_PACKS`.
+/// Each backup adds a few small packs. They are merged once there are `SMALL_PACKS` of the same kind.
 const SMALL_BYTES: u64 = 512 << 10;
 const SMALL_PACKS: usize = 16;
 
@@ -39,11 +39,11 @@ impl RepackSource {
 
 #[derive(Default)]
 pub(super) struct PrunePlan {
-    /// These packs can go before the index changes, because no reader looks for their blobs.
+    /// These packs can be deleted before the index changes, because no reader looks for their blobs.
     pub unused: BTreeSet<Id>,
     /// Each step writes at most one pack. Those that need little space come first.
     pub steps: Vec<Vec<RepackSource>>,
-    /// The unused bytes in the held packs.
+    /// Unused bytes in packs that are protected because a damaged backup may need them.
     pub held_bytes: u64,
 }
 
@@ -93,7 +93,8 @@ pub(super) fn plan(packs: &[PackListing], held: &BTreeSet<Id>, use_of: impl Fn(I
 mod tests {
     use super::*;
 
-    /// A pack is a word, and a blob a letter: needed, spare, unused, or a needed tree. `!` is damage, and `#` holds.
+    /// In `packs`, each word is a pack and each letter a blob: needed, spare (duplicate), unused, or a needed tree. `!`
+    /// marks a damaged pack and `#` a protected one.
     fn decide(packs: &str, length: u32) -> String {
         let mut held = BTreeSet::new();
         let listing = |(number, word): (u8, &str)| {

@@ -1,4 +1,4 @@
-//! Frees the space that no snapshot needs.
+//! Prunes a backup repository: deletes or repacks packs to free the blobs that no snapshot references.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,8 +42,8 @@ struct Lock {
 }
 
 impl Repository {
-    /// Deletes the blobs that no snapshot needs, also those of a save that has not ended. It includes
-    /// [`Repository::repair`], works on a full disk, and fails while restic holds a lock.
+    /// Deletes unreferenced blobs, including those of unfinished saves. Also does the work of
+    /// [`Repository::repair_index`]. Works on a full disk, and fails while restic holds a lock.
     pub fn prune(&self) -> Result<PruneReport, Error> {
         let files = &RepositoryFiles { may_use_reserve: true, ..self.files.clone() };
         let measure = || used_bytes(&*files.storage).context("list its files");
@@ -137,7 +137,7 @@ impl Repacker<'_> {
         }
 
         match self.write(blobs) {
-            // Half of the step may fit, and then makes room for the other half.
+            // Half of the step may fit, and then frees space for the other half.
             Err(error) if error.is_full() && step.len() > 1 => {
                 return step.chunks(step.len().div_ceil(2)).try_for_each(|half| self.perform(half));
             }
@@ -145,13 +145,13 @@ impl Repacker<'_> {
         }
 
         self.listings.remove(&emptied);
-        // restic may try only one copy of a blob, so the old listings go before their packs if there is room for that.
+        // restic may try only one copy of a blob, so remove the old listings before their packs if space allows.
         self.listings.replace_stale(self.files).unless(Error::is_full)?;
         emptied.iter().try_for_each(|id| self.files.remove(PACKS, *id))?;
         self.listings.replace_stale(self.files)
     }
 
-    /// `None`: one of the blobs is damaged.
+    /// Returns `None` if one of the blobs is damaged.
     fn read(&self, source: &RepackSource) -> Result<Option<Vec<SealedBlob>>, Error> {
         let start = source.kept.iter().map(|slot| slot.range().start).min().unwrap_or(0);
         let end = source.kept.iter().map(|slot| slot.range().end).max().unwrap_or(0);

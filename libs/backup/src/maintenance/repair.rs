@@ -1,7 +1,7 @@
-//! Makes the index say what the packs really have, and records the snapshots that lack something.
+//! Verifies a backup repository: repairs the index to match the packs, and records which snapshots are damaged.
 //!
-//! Backups share their blobs, and a save trusts the index. So a lost blob must leave the index: then the next save
-//! stores it again, which also heals the older backups. Nothing here deletes a pack.
+//! Backups share blobs, and deduplication trusts the index. A lost blob must therefore be removed from the index. The
+//! next backup then stores it again, which also heals older backups. Nothing here deletes a pack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,10 +35,11 @@ pub struct VerifyReport {
 }
 
 impl Repository {
-    /// Prepares a backup. It compares the index with the names and sizes of the packs, and reads those that differ.
+    /// Repairs the index before a backup. Compares it with the names and sizes of the packs, and reads those that
+    /// differ.
     ///
-    /// Lost blobs leave the index, and [`Repository::backups`] shows the damage. A pack that the index lacks enters it:
-    /// one that is back, or one of an interrupted save.
+    /// Lost blobs are removed from the index, and [`Repository::backups`] reports the damage. Unindexed packs, which
+    /// were copied back or left by an interrupted save, are added.
     pub fn repair_index(&self) -> Result<(), Error> {
         let repair_index = || {
             let index_check = IndexCheck::begin(&self.files)?;
@@ -51,12 +52,12 @@ impl Repository {
         repair_index().context("check the repository")
     }
 
-    /// Mends, walks all snapshots, and reads the packs whose id begins with one of `parts`.
+    /// Repairs the index, walks all snapshots, and reads every pack whose first id byte is in `parts`.
     pub fn verify(&self, parts: &[u8]) -> Result<VerifyReport, Error> {
         self.verify_chosen(|sizes| sizes.keys().copied().filter(|id| parts.contains(&id.0[0])).collect())
     }
 
-    /// The same for at least `percent` of the stored bytes, from the part `first` on.
+    /// Like `verify`, but reads at least `percent` of the stored bytes, starting at the id prefix `first`.
     pub fn verify_percent(&self, first: u8, percent: u8) -> Result<VerifyReport, Error> {
         self.verify_chosen(|sizes| {
             let mut packs = Vec::from_iter(sizes);
@@ -71,7 +72,7 @@ impl Repository {
         })
     }
 
-    /// `choose` gets the size of each pack.
+    /// `choose` selects the packs to read, given the size of each.
     fn verify_chosen(&self, choose: impl FnOnce(&BTreeMap<Id, u64>) -> BTreeSet<Id>) -> Result<VerifyReport, Error> {
         let verify = || {
             let mut index_check = IndexCheck::begin(&self.files)?;
@@ -91,7 +92,7 @@ impl Repository {
     }
 }
 
-/// A corrected index in memory, with one listing for each pack. It writes nothing.
+/// Builds a corrected index in memory, with one listing per pack. Writes nothing to the storage.
 pub(super) struct IndexCheck<'a> {
     files: &'a RepositoryFiles,
     listings: PackListings,
@@ -101,7 +102,7 @@ pub(super) struct IndexCheck<'a> {
     verified: VerifyReport,
 }
 
-/// The listings of each pack, without repetitions.
+/// Groups the listings by pack and drops duplicates.
 fn take_by_pack(listings: &mut PackListings) -> BTreeMap<Id, Vec<PackListing>> {
     let mut by_pack = BTreeMap::<_, Vec<PackListing>>::new();
     for listing in std::mem::take(&mut listings.packs) {
@@ -131,7 +132,7 @@ impl IndexCheck<'_> {
         Ok(index_check)
     }
 
-    /// Reads these packs, and each one that does not have exactly one listing with its size.
+    /// Reads the `wanted` packs, and every pack that does not have exactly one listing of the right size.
     fn examine(&mut self, wanted: BTreeSet<Id>) -> Result<(), Error> {
         let mut by_pack = take_by_pack(&mut self.listings);
         for (&id, &size) in &self.sizes {
@@ -163,7 +164,7 @@ impl IndexCheck<'_> {
         self.examine(damaged.map(|listing| listing.id).collect()).map(|()| self)
     }
 
-    /// Walks all snapshots, also foreign ones.
+    /// Walks all snapshots, including those of other tools.
     pub(super) fn check_snapshots(mut self) -> Result<CheckedIndex, Error> {
         let catalog = Catalog::load(self.files)?;
         let former = DamageRecord::join(self.listings.records.values());
@@ -222,7 +223,7 @@ fn walk_all(reader: &Reader, catalog: &Catalog) -> Result<(DamageRecord, UsedBlo
     Ok((record, walk.used_blobs))
 }
 
-/// A corrected index, and the state of all snapshots with it.
+/// A corrected index, and the result of checking all snapshots against it.
 pub(super) struct CheckedIndex {
     pub reader: Reader,
     pub used_blobs: UsedBlobs,
@@ -231,7 +232,7 @@ pub(super) struct CheckedIndex {
 }
 
 impl CheckedIndex {
-    /// Stores the index without the `deleted` packs, and the record.
+    /// Writes the damage record, and the index without the `deleted` packs.
     pub(super) fn store(self, deleted: &BTreeSet<Id>) -> Result<PackListings, Error> {
         let files = &self.reader.files.clone();
         let mut refiled = Vec::new();

@@ -1,4 +1,5 @@
-//! Walks snapshots against an index. It reads each directory once, however many snapshots share it, and no file.
+//! Checks that every blob a snapshot references is in the index. Reads each directory once, however many snapshots
+//! share it, and never reads file content.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -13,7 +14,7 @@ use crate::{
     reader::{BlobSource, Reader},
 };
 
-/// The state of a directory with all that is below it. The worst comes last.
+/// The integrity of a directory and everything below it, ordered from best to worst.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum TreeIntegrity {
     Intact,
@@ -23,9 +24,9 @@ pub(crate) enum TreeIntegrity {
 
 /// The blobs that the walked snapshots need.
 pub(crate) struct UsedBlobs {
-    /// By the blobs' numbers in the index.
+    /// Indexed by `Index::number`.
     pub is_used: Vec<bool>,
-    /// The blobs that the index has only with the other type. restic does not find them.
+    /// Blobs that are indexed only under the other type (data or tree). restic cannot find them.
     pub misfiled: BTreeSet<Key>,
 }
 
@@ -35,7 +36,7 @@ pub(crate) struct SnapshotWalker<'a> {
     pub used_blobs: UsedBlobs,
 }
 
-/// The fields of a node that name blobs.
+/// The fields of a node that reference blobs.
 #[derive(Deserialize)]
 struct References {
     #[serde(rename = "type")]
@@ -47,7 +48,7 @@ struct References {
 struct Level {
     id: Id,
     integrity: TreeIntegrity,
-    /// The subdirectories that are still to be judged.
+    /// The subdirectories that are still to be checked.
     pending: Vec<Id>,
 }
 
@@ -57,7 +58,7 @@ impl SnapshotWalker<'_> {
         SnapshotWalker { reader, checked_trees: HashMap::new(), used_blobs }
     }
 
-    /// It does not recurse, because a snapshot may have any depth.
+    /// Checks the tree rooted at `top`. Iterative, because a snapshot may be arbitrarily deep.
     pub(crate) fn check_tree(&mut self, top: Id) -> Result<TreeIntegrity, Error> {
         self.mark_used(Key(top, Kind::Tree));
         let mut level = self.enter(top)?;

@@ -1,7 +1,8 @@
-//! Saves the volume of a running pod: a draft while the pod runs, then the differences at one instant.
+//! Backs up the volume of a running pod in two passes: a pre-copy while the pod runs, then a capture of the changes
+//! while it is frozen.
 //!
-//! A draft may be torn, so it is no snapshot. The repository has only the content of its files, and its nodes wait in
-//! the scratch directory.
+//! The pre-copy may be inconsistent, so it does not become a snapshot. Only its file contents go to the repository; its
+//! metadata stays in the scratch directory.
 
 use std::{
     collections::HashMap,
@@ -35,7 +36,7 @@ const SCRATCH: &str = "use the scratch directory";
 struct Item {
     node: Node,
     data_bytes: u64,
-    /// The place of a changed file's content in the spool.
+    /// The offset of a changed file's content in the spool file.
     offset: Option<u64>,
 }
 
@@ -45,28 +46,29 @@ impl Item {
     }
 }
 
-/// The first pass over a volume.
+/// The result of the first pass over a volume, made while its pod runs.
 pub struct PreCopy {
     tree: SourceVolume,
-    /// The path and the state of each vouched entry that is no directory, in the order of the walk.
+    /// The path and state of each non-directory entry with a trusted ctime, in walk order.
     states: RecordReader,
-    /// The path and the item of the same entries. The freeze does not read them.
+    /// The path and item of the same entries. Not read while the pod is frozen.
     items: RecordReader,
     added_bytes: u64,
     rewrites_directories: bool,
 }
 
-/// A volume at one instant, as its differences from a draft. A drop or a crash frees its scratch space.
+/// A point-in-time state of a volume, stored as differences from a pre-copy. Its scratch space is freed on drop or
+/// after a crash.
 pub struct VolumeCapture {
     pre_copy: PreCopy,
-    /// The path of each entry, and its item unless that of the draft holds.
+    /// The path of each entry, and its item unless the pre-copy's is still valid.
     items: RecordReader,
     contents: File,
 }
 
 impl PreCopy {
-    /// Walks the volume, and copies each file that may differ from the draft into the scratch directory. An unchanged
-    /// file costs one `stat`.
+    /// Walks the volume, and copies each file that may differ from the pre-copy into the scratch directory. An
+    /// unchanged file costs one `stat`.
     ///
     /// Nothing must write to the volume meanwhile. The call does not use the storage, and fails after `deadline`.
     pub fn capture(self, deadline: std::time::Instant) -> Result<VolumeCapture, Error> {
@@ -79,7 +81,7 @@ impl PreCopy {
         let mut items = RecordWriter::new(&self.tree.scratch).context(SCRATCH)?;
         let mut contents = ContentSpool::new(&self.tree.scratch).context(SCRATCH)?;
 
-        // The offsets of changed files with several names: each is copied once.
+        // The offsets of changed files with several hard links: each is copied once.
         let mut linked: HashMap<FileState, u64> = HashMap::new();
         let mut totals = VolumeTotals::default();
         let exclusions = Exclusions::new(&self.tree.exclude);
@@ -147,7 +149,7 @@ impl VolumeCapture {
 
 impl Repository {
     /// Stores the content of a volume's files while its pod runs, and writes no snapshot. The arguments are those of
-    /// [`Repository::save_still`].
+    /// [`Repository::save_quiesced`].
     pub fn save_pre_copy(
         &self,
         tree: &SourceVolume,
@@ -177,7 +179,7 @@ impl Repository {
         save().context(tree.operation())
     }
 
-    /// Saves an instant as a snapshot. It does not read the volume, and needs the blobs of the instant's draft.
+    /// Saves a capture as a snapshot. Does not read the volume, and requires the blobs of the pre-copy.
     pub fn save_capture(&self, mut capture: VolumeCapture, progress: Arc<AtomicU64>) -> Result<SavedVolume, Error> {
         let operation = capture.pre_copy.tree.operation();
         let save = || {

@@ -1,6 +1,6 @@
-//! Cuts content into chunks at places that depend on the content, so that an insertion changes only one chunk.
+//! Content-defined chunking: splits files so that an insertion changes only one chunk.
 //!
-//! The borders are a stored format: with others, the next backup would store each changed file whole.
+//! The boundaries are part of the stored format. If they moved, the next backup would store each changed file in full.
 
 use std::{
     cell::OnceCell,
@@ -20,13 +20,13 @@ pub(crate) trait Source {
     /// Appends the next bytes. They are fewer than `count` only at the end.
     fn append(&mut self, buffer: &mut Vec<u8>, count: usize) -> io::Result<()>;
 
-    /// Moves past `length` bytes, of which it has given the first `given` already, if they all lie in a hole.
+    /// Skips `length` bytes if they are all in a hole. The first `given` of them have already been returned.
     fn skip_hole(&mut self, _given: usize, _length: usize) -> io::Result<bool> {
         Ok(false)
     }
 }
 
-/// It does not read again after the end.
+/// A source that wraps a reader and never reads past its first end of file.
 pub(crate) struct Stream<R>(Option<R>);
 
 impl<R> Stream<R> {
@@ -46,7 +46,8 @@ impl<R: Read> Source for Stream<R> {
     }
 }
 
-/// A part of a file. Zeros follow the file's end: a spool may end with a hole, and a file of a running pod may shrink.
+/// A byte range of a file, zero-padded past its end: a spool file may end with a hole, and a running pod's file may
+/// shrink.
 pub(crate) struct Section<'a> {
     file: &'a File,
     position: u64,
@@ -90,15 +91,15 @@ impl Source for Section<'_> {
 
 pub(crate) enum Chunk {
     Bytes(Vec<u8>),
-    /// So many bytes of a hole.
+    /// A hole of this many bytes.
     Zeros(usize),
 }
 
 pub(crate) struct Chunker {
     polynomial: Polynomial,
-    /// Small files need no tables.
+    /// Built lazily, because small files do not need the lookup tables.
     rabin: OnceCell<Box<Rabin>>,
-    /// The bytes that were read beyond the last border.
+    /// The bytes that were read beyond the last boundary.
     rest: Vec<u8>,
 }
 
@@ -107,10 +108,11 @@ impl Chunker {
         Chunker { polynomial, rabin: OnceCell::new(), rest: Vec::new() }
     }
 
-    /// Another source may follow after `None`.
+    /// Returns the next chunk. After `None`, the chunker can be reused for another source.
     pub(crate) fn next(&mut self, source: &mut dyn Source) -> io::Result<Option<Chunk>> {
         let mut bytes = std::mem::take(&mut self.rest);
-        // Zeros have a border after each smallest chunk. So one chunk in place of sixteen moves no later border.
+        // A run of zeros has a boundary after every minimum-size chunk, so merging sixteen of them moves no later
+        // boundary.
         for length in [MAX_CHUNK_BYTES, MIN_CHUNK_BYTES] {
             if source.skip_hole(bytes.len(), length)? {
                 return Ok(Some(Chunk::Zeros(length)));
@@ -184,7 +186,7 @@ mod tests {
         check(&noise, "noise");
         check(&vec![1; 9 << 20], "no border");
 
-        // A window of zeros is a border. These lie around the first window, and around the ends of lanes and blocks.
+        // A window of zeros is a boundary. Put one near the first window, and near the ends of lanes and blocks.
         for around in [0, 64, 64 + BLOCK_BYTES / 4, 64 + BLOCK_BYTES] {
             for end in MIN_CHUNK_BYTES + around - 2..MIN_CHUNK_BYTES + around + 3 {
                 let mut content = noise[..700_000].to_vec();

@@ -1,6 +1,6 @@
-//! The patterns of the paths that a backup leaves out. Every string is a pattern, and no match takes long.
+//! Glob patterns that exclude paths from a backup. Every string is a valid pattern, and matching is always fast.
 
-/// The names of each pattern, the last one first: most paths differ there.
+/// The components of each pattern in reverse order, because most paths differ in the last one.
 pub(crate) struct Exclusions(Vec<Vec<String>>);
 
 const ANY_NAMES: &str = "**";
@@ -19,7 +19,7 @@ impl Exclusions {
         Exclusions(patterns.iter().filter_map(parse).collect())
     }
 
-    /// Whether a pattern names this very path. None names the root.
+    /// Whether a pattern matches this exact path. The root never matches.
     pub(crate) fn has(&self, path: &[u8]) -> bool {
         if self.0.is_empty() || path.is_empty() {
             return false;
@@ -30,7 +30,7 @@ impl Exclusions {
     }
 }
 
-/// `star` stands for any number of items. After a mismatch, only the last star needs to take one more.
+/// `star` matches any number of items. After a mismatch, only the last star needs to consume one more.
 fn matches<T: Copy + PartialEq>(
     mut pattern: impl Iterator<Item = T> + Clone,
     mut text: impl Iterator<Item = T> + Clone,

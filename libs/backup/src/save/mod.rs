@@ -1,4 +1,4 @@
-//! Saves a volume.
+//! Saves a volume as a restic snapshot. This file walks the volume; `capture` handles volumes that are in use.
 
 pub(crate) mod capture;
 pub(crate) mod chunker;
@@ -38,7 +38,8 @@ use crate::{
     repository::Repository,
 };
 
-/// A file of this size is read only once, however many names it has. Smaller ones are not worth the memory.
+/// Files of at least this size are read only once, however many hard links they have. Smaller ones are not worth
+/// tracking.
 const LINKED_BYTES: u64 = 64 << 10;
 
 /// A volume to save.
@@ -46,18 +47,18 @@ const LINKED_BYTES: u64 = 64 << 10;
 pub struct SourceVolume {
     /// The volume's directory.
     pub root: PathBuf,
-    /// The claim's name.
+    /// The name of the PersistentVolumeClaim (PVC).
     pub claim: String,
     /// The backup's name.
     pub backup: String,
     /// The node's name.
     pub host: String,
-    /// A directory outside the volume, with room for the files that change during the first pass.
+    /// A directory outside the volume, with enough space for the files that change during the first pass.
     pub scratch: PathBuf,
-    /// A sync of the volume's file system, from before the save.
+    /// A file system sync made before the save, which determines the ctimes that can be trusted.
     pub sync: SyncPoint,
-    /// Patterns of the files and directories to leave out. One that begins with a slash begins at `root`, and others at
-    /// any depth. Within a name, `*` is any text and `?` one character. The name `**` is any number of directories.
+    /// Glob patterns to exclude. A leading slash anchors a pattern at `root`; others match at any depth. Within a path
+    /// component, `*` matches any string and `?` one character. `**` matches any number of directories.
     pub exclude: Vec<String>,
     /// Once this is true, each pass fails at its next entry or chunk.
     pub stop: Arc<AtomicBool>,
@@ -117,7 +118,7 @@ impl SourceVolume {
             totals.add(&node, walker.data_bytes())?;
             let old = parent.follow(depth(&entry.path), &node)?.filter(|old| node.is_unchanged_since(old));
             if node.kind == Type::Dir {
-                // The index has a directory of the parent that cannot be read, and may have more such below it.
+                // A directory of the parent snapshot is indexed but unreadable, and those below it may be too.
                 writer.rewrites_directories |= !reader.suspects().is_empty();
             } else if node.kind == Type::File
                 && !writer.reuse(&mut node, old.and_then(|old| old.content))
@@ -140,12 +141,12 @@ fn check_stop(stop: &AtomicBool) -> Result<(), Error> {
     if stop.load(Ordering::Relaxed) { Err(Error::new("the backup was stopped")) } else { Ok(()) }
 }
 
-/// The number of names in a path.
+/// The number of components in a path.
 fn depth(path: &[u8]) -> usize {
     if path.is_empty() { 0 } else { path.split(|byte| *byte == b'/').count() }
 }
 
-/// The snapshot of a claim, while its nodes come in.
+/// A volume snapshot under construction.
 struct NewSnapshot {
     tree_builder: TreeBuilder,
     totals: VolumeTotals,

@@ -1,4 +1,5 @@
-//! Follows a walk of a volume in the snapshot of an earlier backup. A file that is damaged there counts as new.
+//! Walks the parent snapshot (an earlier backup) in step with the volume, to find unchanged files. A file that is
+//! damaged in the parent counts as new.
 
 use crate::{
     catalog::find_top,
@@ -44,7 +45,8 @@ impl<'a> ParentSnapshot<'a> {
         Ok(ParentSnapshot { reader, root, levels: Vec::new() })
     }
 
-    /// Takes each node of the walk, and returns the parent's node of the same path. The root has the depth 0.
+    /// Call this for each node in walk order. Returns the parent snapshot's node at the same path. The root has depth
+    /// 0.
     pub(super) fn follow(&mut self, depth: usize, node: &Node) -> Result<Option<Node>, Error> {
         self.levels.truncate(depth);
         let old = match depth.checked_sub(1).map(|above| self.levels.get_mut(above)) {

@@ -1,15 +1,17 @@
-//! Rabin's fingerprint: the remainder of 64 bytes, as a polynomial over GF(2), by the repository's polynomial.
+//! The Rabin fingerprint for content-defined chunking: a 64-byte window, read as a polynomial over GF(2), modulo the
+//! repository's polynomial.
 //!
-//! A chunk may end where the fingerprint of its last bytes ends in 20 zeros.
+//! A chunk may end where the low 20 bits of the fingerprint are zero.
 
 use crate::format::cipher::random;
 
 pub(crate) const WINDOW_BYTES: usize = 64;
 const DEGREE: u32 = 53;
 const BOUNDARY_MASK: u64 = (1 << 20) - 1;
-/// Each fingerprint waits for the one before it. So the processor has time to search four parts of a block at once.
+/// Each fingerprint depends on the previous one, so searching four lanes of a block at once keeps the CPU pipeline
+/// busy.
 const LANE_BYTES: usize = 16 << 10;
-/// The search is fastest for a window and so many bytes after it.
+/// The search is fastest on one window plus this many bytes.
 pub(crate) const BLOCK_BYTES: usize = 4 * LANE_BYTES;
 
 /// Each bit is a coefficient.

@@ -1,4 +1,4 @@
-//! Files without a name in the scratch directory. The kernel frees them when they are closed, also after a crash.
+//! Anonymous temporary files that buffer data during a backup. The kernel frees them on close, even after a crash.
 
 use std::{
     fs::File,
@@ -30,7 +30,7 @@ impl RecordWriter {
         })
     }
 
-    /// Ends the writing, and reads from the start.
+    /// Finishes writing and rewinds for reading.
     pub(crate) fn read_back(mut self) -> io::Result<RecordReader> {
         self.0.rewind()?;
         Ok(RecordReader(BufReader::new(self.0.into_inner()?)))

@@ -1,4 +1,4 @@
-//! Tests of the patterns. They are apart from their code, because a fuzz target includes that file.
+//! Tests of the exclude patterns. They are not in `exclude.rs`, because a fuzz target includes that file.
 
 use super::exclude::Exclusions;
 

@@ -1,4 +1,4 @@
-//! Counts what a volume holds.
+//! Counts the files and bytes of a volume during a backup, and rejects excessively sparse volumes.
 
 use std::collections::HashSet;
 
@@ -7,9 +7,10 @@ use crate::{
     format::node::{Node, Type},
 };
 
-/// Holes and hard links cost a pod nothing, but each TiB of them takes 9 to 50 MB in a snapshot's directories.
+/// The apparent size that is always allowed. Holes and hard links cost a pod nothing, but each TiB of them adds 9 to 50
+/// MB to a snapshot's tree blobs.
 const FREE_BYTES: u64 = 8 << 40;
-/// Beyond that, files may be so many times as long as their data.
+/// Beyond `FREE_BYTES`, the maximum ratio of apparent size to actual data.
 const MAX_RATIO: u64 = 100;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Makes the directories of a snapshot from nodes that come in the order of a walk.
+//! Builds a snapshot's tree blobs from directory entries (nodes) that arrive in depth-first order.
 
 use super::writer::Writer;
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 pub(crate) struct TreeBuilder {
     may_compress: bool,
     top: Encoder,
-    /// The open directories, each inside of the one before.
+    /// The stack of open directories, outermost first.
     levels: Vec<(Node, Encoder)>,
 }
 
@@ -23,7 +23,7 @@ impl TreeBuilder {
         TreeBuilder { may_compress, top: Encoder::new(may_compress), levels: Vec::new() }
     }
 
-    /// The nodes in the snapshot's top directory have the depth 0.
+    /// Nodes in the snapshot's root directory have depth 0.
     pub(crate) fn add(&mut self, depth: usize, node: Node, writer: &mut Writer) -> Result<(), Error> {
         self.close(depth, writer)?;
         if node.kind != Type::Dir {
@@ -33,7 +33,7 @@ impl TreeBuilder {
         Ok(())
     }
 
-    /// Returns the top directory.
+    /// Returns the id of the root tree.
     pub(crate) fn finish(mut self, writer: &mut Writer) -> Result<Id, Error> {
         self.close(0, writer)?;
         store(self.top, writer)

@@ -1,7 +1,7 @@
-//! Stores the blobs that a repository lacks.
+//! The write pipeline of a backup: deduplicates blobs, packs them and uploads the packs.
 //!
-//! The caller's thread reads and hashes, other threads compress and encrypt, and further ones upload. The last part of
-//! each needs no thread, so a small save starts none.
+//! The calling thread reads and hashes, worker threads compress and encrypt (seal), and others upload. The last batch
+//! of each stage runs inline, so a small save starts no threads.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -28,17 +28,17 @@ use crate::{
     task::Task,
 };
 
-/// A pack ends after so many bytes or blobs. A save has four packs in memory.
+/// A pack is closed at this many bytes or blobs. A save keeps four packs in memory.
 pub(crate) const PACK_BYTES: usize = 8 << 20;
 pub(crate) const PACK_BLOBS: usize = FILE_BLOBS;
-/// The work of one thread: some milliseconds.
+/// The batch size for one worker thread, a few milliseconds of work.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_BLOBS: usize = 1000;
-/// So many threads compress as fast as one reads.
+/// This many compression threads keep up with one reader.
 const SEALERS: usize = 3;
-/// One pack is hashed while two others travel.
+/// One pack is hashed while two others are being uploaded.
 const UPLOADS: usize = 3;
-/// An index file follows after so many packs, so that an interrupted save keeps its uploads.
+/// An index file is written after this many packs, so that an interrupted save keeps its uploads.
 const FILE_PACKS: usize = 32;
 
 struct Batch<T> {
@@ -66,7 +66,7 @@ pub(crate) struct Writer<'a> {
     zeros: BTreeMap<usize, Id>,
     added: BTreeSet<Key>,
     added_bytes: u64,
-    // A blob passes these in their order. Each kind has its own packs.
+    // The pipeline stages, in order. Data and tree blobs go into separate packs.
     plain: Batch<(Key, BlobContent)>,
     sealing: VecDeque<Task<Vec<SealedBlob>>>,
     packs: [Batch<SealedBlob>; 2],
@@ -100,7 +100,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Gives a file these chunks, if the repository has them all.
+    /// Reuses these chunks for the file, if the repository has all of them.
     pub(crate) fn reuse(&self, file: &mut Node, chunks: Option<Vec<Id>>) -> bool {
         let has = |key| self.index.has(key) || self.added.contains(&key);
         file.content = chunks.filter(|ids| ids.iter().all(|id| has(Key(*id, Kind::Data))));
@@ -155,7 +155,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Stores the rest and its index. Returns the size of all new packs.
+    /// Flushes the remaining blobs and their index. Returns the total size of the new packs.
     pub(crate) fn finish(mut self) -> Result<u64, Error> {
         self.seal(false)?;
         self.await_sealers(0)?;

@@ -1,4 +1,4 @@
-//! A storage in a directory.
+//! The backup storage backend for a local directory or a mounted network share.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -153,7 +153,7 @@ impl Storage for Directory {
         self.check_root()?;
         let path = self.root.join(name);
         match (unless_missing(fs::remove_file(&path))?, path.parent()) {
-            // A manifest must not come back after a crash, when its snapshots are gone.
+            // A deleted manifest must not reappear after a crash, when its snapshots are already deleted.
             (Some(()), Some(dir)) => File::open(dir)?.sync_all(),
             _ => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! The size of a repository, and a limit for it.
+//! Measures a backup repository and enforces its size quota.
 
 use std::{
     io::{self, ErrorKind},
@@ -19,7 +19,8 @@ pub fn used_bytes(storage: &dyn Storage) -> io::Result<u64> {
     Ok(sum)
 }
 
-/// Refuses a pack with which one repository would exceed `limit_bytes`. Other files pass, because a prune needs them.
+/// Rejects packs that would grow the repository beyond `limit_bytes`. Other files are allowed, because a prune needs
+/// them.
 pub fn limited(storage: SharedStorage, limit_bytes: u64) -> SharedStorage {
     Arc::new(SizeLimit { storage, limit_bytes, counted_bytes: Mutex::default() })
 }
@@ -27,7 +28,7 @@ pub fn limited(storage: SharedStorage, limit_bytes: u64) -> SharedStorage {
 struct SizeLimit {
     storage: SharedStorage,
     limit_bytes: u64,
-    /// The size with the writes that still run. `None`: the next write has to measure it.
+    /// The size including in-flight writes. If `None`, the next write measures it.
     counted_bytes: Mutex<Option<u64>>,
 }
 

@@ -1,4 +1,4 @@
-//! Places for the files of repositories.
+//! The `Storage` trait for backup repositories, its backends (directory, S3, remote) and its wrappers.
 
 pub(crate) mod directory;
 pub(crate) mod limit;
@@ -13,28 +13,28 @@ use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-/// The advice in the error of a full place.
+/// The hint in the error message when the storage is full.
 const FREE_SPACE_HINT: &str = "delete backups, and run minictl backup prune";
 
 /// The files of one repository, or of a destination, which is a tree of repositories.
 ///
 /// Names are relative, such as `config` or `data/ab/ab…`.
 pub trait Storage: Send + Sync + 'static {
-    /// The name without directories and the size of each file below `dir`, at any depth. A missing directory is empty.
+    /// The base name and size of each file below `dir`, recursively. A missing directory counts as empty.
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>>;
-    /// The names of the directories directly in `dir`. The agent of an earlier release answers `Unsupported`.
+    /// The names of the directories directly in `dir`. Older node agents return `Unsupported`.
     fn directories(&self, _dir: &str) -> io::Result<Vec<String>> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Reads a file or a part of it. A range ends at the file's end at the latest. A missing file is `NotFound`.
+    /// Reads a file or a part of it. The range is clamped to the file size. A missing file is `NotFound`.
     fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes>;
-    /// Writes a file atomically and durably. A place without room for it gives `StorageFull`.
+    /// Writes a file atomically and durably. Fails with `StorageFull` if there is not enough space.
     fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()>;
-    /// Writes a pack with which a prune frees larger ones. It may take the reserve of a full disk.
+    /// Like `write`, but may use the reserved space of a full disk. A prune uses it for packs that replace larger ones.
     fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
         self.write(name, content)
     }
-    /// Removes a file. A missing file is no error.
+    /// Removes a file. A missing file is not an error.
     fn remove(&self, name: &str) -> io::Result<()>;
 }
 

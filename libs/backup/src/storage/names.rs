@@ -1,4 +1,4 @@
-//! The names of files in a storage.
+//! Validates and joins file names within a backup storage.
 
 use std::io;
 
@@ -20,7 +20,7 @@ pub(crate) fn join(dir: &str, name: &str) -> String {
     if dir.is_empty() || name.is_empty() { format!("{dir}{name}") } else { format!("{dir}/{name}") }
 }
 
-/// Refuses a name that could lead out of the storage, or to one of its temporary files.
+/// Rejects names that could escape the storage or refer to its temporary files.
 pub(crate) fn check_relative(name: &str) -> io::Result<()> {
     let is_plain = |part: &str| !part.is_empty() && !part.starts_with('.') && !part.contains(char::is_control);
     require(name.split('/').all(is_plain), name, "a relative path whose parts do not begin with a dot")

@@ -1,4 +1,4 @@
-//! A limit for the average rate of reads and writes. Each file passes at full speed, and a pause follows it.
+//! Limits the average bandwidth of a backup storage. Each file transfers at full speed and is followed by a delay.
 
 use std::{
     io,
@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::{SharedStorage, Storage, total_bytes};
 
-/// A rate that several storages and threads share.
+/// A rate limit shared by several storages and threads.
 #[derive(Debug)]
 pub struct RateLimiter {
     bytes_per_second: u64,
@@ -20,12 +20,12 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// The rate 0 is no limit.
+    /// A rate of 0 means unlimited.
     pub fn new(bytes_per_second: u64) -> Arc<RateLimiter> {
         Arc::new(RateLimiter { bytes_per_second, busy_until: Mutex::new(Instant::now()) })
     }
 
-    /// Adds a transfer, and returns the time at which it may end.
+    /// Accounts for a transfer and returns the earliest time at which it may complete.
     fn reserve(&self, begun: Instant, bytes: u64) -> Instant {
         let micros = bytes.saturating_mul(1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
         let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
@@ -38,7 +38,7 @@ impl RateLimiter {
     }
 }
 
-/// Slows reads and writes down to `pace`.
+/// Throttles reads and writes with `limiter`.
 pub fn rate_limited(storage: SharedStorage, limiter: Arc<RateLimiter>) -> SharedStorage {
     Arc::new(RateLimitedStorage { storage, limiter })
 }

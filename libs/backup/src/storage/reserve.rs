@@ -1,4 +1,4 @@
-//! Keeps room on the disk of a directory. A prune must write index files before it can free space.
+//! Reserves disk space in a backup directory, because a prune must write index files before it can free anything.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -12,18 +12,18 @@ use rustix::fs::{FallocateFlags, Mode, OFlags};
 use super::names;
 use crate::CLUSTER_REPOSITORY;
 
-/// A file without content, whose blocks neither backups nor other programs can take.
+/// A preallocated file whose blocks neither backups nor other processes can use.
 const RESERVE_FILE: &str = ".reserve";
 /// Enough for a pack and two large index files. A small disk reserves a thirty-second of its size.
 const RESERVE_BYTES: u64 = 16 << 20;
-/// The start of the name of a file that is being written.
+/// The name prefix of files that are still being written.
 pub(super) const TEMPORARY: &str = ".tmp";
 
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Makes sure that a pack of this size leaves the reserve. NFS cannot allocate blocks, so free space counts too.
+/// Ensures that a pack of this size leaves the reserve intact. NFS cannot preallocate, so free space counts too.
 pub(super) fn keep_reserve(root: &Path, pack_bytes: u64) -> io::Result<()> {
     // Some network file systems do not know their size.
     let Some(disk) = rustix::fs::statvfs(root).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
@@ -44,7 +44,7 @@ fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     if is_allocated() { Ok(()) } else { Err(ErrorKind::Unsupported.into()) }
 }
 
-/// Frees what a full disk can spare. The next write shows whether that has worked.
+/// Frees what it can on a full disk. The next write shows whether that was enough.
 pub(super) fn reclaim_space(root: &Path, may_take_reserve: bool) {
     if may_take_reserve {
         let _ = fs::remove_file(root.join(RESERVE_FILE));

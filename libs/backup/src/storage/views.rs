@@ -1,4 +1,4 @@
-//! Storages that show a part of another storage, or permit less.
+//! Storage wrappers that restrict access to a subdirectory, to reads, or to appends.
 
 use std::{io, ops::Range, sync::Arc};
 

@@ -1,9 +1,10 @@
-//! A storage at the other end of a byte stream.
+//! The protocol for accessing a remote backup storage over a byte stream, with its client and server.
 //!
-//! A request is an operation (one byte) and two fields: a name and a body. An answer is a status (one byte) and one
-//! field. A field is a length (32 bits) and that many bytes. Numbers are big-endian.
+//! A request is a one-byte operation and two fields: a name and a body. A response is a one-byte status and one field.
+//! A field is a 32-bit length followed by that many bytes. Numbers are big-endian.
 //!
-//! Two requests can be under way, so that one travels while the other is performed. Answers keep their order.
+//! Two requests can be in flight, so that one is transferred while the other executes. Responses are sent in request
+//! order.
 
 use std::{
     io::{self, BufReader, BufWriter, ErrorKind, Read, Write},
@@ -27,15 +28,15 @@ const LIST: u8 = 1;
 const READ: u8 = 2;
 const WRITE: u8 = 3;
 const REMOVE: u8 = 4;
-/// The answer is a list whose sizes are 0.
+/// The response is a list whose sizes are 0.
 const DIRECTORIES: u8 = 5;
-/// With an empty body it only asks whether the other end knows this operation.
+/// With an empty body, this only probes whether the peer supports the operation.
 const WRITE_WITH_RESERVE: u8 = 6;
-/// An agent of an earlier release ends its answer to [`DIRECTORIES`] with these words.
+/// Older node agents respond to [`DIRECTORIES`] with an error that has this suffix.
 const NO_REPOSITORY: &str = "is in no repository";
 
 const SUCCESS: u8 = 0;
-/// The status of an error is one more than its place here. The last kind stands for all others.
+/// An error's status byte is its index here plus one. The last kind covers all others.
 const ERROR_KINDS: [ErrorKind; 5] = [
     ErrorKind::NotFound,
     ErrorKind::PermissionDenied,
@@ -102,9 +103,9 @@ fn decode_range(mut body: &[u8]) -> io::Result<Option<Range<u64>>> {
     Ok(Some(range))
 }
 
-/// Answers the requests of [`remote`] from the files of one repository, until the input ends.
+/// Serves the files of one repository to a [`remote`] client until the input is closed.
 ///
-/// The other end is not trusted: it can name only files of restic's layout, and a message has at most 64 MiB.
+/// The peer is untrusted: it can access only files in restic's layout, and messages are limited to 64 MiB.
 pub fn serve(storage: &dyn Storage, input: impl Read, output: impl Write + Send) -> io::Result<()> {
     serve_names(storage, check_in_repository, input, output)
 }
@@ -130,7 +131,7 @@ fn check_in_destination(operation: u8, name: &str) -> io::Result<()> {
     }
 }
 
-/// The part of a destination's name after the directory of its repository.
+/// Strips the repository directory from a path within a destination.
 fn within_repository(name: &str) -> Option<&str> {
     match name.split_once('/')? {
         ("cluster", rest) => Some(rest),
@@ -139,7 +140,7 @@ fn within_repository(name: &str) -> Option<&str> {
     }
 }
 
-/// `check` refuses the names that an operation must not have.
+/// `check` rejects names that are not allowed for an operation.
 fn serve_names(
     storage: &dyn Storage,
     check: fn(u8, &str) -> io::Result<()>,
@@ -148,7 +149,7 @@ fn serve_names(
 ) -> io::Result<()> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
     thread::scope(|scope| {
-        // The channel holds nothing, so no third request is read before the first one is answered.
+        // The channel is unbuffered, so a third request is not read until the first has its response.
         let (queue, running) = mpsc::sync_channel(0);
         let responder = thread::Builder::new().spawn_scoped(scope, move || write_responses(running, output))?;
         while let Some(operation) = input.by_ref().bytes().next().transpose()? {
@@ -243,7 +244,7 @@ impl Remote {
             output.flush()
         })?;
 
-        // A call takes the input before it frees the output, so the next answer is its own.
+        // Lock the input before unlocking the output, so that the next response belongs to this call.
         let mut input = self.input.lock().unwrap_or_else(PoisonError::into_inner);
         drop(output);
         let (status, response) = self.with(&mut *input, |input| {
@@ -285,7 +286,7 @@ impl Storage for Remote {
     }
 
     fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
-        // An agent of an earlier release would end the connection at a large body of an unknown operation.
+        // Older node agents close the connection when an unknown operation has a large body.
         let is_known = !content.iter().all(Bytes::is_empty) && self.call(WRITE_WITH_RESERVE, name, &[]).is_ok();
         self.call(if is_known { WRITE_WITH_RESERVE } else { WRITE }, name, &content).map(drop)
     }

@@ -1,4 +1,4 @@
-//! A storage in a bucket of S3.
+//! The backup storage backend for S3-compatible object stores.
 
 mod response;
 
@@ -21,15 +21,15 @@ use super::{SharedStorage, Storage, names};
 use crate::error::{Context, Error};
 use response::{S3Response, exchange, is_temporary};
 
-/// Covers all tries of a request, and a clock that is somewhat wrong.
+/// Covers all retries of a request and some clock skew.
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(3600);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pauses between tries. Together they outlast the restart of a server.
+/// The back-off between retries. The total outlasts a server restart.
 const RETRY_DELAYS_MS: [u64; 5] = [100, 500, 2000, 4000, 8000];
-/// With this header the server refuses bytes that have changed on their way. A bucket with Object Lock requires it.
+/// Makes the server reject data corrupted in transit. Buckets with Object Lock require it.
 const CHECKSUM: &str = "content-md5";
 
-/// The address of a bucket, and the keys to it.
+/// The location of a bucket and its credentials.
 #[derive(Clone, Default)]
 pub struct S3Config {
     /// A URL with `https` or `http`, without the bucket.
@@ -40,15 +40,15 @@ pub struct S3Config {
     pub bucket: String,
     /// The directory in the bucket. It may be empty.
     pub prefix: String,
-    /// The id of the key.
+    /// The access key ID.
     pub access_key: String,
-    /// The secret of the key.
+    /// The secret access key.
     pub secret_key: String,
-    /// The token of a temporary key. It may be empty.
+    /// The session token of temporary credentials. May be empty.
     pub session_token: String,
-    /// Whether requests have the bucket in the host name, and not in the path.
+    /// Whether to use virtual-hosted-style URLs instead of path-style ones.
     pub host_style: bool,
-    /// The authorities to trust. Empty means those of this machine.
+    /// The CA certificates to trust. Empty means the system's CAs.
     pub ca_pem: String,
 }
 
@@ -70,7 +70,7 @@ pub fn s3(settings: &S3Config, runtime: Handle) -> Result<SharedStorage, Error> 
 
 fn client(endpoint: &Url, ca_pem: &str) -> Result<Client, Error> {
     let trust = match (endpoint.scheme(), ca_pem) {
-        // Trusts nobody. Plain HTTP must work on a machine that has no authorities.
+        // Trust no server. Plain HTTP must work on a machine without CA certificates.
         ("http", _) => Trust::Fingerprint([0; 32]),
         (_, "") => Trust::System,
         _ => Trust::Authorities(ca_pem.to_owned()),
@@ -84,7 +84,7 @@ fn client(endpoint: &Url, ca_pem: &str) -> Result<Client, Error> {
     // The proxy of HTTPS_PROXY cannot reach a server on this machine's loopback.
     let client = match endpoint.host_str().unwrap_or_default() {
         "localhost" | "127.0.0.1" | "[::1]" => client.no_proxy(),
-        // Not every resolver knows that such a name stands for the loopback.
+        // Not every resolver maps `*.localhost` to loopback.
         host if host.ends_with(".localhost") => client.no_proxy().resolve(host, ([127, 0, 0, 1], 0).into()),
         _ => client,
     };
@@ -104,7 +104,7 @@ impl S3Storage {
         names::check_relative(name).map(|()| names::join(&self.prefix, name))
     }
 
-    /// Every request of this storage may be repeated without harm.
+    /// Sends a request with retries. All requests of this backend are idempotent.
     fn send(&self, upload_bytes: u64, request: impl Fn() -> RequestBuilder) -> io::Result<S3Response> {
         let mut delays_ms = RETRY_DELAYS_MS.into_iter();
         loop {
@@ -120,7 +120,7 @@ impl S3Storage {
         }
     }
 
-    /// Gives each page of the list of a directory to `take`. A shallow list has subdirectories in place of their files.
+    /// Passes each page of a directory listing to `take`. A shallow listing has subdirectories instead of their files.
     fn pages(
         &self,
         dir: &str,

@@ -1,4 +1,4 @@
-//! One request to S3, and the meaning of its answer.
+//! Sends one S3 request, and turns the response into a body or an error with a hint.
 
 use std::{
     io::{self, ErrorKind},
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::{error::Error, storage::FREE_SPACE_HINT};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The client does not show the progress of an upload, so an upload gets the time that it takes at this rate.
+/// The HTTP client reports no upload progress, so the upload timeout assumes this minimum rate.
 const SLOWEST_UPLOAD_BYTES_PER_SECOND: u64 = 32 << 10;
 /// Twice the largest pack that restic writes.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
@@ -71,7 +71,8 @@ fn is_word(text: &str) -> bool {
 }
 
 impl S3Response {
-    /// The text of an element of an error. The body may repeat the signed request, so messages show only single words.
+    /// The text of an XML element in an error response. The body may echo the signed request, so only single words are
+    /// shown.
     fn element(&self, name: &str) -> Option<&str> {
         let text = if self.status.is_success() { "" } else { str::from_utf8(&self.body).ok()? };
         Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
@@ -126,7 +127,8 @@ impl S3Response {
         Err(io::Error::new(kind, format!("{}: {advice}", response.trim_end()).trim_end_matches(": ")))
     }
 
-    /// One page of a list. The parser wants Amazon's XML namespace, but Google has another one, and some have none.
+    /// Parses one page of a listing. The parser expects Amazon's XML namespace, but Google has another one, and some
+    /// have none.
     pub(super) fn into_page(self) -> io::Result<ListObjectsV2Response> {
         const ROOT: &str = "<ListBucketResult";
         let body = self.into_body()?;
