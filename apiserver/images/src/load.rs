@@ -150,7 +150,7 @@ impl ImageLoad {
             name: name.to_owned(),
             id: version.id.clone(),
             architecture: version.architecture.clone(),
-            replicas: version.nodes.clone(),
+            keepers: version.nodes.clone(),
             bytes: version.bytes(),
             is_unchanged: before.contains(&version.id),
         });
