@@ -20,7 +20,7 @@ use crate::{lock, upstream::UpstreamHealth};
 
 /// How long to wait for one nameserver. The resolver of the client's C library gives up after 5 s.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
-/// The limit for queries that wait for a nameserver. Each needs a file descriptor.
+/// The maximum number of upstream queries in flight. Each needs a file descriptor.
 const MAX_CONCURRENT_QUERIES: usize = 256;
 /// The longest time for which an answer is cached, in seconds. The time is so short that the TTLs in a cached answer
 /// need no adjustment.
@@ -29,7 +29,8 @@ const MAX_CACHE_TTL_S: u32 = 5;
 const MAX_CACHE_ENTRIES: usize = 1_000;
 /// The maximum size of a message over UDP.
 pub(crate) const DATAGRAM_BYTES: usize = 4_096;
-/// The bit TC in the third byte of a message. Some servers cut within a record, so that the message cannot be parsed.
+/// The TC (truncated) bit in the third byte of a message. Some servers truncate in the middle of a record, so the
+/// message cannot be parsed.
 const TRUNCATED: u8 = 0x02;
 
 /// An answer, and when it expires.
@@ -48,9 +49,9 @@ impl Forwarder {
         Self { cache: Mutex::default(), upstream: Arc::default(), waiting: Semaphore::new(MAX_CONCURRENT_QUERIES) }
     }
 
-    /// Returns a cached answer, or asks the nameservers until one answers with `NoError` or `NXDomain`. `None` if none
-    /// does. The answer may be larger than a datagram. It is cut only if no nameserver gives all of it, and then it has
-    /// some records. `question` must be a valid DNS message.
+    /// Returns a cached response, or queries the nameservers until one responds with `NoError` or `NXDomain`; `None` if
+    /// none does. The response may be larger than a datagram. It is truncated only if no nameserver returns all of it,
+    /// and then it still has some records. `question` must be a valid DNS message.
     pub async fn forward(
         &self,
         question: &[u8],
@@ -102,7 +103,8 @@ impl Forwarder {
     }
 }
 
-/// Asks one nameserver. If its datagram is cut, asks again over TCP, because some clients never do that themselves.
+/// Queries one nameserver. Retries over TCP if the UDP response is truncated, because some clients never do that
+/// themselves.
 async fn query_nameserver(
     upstream: &Mutex<UpstreamHealth>,
     server: SocketAddr,

@@ -1,8 +1,18 @@
-//! The DNS server of a node. It answers for Services from its memory, and forwards all other queries to the machine's
+//! The node-local DNS server. It resolves Service names from memory, and forwards all other queries to the host's
 //! nameservers.
 //!
-//! The server is a separate process, so it keeps answering while the agent or the API server is down. The agent keeps
-//! the Services in a file, and the server follows the changes of that file.
+//! The server is a separate process, so it keeps working while the node agent or the API server is down. The agent
+//! writes the Services to a file, and the server picks up changes from there.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `server` | receives queries over UDP and TCP |
+//! | `resolver` | resolves a query in the cluster zone or upstream |
+//! | `zone` | the records for Services and pods |
+//! | `source` | keeps the zone in sync with the Services file |
+//! | `rules_file` | reads and writes that file |
+//! | `forward` | forwards queries upstream, and caches the responses |
+//! | `upstream` | tracks which upstream nameservers are unresponsive |
 #![forbid(unsafe_code)]
 
 mod forward;

@@ -1,4 +1,5 @@
-//! Finds the answer to a query: in the cluster's zone, at the machine's nameservers, or in both.
+//! Resolves a query for the node's DNS server: from the cluster zone, from the host's upstream nameservers, or from
+//! both when a CNAME points outside the cluster.
 
 use std::{
     hash::{BuildHasher, RandomState},
@@ -19,9 +20,9 @@ use crate::{
     zone::{self, TTL_S},
 };
 
-/// The most Services of the type ExternalName that one answer follows. They may point to each other in a circle.
+/// The maximum length of a CNAME chain. ExternalName Services can point to each other in a cycle.
 const MAX_ALIASES: usize = 8;
-/// [`DATAGRAM_BYTES`], as EDNS states it.
+/// [`DATAGRAM_BYTES`] as the advertised EDNS payload size.
 const PAYLOAD_BYTES: u16 = DATAGRAM_BYTES as u16;
 
 /// Returns the machine's nameservers.
@@ -34,7 +35,7 @@ pub(crate) struct Resolver {
     nameservers: Nameservers,
 }
 
-/// The result of looking for a name in the zone.
+/// The result of looking up a name in the cluster zone.
 enum ZoneLookup {
     /// The name exists, and has these records of all types.
     Records(Vec<RData>),
@@ -42,7 +43,7 @@ enum ZoneLookup {
     Missing,
     /// The name is in the cluster's domain, and the Services are not loaded yet.
     NotLoaded,
-    /// The machine's nameservers know the name.
+    /// The name is outside the cluster and must be resolved upstream.
     External,
 }
 
@@ -72,7 +73,7 @@ impl Resolver {
             _ => ResponseCode::FormErr,
         };
         if answer.metadata.response_code == ResponseCode::ServFail {
-            // A client must not take half of an answer for all of it.
+            // A client must not mistake a partial response for a complete one.
             answer.answers.clear();
         }
 
@@ -89,8 +90,8 @@ impl Resolver {
         }
     }
 
-    /// Puts the records for a name of the cluster into `answer`. It follows each CNAME (a Service of the type
-    /// ExternalName), because clients do not. The code describes the last name (RFC 6604).
+    /// Adds the records for a cluster name to `answer`. Follows each CNAME (an ExternalName Service), because clients
+    /// do not. The response code refers to the last name in the chain (RFC 6604).
     async fn resolve(&self, query: &Query, mut found: ZoneLookup, answer: &mut Message) -> ResponseCode {
         let mut name = query.name.clone();
         answer.metadata.authoritative = true;
@@ -131,7 +132,7 @@ impl Resolver {
         ResponseCode::ServFail
     }
 
-    /// Adds what the machine's nameservers say about the target of a CNAME, and returns their code.
+    /// Adds the upstream records for the target of a CNAME, and returns the upstream response code.
     async fn resolve_upstream(&self, query: Query, answer: &mut Message) -> Option<ResponseCode> {
         let mut question = Message::query();
         question.metadata.recursion_desired = true;
@@ -167,7 +168,8 @@ fn authority(name: &Name) -> Option<Record> {
     Some(Record::from_rdata(zone, TTL_S, data))
 }
 
-/// Many clients take the first record, and a cut answer lacks the last ones. So each answer has an order of its own.
+/// Shuffles the records for each response, because many clients use the first record and truncation drops the last
+/// ones.
 fn shuffled(records: Vec<RData>) -> impl Iterator<Item = RData> {
     let random = RandomState::new();
     let mut numbered: Vec<(usize, RData)> = records.into_iter().enumerate().collect();
@@ -175,8 +177,8 @@ fn shuffled(records: Vec<RData>) -> impl Iterator<Item = RData> {
     numbered.into_iter().map(|(_, record)| record)
 }
 
-/// Encodes the records that fit, and marks the message as cut if some do not. musl before 1.2.4 and busybox never ask
-/// again over TCP, and use these records.
+/// Encodes the records that fit, and sets the truncation flag if some do not. musl before 1.2.4 and busybox never retry
+/// over TCP, and use the records that they got.
 fn encode(message: &Message, limit_bytes: u16) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut encoder = BinEncoder::new(&mut bytes);

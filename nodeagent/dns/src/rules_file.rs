@@ -1,9 +1,9 @@
-//! The file in which the agent keeps the Services, for the DNS server and for its own next start.
+//! The file in which the node agent stores the Services, for the DNS server and for its own next start.
 //!
-//! The file begins with a complete `NetworkRules` message. Each change is appended as field 15, so a change costs its
-//! own size for the writer and the reader. When the changes have outgrown the beginning, the agent replaces the file.
-//! A file of version 0.1.1 is one without changes. The agent does not flush the file to the disk. After a power cut, a
-//! reader takes the changes up to the first damaged one.
+//! The file begins with a snapshot: a complete `NetworkRules` protobuf message. Each change is appended as field 15, so
+//! the cost for the writer and the reader is proportional to the change. When the changes outgrow the snapshot, the
+//! agent rewrites the file. A file from version 0.1.1 is a snapshot without changes. The agent does not fsync the file,
+//! so after a power failure a reader applies the changes up to the first corrupt one.
 //!
 //! The fuzz target `rules_file` includes this module, so it uses no other module of its crate.
 
@@ -23,10 +23,10 @@ use prost::{
 
 /// The number of the field `services`.
 const SERVICES: u32 = 1;
-/// The number of the field that has a change, and the byte with which such a field begins.
+/// The protobuf field number of a change, and the tag byte that starts such a field.
 const CHANGE: u32 = 15;
 const CHANGE_KEY: u8 = 15 << 3 | 2;
-/// The changes of a file may always have this size, so that a small file is not replaced all the time.
+/// The minimum budget for appended changes, so that a small file is not rewritten all the time.
 const CHANGES_BYTES: usize = 64 << 10;
 
 /// Writes the file.
@@ -38,19 +38,20 @@ pub struct RulesWriter {
 }
 
 impl RulesWriter {
-    /// Changes nothing yet.
+    /// Creates a writer without touching the file.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
         Self { path, open: None }
     }
 
-    /// Whether the file has all that this writer has got. If not, the caller must call [`RulesWriter::replace`].
+    /// Whether the file contains everything that was passed to this writer. If not, the caller must call
+    /// [`RulesWriter::replace`].
     #[must_use]
     pub fn is_current(&self) -> bool {
         self.open.as_ref().is_some_and(|(file, _)| file.metadata().is_ok_and(|file| file.nlink() > 0))
     }
 
-    /// Appends a change. If there is no room or the write fails, the file is not current afterwards.
+    /// Appends a change. If it exceeds the budget or the write fails, the file is no longer current.
     pub fn append(&mut self, change: &NetworkRules) {
         let Some((mut file, remaining_bytes)) = self.open.take() else { return };
         let mut bytes = Vec::new();
@@ -62,7 +63,7 @@ impl RulesWriter {
         }
     }
 
-    /// Replaces the file by one with these Services. `facts` has the other fields of the first message.
+    /// Replaces the file with a snapshot of these Services. `base` supplies the snapshot's other fields.
     ///
     /// # Errors
     /// When the file cannot be written. The old one stays.
@@ -77,7 +78,7 @@ impl RulesWriter {
             encoding::message::encode(SERVICES, service, &mut bytes);
         }
 
-        // The mark comes last, so a cut file lacks it.
+        // `is_complete` is written last, so a truncated file lacks it.
         bytes.extend(NetworkRules { is_complete: true, ..NetworkRules::default() }.encode_to_vec());
         let temp_path = self.path.with_extension("draft");
         let file = replace_and_keep_open(&self.path, &temp_path, &bytes, ReadableBy::Umask, Fsync::Nothing)?;
@@ -100,12 +101,12 @@ impl Version {
     }
 }
 
-/// Follows the file.
+/// Reads the file incrementally.
 #[derive(Debug)]
 pub struct RulesReader {
     path: PathBuf,
     seen: Option<Version>,
-    /// The file whose beginning has been read, and the position of its next change. While the file is open, no other
+    /// The file whose snapshot has been read, and the position of its next change. While the file is open, no other
     /// file gets its inode number.
     open: Option<(File, u64)>,
 }
@@ -118,7 +119,7 @@ impl RulesReader {
     }
 
     /// The messages that are new since the last call. One with `is_complete` replaces all earlier ones, and the very
-    /// first is such a message. A missing or damaged file has no news.
+    /// first is such a message. A missing or damaged file yields no messages.
     pub fn read_updates(&mut self) -> Vec<NetworkRules> {
         let Ok(version) = fs::metadata(&self.path).map(|file| Version::of(&file)) else { return Vec::new() };
         if self.seen == Some(version) {
@@ -136,7 +137,7 @@ impl RulesReader {
         {
             file.seek(SeekFrom::Start(*position))?;
             file.read_to_end(&mut bytes)?;
-            // The last call may have read more than the state that it has noted.
+            // The previous call may have read past the file size that it recorded.
             if bytes.first() == Some(&CHANGE_KEY) || self.seen.is_some_and(|seen| seen.bytes < *position) {
                 let (updates, used) = changes(&bytes);
                 *position += used as u64;
@@ -263,7 +264,7 @@ mod tests {
             let intact = ends.iter().filter(|end| **end <= offset).count();
             assert_eq!(parse(&bytes[..offset]).0, whole[..intact], "seed {seed}");
             bytes[offset] = below(256).to_le_bytes()[0];
-            // The beginning has no length, so damage at the key of the first change can look like a part of it.
+            // The snapshot has no length prefix, so a corrupt tag of the first change can look like a part of it.
             assert!(parse(&bytes).0.starts_with(&whole[..intact]) || offset == ends[0], "seed {seed}");
         }
     }
@@ -282,7 +283,7 @@ mod tests {
         assert_eq!(states, ["", "a!", "a!b", "a!bc"]);
         assert_eq!(shown(&parse(&[&bytes[..], &[0; 9]].concat()).0), "a!bc");
 
-        // A reader that meets half of a change gets it when the rest has arrived.
+        // A reader that sees a partly written change returns it once the rest has arrived.
         let mut reader = RulesReader::new(path.clone());
         let (start, end) = bytes.split_at(bytes.len() - 2);
         fs::write(&path, start).expect("written");

@@ -19,7 +19,7 @@ use crate::{
 const MAX_CONNECTIONS: usize = 256;
 /// The server closes a TCP connection that is idle for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an ending server still works on the queries that it has taken. Clients do not wait longer.
+/// How long a server that is shutting down keeps working on accepted queries. Clients do not wait longer.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The settings of the server.
@@ -61,7 +61,7 @@ impl Server {
     /// Loads the Services. Call it within a runtime.
     ///
     /// # Errors
-    /// When the runtime does not take the sockets.
+    /// When the sockets cannot be registered with the runtime.
     pub fn new(settings: Settings, sockets: Sockets) -> io::Result<Arc<Server>> {
         sockets.udp.set_nonblocking(true)?;
         sockets.tcp.set_nonblocking(true)?;
@@ -72,7 +72,8 @@ impl Server {
         }))
     }
 
-    /// Answers queries until `end` completes. Then it takes no more, and returns when it has answered the others.
+    /// Serves queries until `shutdown` completes. Then stops accepting, and returns when the in-flight queries are
+    /// done.
     pub async fn run(self: Arc<Self>, shutdown: impl Future<Output = ()>) {
         let mut buffer = vec![0; DATAGRAM_BYTES];
         let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
@@ -82,7 +83,7 @@ impl Server {
             while tasks.try_join_next().is_some() {}
             let server = Arc::clone(&self);
 
-            // All arms are cancel safe: `end` is kept for the next round. An error concerns only one client.
+            // All arms are cancel safe: `shutdown` is kept for the next iteration. An error affects only one client.
             tokio::select! {
                 received = self.udp.recv_from(&mut buffer) => {
                     let Ok((length, client)) = received else { continue };
@@ -90,7 +91,7 @@ impl Server {
                 }
                 accepted = self.tcp.accept() => {
                     let Ok((stream, _)) = accepted else {
-                        // An error such as "too many open files" comes again at once.
+                        // An error such as "too many open files" would recur immediately.
                         tokio::time::sleep(Duration::from_millis(10)).await;
                         continue;
                     };
@@ -110,7 +111,7 @@ impl Server {
 
     async fn reply(self: Arc<Self>, question: Vec<u8>, client: SocketAddr) {
         if let Some(answer) = self.resolver.answer(&question, false).await {
-            // A client that gets no answer asks again.
+            // A client that gets no response retries.
             let _ = self.udp.send_to(&answer, client).await;
         }
     }

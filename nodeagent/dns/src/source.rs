@@ -1,4 +1,4 @@
-//! Keeps the zone equal to the file in which the agent stores the Services.
+//! Keeps the DNS zone in sync with the file in which the node agent stores the Services.
 
 use std::path::PathBuf;
 

@@ -31,7 +31,7 @@ fn start(file: &Path, upstream: Vec<SocketAddr>, end: impl Future<Output = ()> +
     address
 }
 
-/// The answer of the mock of the machine's nameserver. The first label of the name chooses it.
+/// The response of the mock upstream nameserver, selected by the first label of the name.
 fn upstream_response(question: &[u8], is_tcp: bool) -> Vec<u8> {
     let request = Message::from_vec(question).expect("a query");
     let name = request.queries[0].name.clone();
@@ -120,7 +120,7 @@ async fn exchange(server: SocketAddr, question: &Message, transport: Transport) 
     Message::from_vec(&answer).expect("a message")
 }
 
-/// The code, the records, the zone of an SOA record, and whether the answer is cut.
+/// Summarises the response: its code, its records, the zone of an SOA record, and whether it is truncated.
 async fn ask(server: SocketAddr, name: &str, kind: RecordType, transport: Transport) -> String {
     let answer = exchange(server, &question(name, kind, transport), transport).await;
     let mut words = vec![format!("{:?}", answer.metadata.response_code)];
@@ -225,7 +225,7 @@ async fn names_get_their_records() {
         ("circle.n.svc.cluster.local", A, "ServFail"),
         ("broken.n.svc.cluster.local", A, "ServFail"),
         ("neverwhole.n.svc.cluster.local", A, "ServFail"),
-        // Names of the machine's nameserver.
+        // Names that are resolved upstream.
         ("1.2.0.192.in-addr.arpa", PTR, "NoError 192.0.2.1"),
         ("notcluster.local", A, "NoError 192.0.2.1"),
         ("broken.test", A, "ServFail"),

@@ -1,4 +1,4 @@
-//! Remembers which of the machine's nameservers do not answer, so that queries go to the others first.
+//! Tracks which upstream nameservers are unresponsive, so that queries go to the others first.
 
 use std::{
     cmp::Reverse,
@@ -7,10 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A nameserver is *silent* when it has got a query this long ago, and has answered none since. That is well before the
-/// query times out, because all queries until then wait too.
+/// A nameserver counts as unresponsive if it was sent a query this long ago and has answered none since. This is well
+/// below the query timeout, because all queries sent in the meantime wait too.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(500);
-/// A silent nameserver gets a copy of a query at most this often. Its answer gives it its place back.
+/// An unresponsive nameserver is probed with a copy of a query at most this often. A response restores its position in
+/// the order.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The queries that a nameserver has got since its last answer.
@@ -20,7 +21,7 @@ struct Unanswered {
     last: Instant,
 }
 
-/// The nameservers that owe an answer.
+/// The nameservers that have unanswered queries.
 #[derive(Debug, Default)]
 pub(crate) struct UpstreamHealth(HashMap<SocketAddr, Unanswered>);
 
@@ -29,12 +30,13 @@ pub(crate) struct UpstreamHealth(HashMap<SocketAddr, Unanswered>);
 pub(crate) struct QueryPlan {
     /// The nameservers to ask, one after the other.
     pub order: Vec<SocketAddr>,
-    /// The silent nameservers that get a copy, for whose answer nobody waits.
+    /// The unresponsive nameservers that get a copy of the query as a background probe.
     pub probes: Vec<SocketAddr>,
 }
 
 impl UpstreamHealth {
-    /// `servers` has the machine's order. Silent ones come last, and the longest silent one at the very end.
+    /// `servers` is in the host's configured order. Unresponsive servers move to the end, the longest unresponsive one
+    /// last.
     pub fn plan(&mut self, servers: &[SocketAddr], now: Instant) -> QueryPlan {
         self.0.retain(|server, _| servers.contains(server));
         let unresponsive = |server: &SocketAddr| {

@@ -57,8 +57,8 @@ pub(crate) fn is_cluster_name(name: &str) -> bool {
     name.strip_suffix(CLUSTER_DOMAIN).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
-/// The name and the SOA record of the zone that has `name`. The record's last number says how long a negative answer
-/// holds (RFC 2308). The other numbers are for secondary servers, and there are none.
+/// The name and the SOA record of the zone that contains `name`. The record's last field is the negative caching TTL
+/// (RFC 2308). The other fields are for secondary servers, and there are none.
 pub(crate) fn authority(name: &str) -> Option<(Name, RData)> {
     let zone = fully_qualified(if is_cluster_name(name) { CLUSTER_DOMAIN } else { "in-addr.arpa" })?;
     let server = fully_qualified(&format!("ns.dns.{CLUSTER_DOMAIN}"))?;
@@ -67,7 +67,7 @@ pub(crate) fn authority(name: &str) -> Option<(Name, RData)> {
 }
 
 impl Zone {
-    /// Adds a Service, or replaces the one with its key. The cost follows the size of this Service alone.
+    /// Adds a Service, or replaces the one with its key. The cost depends on the size of this Service alone.
     pub fn set(&mut self, service: &ServiceRoute) {
         self.remove(&service.key);
         let Some((namespace, name)) = service.key.split_once('/') else { return };
@@ -112,7 +112,7 @@ impl Zone {
             ["svc" | "pod"] | [_, "pod"] => Some(Vec::new()),
             [address, _, "pod"] => Some(vec![RData::A(address.replace('-', ".").parse::<Ipv4Addr>().ok()?.into())]),
             [namespace, "svc"] => self.namespaces.contains_key(namespace).then(Vec::new),
-            // Compose files call `my_db`, and no Service may have such a name.
+            // Compose files use host names such as `my_db`, which are not valid Service names.
             [service, namespace, "svc"] if service.contains('_') => {
                 self.find(&format!("{}.{namespace}.svc.{CLUSTER_DOMAIN}", service.replace('_', "-")))
             }
@@ -135,7 +135,7 @@ impl ServiceNames {
             let ready = service.endpoints.iter().filter(|endpoint| !endpoint.is_ending);
             names.endpoints = ready.filter_map(|it| Some((it.ip.parse().ok()?, it.hostname.as_str().into()))).collect();
         } else if service.cluster_ip.is_empty() {
-            // An address is no name that a resolver could find, so it becomes the record itself, as with CoreDNS.
+            // An IP address cannot be resolved as a name, so it becomes an address record, as in CoreDNS.
             if let Ok(ip) = service.external_name.parse::<Ipv4Addr>() {
                 names.add(own, RData::A(ip.into()));
             } else if let Some(target) = fully_qualified(&service.external_name) {

@@ -1,5 +1,7 @@
-//! Accepts connections at the node's ports and at the inner ports of Gateways, and gives each to the worker with the
-//! fewest.
+//! Accepts the gateway's connections, and hands each one to the least loaded worker thread.
+//!
+//! The gateway listens on the node's HTTP and HTTPS ports, and on one *inner port* for each port of a Gateway API
+//! `Gateway`: the local port to which that port's traffic is forwarded.
 
 use std::{
     collections::HashMap,
@@ -23,24 +25,24 @@ use tokio::{
 
 use crate::{client::EntryPoint, worker::Shared};
 
-/// The pause while the gateway cannot accept a connection.
+/// The back-off while the gateway cannot accept a connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
-/// The time between two reviews of a crowded gateway's connections. A review wakes each of them.
+/// How often an overloaded gateway makes its connections recheck their deadlines, which wakes every one of them.
 const DEADLINE_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a failure to open an inner port. A former gateway may have it for a moment.
+/// The back-off after a failure to bind an inner port. The previous gateway process may hold it for a moment.
 const BIND_BACKOFF: Duration = Duration::from_millis(200);
-/// The connections that may wait at an inner port.
+/// The listen backlog of an inner port.
 const BACKLOG: u32 = 4_096;
 
 /// The sockets for the ports of Gateways. The gateway opens and closes them as its table says.
 pub struct InnerSockets {
     /// The address at which it opens them.
     pub address: IpAddr,
-    /// The sockets of a former gateway, which may still accept from them.
+    /// Sockets inherited from the previous gateway process, which may still accept from them.
     pub inherited: Vec<net::TcpListener>,
 }
 
-/// A message for a worker. The end of the messages begins its drain.
+/// A message for a worker. Closing the channel starts the worker's drain.
 pub enum WorkerCommand {
     /// A new connection.
     Serve {
@@ -55,9 +57,9 @@ pub enum WorkerCommand {
     RecheckDeadlines,
 }
 
-/// The way to a worker.
+/// A handle to a worker thread.
 pub struct WorkerHandle {
-    /// Takes its orders.
+    /// The worker's command channel.
     pub commands: mpsc::UnboundedSender<WorkerCommand>,
     /// Its open connections.
     pub connections: Arc<AtomicUsize>,
@@ -78,7 +80,8 @@ impl Dispatcher {
             let (stream, peer) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
-                // The process or the machine lacks files or memory. Closing unused connections helps here too.
+                // The process or the host is out of file descriptors or memory. Closing idle connections helps here
+                // too.
                 Err(_) => {
                     self.shed_idle_connections().await;
                     continue;
@@ -167,14 +170,14 @@ fn open(address: SocketAddr) -> io::Result<Arc<TcpListener>> {
 }
 
 impl Acceptors {
-    /// Begins to accept. `node_listeners` has the sockets for HTTP and for HTTPS.
+    /// Starts accepting. `node_listeners` holds the HTTP and HTTPS sockets.
     pub fn start(
         node_listeners: [Option<net::TcpListener>; 2],
         inner: InnerSockets,
         workers: Vec<WorkerHandle>,
         shared: Arc<Shared>,
     ) -> io::Result<Acceptors> {
-        // A request needs a second file for its endpoint.
+        // A request needs a second file descriptor for its upstream connection.
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
         let max_connections = shared.limits.connections.min(usize::try_from(files / 2).unwrap_or(usize::MAX));
         let dispatcher = Arc::new(Dispatcher { workers, shared, max_connections, next_recheck: Instant::now().into() });

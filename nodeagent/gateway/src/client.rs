@@ -19,7 +19,7 @@ use crate::{
     socket::Tunnel,
 };
 
-/// The time in which [`Limits::h2_resets`] counts.
+/// The window to which [`Limits::h2_resets`] applies.
 const RESET_PERIOD: Duration = Duration::from_secs(10);
 
 /// The stage of a connection without an open request.
@@ -27,7 +27,7 @@ const RESET_PERIOD: Duration = Duration::from_secs(10);
 pub enum ConnectionStage {
     /// The TLS handshake runs.
     Handshake,
-    /// The gateway waits for the rest of a head, or for the first head.
+    /// The gateway is waiting for the first request head (request line and headers), or for the rest of one.
     Head,
     /// The last request has its answer.
     Idle,
@@ -55,7 +55,7 @@ pub struct EntryPoint {
 pub struct Client {
     /// The gateway's own address. No header can change it.
     pub local: IpAddr,
-    /// The address of the other end, or the one that it has named by the PROXY protocol.
+    /// The peer's address, or the client address from its PROXY protocol header.
     pub peer: IpAddr,
     /// `peer` as text.
     pub peer_text: HeaderValue,
@@ -63,7 +63,7 @@ pub struct Client {
     pub is_tls: bool,
     /// Whether it has TLS, or a load balancer has ended TLS.
     pub is_https: bool,
-    /// The host that the client has named in the TLS handshake.
+    /// The SNI host name from the TLS handshake.
     pub server_name: OnceCell<String>,
     /// See [`EntryPoint::port`].
     pub port: Option<Arc<str>>,
@@ -71,17 +71,17 @@ pub struct Client {
     pub listener: OnceCell<String>,
     /// The stage and its start. They count only while no request is open.
     pub stage: Cell<(ConnectionStage, Instant)>,
-    /// The time since which the socket takes no more bytes.
+    /// Since when writes to the socket have been blocked.
     pub blocked_since: Cell<Option<Instant>>,
-    /// Whether bytes have moved since the tunnel has last looked.
+    /// Whether data has moved since the tunnel last checked.
     pub has_traffic: Cell<bool>,
-    /// The findings in the head that arrives over HTTP/1.
+    /// The framing headers seen in the incoming HTTP/1 request head.
     pub scan: Cell<HeadScan>,
-    /// The streams that h2 has reset for an error of the client, since the connection has last looked.
+    /// The streams that h2 has reset because of a client error, since the connection last checked.
     pub malformed: RefCell<Vec<u32>>,
     /// Counts the connection for its route's limit while it is a tunnel.
     pub slot: Cell<Option<RequestSlot>>,
-    /// The other half of an upgrade.
+    /// The upstream connection of an upgrade.
     pub tunnel: Cell<Option<Tunnel>>,
     open_requests: Cell<usize>,
     has_had_request: Cell<bool>,
@@ -116,14 +116,14 @@ impl Client {
         }
     }
 
-    /// The same connection, for the client that a load balancer has named.
+    /// The same connection, with the client address that a load balancer reported.
     pub fn with_origin(&self, origin: Origin) -> Client {
         let client =
             Client::new(self.local, origin.client, EntryPoint { port: self.port.clone(), is_tls: self.is_tls });
         Client { is_https: self.is_tls || origin.port == HTTPS_PORT, ..client }
     }
 
-    /// Whether a request waits for the end of its answer.
+    /// Whether a request is in flight.
     pub fn is_busy(&self) -> bool {
         self.open_requests.get() > 0
     }

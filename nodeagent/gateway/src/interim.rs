@@ -1,4 +1,4 @@
-//! Passes on interim answers, such as 103 Early Hints (RFC 9110, section 15.2).
+//! Forwards interim (1xx) responses, such as 103 Early Hints (RFC 9110, section 15.2).
 
 use std::sync::{
     Arc, Mutex,

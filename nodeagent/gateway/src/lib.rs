@@ -1,27 +1,28 @@
-//! The gateway: a reverse proxy that serves the table of [`minipod_routing`]. [`run`] needs only its sockets and the
-//! table's directory, so its process can give up all else.
+//! The gateway: minipod's reverse proxy for Ingresses and the Gateway API. It serves the routing table of
+//! [`minipod_routing`], which the node agent writes to a file. [`run`] needs only its sockets and that file's
+//! directory, so its process can drop all other access.
 //!
-//! The calling thread accepts connections, follows the table and answers the agent. Each worker thread has a runtime
-//! and connections to endpoints of its own, so a request never changes its thread.
+//! The calling thread accepts connections, reloads the table and serves the agent's control socket. Each worker thread
+//! has its own runtime and upstream connections, so a request never moves between threads.
 //!
-//! | module | what it has |
+//! | module | purpose |
 //! |---|---|
-//! | `threads` | [`run`]: the threads and the drain |
-//! | `accept` | the listening sockets, and the choice of a worker |
-//! | `front` | a client's connection: the PROXY protocol, TLS, HTTP/1 and HTTP/2, tunnels |
-//! | `request` | the steps of one request |
-//! | `lookup` | the route for a request, and the listener for a TLS connection |
-//! | `guards` | source ranges, limits, basic and external authentication |
-//! | `back` | the choice of an endpoint, kept connections, both bodies, the wait for a sleeping backend |
+//! | `threads` | [`run`]: starts the threads, and drains on shutdown |
+//! | `accept` | accepts connections, and assigns them to workers |
+//! | `downstream` | client connections: the PROXY protocol, TLS, HTTP/1, HTTP/2 and tunnels |
+//! | `request` | the request pipeline |
+//! | `lookup` | finds the route for a request, and the listener for a TLS connection |
+//! | `access` | source ranges, rate and concurrency limits, basic and external authentication |
+//! | `upstream` | load balancing, connection pools, retries, and waking a sleeping backend |
 //! | `message` | pure functions on hosts, paths and headers |
-//! | `answer`, `interim` | the body of an answer, the gateway's own answers, and interim answers |
-//! | `worker` | the state of one thread, and the state that all threads share |
-//! | `client` | the state of a client's connection, and the time at which it ends |
-//! | `table`, `follow` | the compiled table, and its file |
-//! | `report` | counters, access logs and the control socket |
-//! | `tls` | the settings of TLS in both directions |
-//! | `limits`, `alarm`, `socket` | [`Limits`], a cheap timer, and a stream with or without TLS |
-//! | `named` | a helper for state that threads share |
+//! | `response`, `interim` | response bodies, locally generated responses, and 1xx responses |
+//! | `worker` | per-thread and shared state |
+//! | `client` | the state and the deadline of a client connection |
+//! | `table`, `table_watcher` | the compiled routing table, and reloading it |
+//! | `report` | metrics, access logs and the control socket |
+//! | `tls` | server and client TLS configuration |
+//! | `limits` | [`Limits`]: size limits and timeouts |
+//! | `timer`, `socket`, `weak_map` | utilities: a cheap timer, a stream with or without TLS, and values shared by name |
 #![forbid(unsafe_code)]
 
 mod accept;

@@ -1,52 +1,54 @@
-//! The limits of a gateway.
+//! The gateway's size limits and timeouts. As in hyper, a *head* is the request or status line plus the headers.
 
 use std::time::Duration;
 
-/// The limits of a gateway. A route can replace the times for its backend.
+/// The gateway's limits. A route can override the timeouts for its backend.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// The open connections of clients; at most half of the files that the process may open. At the limit, new
-    /// connections wait, and the gateway closes those that have had no request for `overload_idle`.
+    /// The maximum number of client connections, capped at half of the file descriptor limit. At the limit, new
+    /// connections wait, and the gateway closes those that have been idle for `overload_idle`.
     pub connections: usize,
-    /// The bytes of the head of a request or of an answer. A request over HTTP/1 also has at most 100 headers.
+    /// The maximum size of a request or response head, in bytes. An HTTP/1 request is also limited to 100 headers.
     pub head_bytes: usize,
-    /// The concurrent requests of one HTTP/2 connection.
+    /// The maximum number of concurrent requests per HTTP/2 connection.
     pub h2_streams: u32,
-    /// The requests that one HTTP/2 connection may cancel before their answers, in 10 seconds.
+    /// How many unanswered requests an HTTP/2 connection may cancel within 10 seconds.
     pub h2_resets: u32,
-    /// The bytes by which the windows of all HTTP/2 connections may grow, for uploads that their endpoints do not take.
+    /// By how many bytes all HTTP/2 flow-control windows together may grow, for uploads that their endpoints are not
+    /// reading.
     pub h2_spare_bytes: usize,
-    /// The time for which the gateway reads on after an early answer. A reset could destroy the answer before the
-    /// client has read it.
+    /// How long the gateway keeps reading after an early response. A reset could discard the response before the client
+    /// has read it.
     pub linger: Duration,
-    /// The time for a client's TLS handshake.
+    /// The timeout for a client's TLS handshake.
     pub handshake: Duration,
-    /// The time for the whole head of a request. For the first request it counts from the start of the connection.
+    /// The timeout for a whole request head. For the first request it counts from the start of the connection.
     pub head: Duration,
-    /// The time for which a client's connection stays open without a request.
+    /// The keep-alive timeout of an idle client connection.
     pub idle: Duration,
     /// Replaces `idle`, `head` and `handshake` while the gateway has too many connections.
     pub overload_idle: Duration,
-    /// The time for which a client may send nothing of its body, or take nothing of the answer.
+    /// How long a client may stall while sending its body or reading the response.
     pub stall: Duration,
-    /// The time in which an endpoint must accept a connection, while another endpoint is left to try.
+    /// The connect timeout while another endpoint is left to try.
     pub connect: Duration,
-    /// The time in which the last endpoint must accept a connection. It allows for two lost packets.
+    /// The connect timeout for the last endpoint. It allows for two lost packets.
     pub last_connect: Duration,
-    /// The time for which the gateway prefers other endpoints to one that has not accepted a connection.
+    /// How long an endpoint is avoided after a failed connection attempt.
     pub avoid: Duration,
-    /// The time for which a backend may send nothing.
+    /// The timeout between two reads from a backend.
     pub read: Duration,
-    /// The time for which a backend may take nothing of a request.
+    /// The timeout between two writes to a backend.
     pub send: Duration,
     /// Replaces `read` for upgraded connections, gRPC calls and bodies of answers without a length.
     pub stream_idle: Duration,
     /// The time for which the gateway keeps an unused connection to an endpoint. The gateway must close it before the
     /// endpoint does: Gunicorn waits 2 seconds, Node.js and Apache 5.
     pub backend_idle: Duration,
-    /// The wait of an ignored request for a table that says that the refusing pods are frozen.
+    /// How long an ignored request (see `upstream::ignored`) waits for the routing table to confirm that the pods which
+    /// refuse it are frozen.
     pub sleep_confirmation: Duration,
-    /// The time for which a gateway that ends serves its open connections.
+    /// How long the gateway keeps serving open connections during shutdown.
     pub drain: Duration,
     /// Replaces `idle` during the drain. A request in this time gets its answer with `Connection: close`.
     pub drain_idle: Duration,

@@ -1,4 +1,5 @@
-//! Finds the route for a request, and the listener for a TLS connection.
+//! Finds the route for a request, and the listener for a TLS connection. A *site* is the set of routes for one host
+//! name.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ const UNREADABLE: LocalReply =
 const MISDIRECTED: LocalReply =
     LocalReply::new(StatusCode::MISDIRECTED_REQUEST, "this host needs a connection of its own");
 
-/// A route, and its place in its site.
+/// A matched route, and its position in its site.
 #[derive(Clone, Copy)]
 pub struct MatchedRoute<'a> {
     /// The site.
@@ -38,7 +39,7 @@ pub struct MatchedRoute<'a> {
     pub counted: &'a CountedRoute,
     /// The port that the client has called.
     pub port: u16,
-    /// If not, another reading of the path could belong to a route of an earlier site.
+    /// If false, a different interpretation of the path could match a route of an earlier site.
     is_first_site: bool,
 }
 
@@ -58,7 +59,7 @@ impl MatchedRoute<'_> {
         is_plain && self.is_first_site && self.site.matcher.may_keep(self.index, request, sent)
     }
 
-    /// The path and the query for the backend: the client's own spelling if that is safe, else the normal form.
+    /// The path and query to send upstream: exactly as the client sent them if that is safe, otherwise normalized.
     pub fn upstream_path<'t>(&self, target: &'t Target, request: &Request<'_>) -> Result<&'t PathAndQuery, LocalReply> {
         match target.unusual() {
             Some(sent) if self.may_keep(request, sent.path()) => Ok(sent),
@@ -68,7 +69,7 @@ impl MatchedRoute<'_> {
     }
 }
 
-/// The usual port for the protocol of a client's connection. The nodes have these ports.
+/// The default port (80 or 443) for the protocol of a client's connection. The nodes listen on these ports.
 pub fn default_port(client: &Client) -> u16 {
     if client.is_tls { HTTPS_PORT } else { HTTP_PORT }
 }
@@ -165,8 +166,8 @@ pub fn site_at_node<'a>(table: &'a Table, client: &Client, host: &str) -> Option
     table.site(host).filter(|_| client.port.is_none())?.row.as_ref()
 }
 
-/// A listener's certificate for a client: the first that has the host and a key that the client can check. A listener
-/// without any has the cluster's certificate, if the host's site leads to its Gateway.
+/// Chooses a listener's certificate: the first one that covers the host and has a key type that the client supports. A
+/// listener without certificates uses the cluster's certificate, if the host's site points to its Gateway.
 pub fn certificate(
     table: &Table,
     port: &Port,

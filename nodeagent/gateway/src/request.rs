@@ -1,4 +1,5 @@
-//! The steps of one request, in the order that [`minipod_routing::route`] states.
+//! The gateway's request pipeline: validation, routing, access rules and forwarding, in the order that
+//! [`minipod_routing::route`] documents.
 
 use std::{
     convert::Infallible,
@@ -124,7 +125,8 @@ fn check_size(head: &Parts, limit: usize) -> Result<(), LocalReply> {
     Ok(())
 }
 
-/// One request up to the head of its answer. It is counted when it is dropped, so also when the client leaves.
+/// The state of one request until its response headers are ready. The request is recorded on drop, which covers client
+/// disconnects.
 struct RequestContext<'a> {
     worker: &'a Worker,
     table: &'a Table,
@@ -140,7 +142,7 @@ struct RequestContext<'a> {
     user: String,
     sender: ClientIdentity,
     interim: Option<&'a InterimResponses>,
-    /// It is taken before the route changes the answer's headers, so that the route has the last word.
+    /// Applied before the route's response header edits, so that the route can override it.
     hsts: Option<&'a HeaderValue>,
     slot: &'a mut Option<RequestSlot>,
     began: Instant,
@@ -220,9 +222,9 @@ impl<'a> RequestContext<'a> {
             _ => edits::joined(head.headers.get_all(name)),
         };
         let query = self.target.path_and_query().query().unwrap_or_default();
-        let inquiry =
+        let match_input =
             conditions::Request { method: self.method.as_str(), path: self.target.path(), query, header: &header };
-        let found = lookup::route(self.table, self.client, host, &inquiry).inspect_err(|local_reply| {
+        let found = lookup::route(self.table, self.client, host, &match_input).inspect_err(|local_reply| {
             if local_reply.status == StatusCode::BAD_REQUEST
                 && let Some(nearest) = lookup::nearest(self.table, self.client, host, "/")
             {
@@ -231,7 +233,7 @@ impl<'a> RequestContext<'a> {
         })?;
         let route = &found.counted.route;
         self.stats = &found.counted.stats;
-        self.uri = found.upstream_path(self.target, &inquiry)?;
+        self.uri = found.upstream_path(self.target, &match_input)?;
         forwarded::add_via(&mut head.headers, head.version);
 
         let span = self.worker.shared.tracer.as_ref().map(|tracer| tracer(&mut head.headers, &route.source));
@@ -326,7 +328,7 @@ impl<'a> RequestContext<'a> {
         Ok(response)
     }
 
-    /// Checks the password, and asks the login server. Returns that server's cookies if it has decided.
+    /// Checks basic authentication, and calls the auth server. Returns that server's cookies if it made the decision.
     async fn authenticate(&mut self, route: &Route, head: &mut Parts) -> Result<Option<Vec<HeaderValue>>, LocalReply> {
         let shared = &self.worker.shared;
         let mut challenge = None;
@@ -344,9 +346,9 @@ impl<'a> RequestContext<'a> {
         let woken = wake::wait_until_awake(&shared.table, self.table, &auth.backend).await?;
         let backend = woken.as_deref().unwrap_or(self.table).backend(&auth.backend);
         let proxy_authorization = self.proxy_authorization.take();
-        let inquiry =
+        let auth_request =
             external::AuthRequest { auth, backend, proxy_authorization, values: self.values(), stats: self.stats };
-        let cookies = inquiry.authorize(&self.worker.pools, head).await;
+        let cookies = auth_request.authorize(&self.worker.pools, head).await;
         cookies
             .map(Some)
             .map_err(|local_reply| challenge.filter(|_| local_reply.status.is_client_error()).unwrap_or(local_reply))

@@ -1,4 +1,4 @@
-//! The body of an answer, and the answers that the gateway gives itself.
+//! Response bodies, and the responses that the gateway generates itself.
 
 use std::{
     pin::Pin,
@@ -19,7 +19,7 @@ use crate::{
 pub enum BodyContent {
     /// The gateway's own text.
     Text(Bytes),
-    /// An endpoint. With the box, each move of an answer copies fewer bytes.
+    /// An endpoint. Boxed so that moving a response copies fewer bytes.
     Backend(Box<Download>),
 }
 
@@ -33,7 +33,7 @@ impl BodyContent {
     }
 }
 
-/// An answer with plain text, which no browser may read as a page.
+/// A `text/plain` response that browsers must not interpret as HTML.
 pub fn text(status: StatusCode, text: Bytes) -> Response<BodyContent> {
     let mut response = Response::new(BodyContent::Text(text));
     *response.status_mut() = status;
@@ -43,7 +43,7 @@ pub fn text(status: StatusCode, text: Bytes) -> Response<BodyContent> {
     response
 }
 
-/// The answer for a refusal.
+/// Builds the response for a local reply.
 pub fn from_local_reply(local_reply: LocalReply) -> Response<BodyContent> {
     let body = match local_reply.status {
         StatusCode::NO_CONTENT => Bytes::new(),

@@ -19,6 +19,6 @@ pub struct Tunnel {
     pub socket: Socket,
     /// The bytes that came with the head of the answer.
     pub unread: Bytes,
-    /// The time for which both sides may be silent.
+    /// How long the tunnel may be idle in both directions.
     pub idle_timeout: Duration,
 }

@@ -1,4 +1,5 @@
-//! The compiled table. A new version shares all unchanged rows with the old one.
+//! The gateway's compiled routing table. Each *row* is one line of the table file: a site (the routes of a host), a
+//! backend, a certificate, and so on. A new version shares all unchanged rows with the old one.
 
 use std::{
     collections::HashMap,
@@ -51,7 +52,7 @@ impl CurrentTable {
     /// Waits for a table that `is_wanted` accepts.
     pub async fn until(&self, is_wanted: impl Fn(&Table) -> bool) -> Arc<Table> {
         loop {
-            // Made before the look, so that it sees each later change.
+            // Created before the check, so that no later change is missed.
             let replaced = self.replaced.notified();
             let table = self.get();
             if is_wanted(&table) {
@@ -107,12 +108,12 @@ pub struct Site {
     pub routes: Box<[CountedRoute]>,
     /// The value of `Strict-Transport-Security`.
     pub hsts: Option<HeaderValue>,
-    /// The route for whole TLS connections.
+    /// The TLS passthrough route.
     pub passthrough: Option<Box<CountedRoute>>,
 }
 
 impl Site {
-    /// The route for whole TLS connections to this address of the gateway.
+    /// The TLS passthrough route, if it is served at this local address.
     pub fn passthrough_at(&self, local: IpAddr) -> Option<&CountedRoute> {
         self.passthrough.as_deref().filter(|route| route.is_at(local))
     }
@@ -148,7 +149,7 @@ pub struct Backend {
     pub turn: Arc<AtomicUsize>,
     /// Set while its workload sleeps.
     pub wake: Option<rows::Wake>,
-    /// The requests that are no use of its workload.
+    /// The requests that do not count as activity of its workload.
     pub ignored: Option<Box<rows::IgnoredTraffic>>,
 }
 
@@ -165,13 +166,13 @@ pub struct Endpoint {
 pub struct Certificate {
     /// The form that rustls needs.
     pub key: Arc<CertifiedKey>,
-    /// The end of its validity, in seconds since 1970.
+    /// Its expiry, as a Unix timestamp in seconds.
     pub not_after: Option<i64>,
     /// Its DNS names, in lower case.
     pub names: Vec<String>,
 }
 
-/// The answers to a certificate authority.
+/// The responses to an ACME challenge.
 pub struct Challenge {
     /// The token of HTTP-01.
     pub token: String,
@@ -236,7 +237,8 @@ impl Table {
     }
 }
 
-/// Why a row cannot be compiled. The text never has a part of the row, because rows have keys and hashes of passwords.
+/// Why a row cannot be compiled. The message never quotes the row, because rows contain private keys and password
+/// hashes.
 type RowError = &'static str;
 
 const OTHER_KIND: RowError = "its key does not fit its kind";

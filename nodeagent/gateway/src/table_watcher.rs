@@ -1,4 +1,4 @@
-//! Follows the table's file.
+//! Watches the routing table file that the node agent writes, and reloads it when it changes.
 
 use std::{
     fs::{self, Metadata},
@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::{report::stats::Registry, table::CurrentTable};
 
-/// The time between two looks at the file. A machine may have no watch of inotify left.
+/// How often to poll the file. Polling is the fallback for hosts that have run out of inotify watches.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// Tells two versions of the file apart: the inode, the size, and the time of the last change.
@@ -30,7 +30,7 @@ fn version(file: &Metadata) -> Version {
     [file.ino().into(), file.size().into(), file.ctime().into(), file.ctime_nsec().into()]
 }
 
-/// Keeps a [`CurrentTable`] equal to its file.
+/// Keeps a [`CurrentTable`] in sync with its file.
 pub struct TableWatcher {
     file: Arc<TableFile>,
     events: Option<OwnedFd>,
@@ -68,7 +68,7 @@ impl TableWatcher {
 
     /// Loads each new version. While the file is missing or cannot be read, the last table stays.
     pub async fn reload_on_change(mut self) {
-        // The file of inotify reads like a pipe, and tokio's type for other files needs unsafe code.
+        // An inotify descriptor reads like a pipe, and tokio's type for arbitrary descriptors needs unsafe code.
         let mut events = self.events.take().and_then(|events| Receiver::from_owned_fd_unchecked(events).ok());
         loop {
             let is_renamed = wait(events.as_mut()).await;
@@ -90,7 +90,7 @@ fn watch(file: &Path) -> nix::Result<OwnedFd> {
     Ok(inotify.into())
 }
 
-/// Waits for at most [`POLL_PERIOD`]. Returns whether a file of the directory has got a new name.
+/// Waits for at most [`POLL_PERIOD`]. Returns whether a file of the directory was renamed.
 async fn wait(events: Option<&mut Receiver>) -> bool {
     if let Some(events) = events {
         match timeout(POLL_PERIOD, events.read(&mut [0; 4096])).await {

@@ -1,4 +1,4 @@
-//! Starts the threads, and drains at the end.
+//! Starts the gateway's threads, and drains connections on shutdown.
 
 use std::{
     cell::Cell,
@@ -43,7 +43,7 @@ pub struct Config {
     pub https: Option<net::TcpListener>,
     /// The sockets for the ports of Gateways.
     pub inner: InnerSockets,
-    /// The listener for the questions of [`minipod_routing::control`].
+    /// The listener for the requests of [`minipod_routing::control`].
     pub control: unix::net::UnixListener,
     /// The number of worker threads.
     pub threads: usize,
@@ -53,9 +53,9 @@ pub struct Config {
     pub tracer: Option<Tracer>,
 }
 
-/// Serves until `ending` resolves. Then it closes all listeners, serves the open connections for at most
-/// [`Limits::drain`], and returns. It calls `ready` once it has the table and accepts connections. `ending` runs in a
-/// runtime of tokio.
+/// Serves until `shutdown` resolves. Then closes all listeners, drains open connections for at most [`Limits::drain`],
+/// and returns. Calls `ready` once the routing table is loaded and connections are accepted. `shutdown` is polled in a
+/// tokio runtime.
 ///
 /// # Errors
 /// When the table's file cannot be read at the start, or a thread cannot start.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 pub struct DeadlineTimer(Option<Pin<Box<Sleep>>>);
 
 impl DeadlineTimer {
-    /// Ready once `deadline` has passed. The task may also wake at an earlier deadline that it has named before.
+    /// Ready once `deadline` has passed. The task may also be woken at an earlier deadline from a previous call.
     pub fn poll(&mut self, deadline: Instant, cx: &mut Context<'_>) -> Poll<()> {
         let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         if deadline < sleep.deadline() {

@@ -1,4 +1,4 @@
-//! The settings of TLS towards clients and towards endpoints.
+//! The gateway's TLS configuration, as a server for clients and as a client of endpoints.
 
 use std::{fmt, sync::Arc};
 
@@ -16,7 +16,7 @@ use crate::table::CurrentTable;
 
 /// The name of HTTP/2 in ALPN.
 pub const H2: &[u8] = b"h2";
-/// The protocol of a certificate authority that checks a host name (RFC 8737).
+/// The ALPN protocol of the ACME TLS-ALPN-01 challenge (RFC 8737).
 pub const ACME: &[u8] = b"acme-tls/1";
 const HTTP1: &[u8] = b"http/1.1";
 
@@ -39,7 +39,8 @@ impl Server {
         Arc::clone(&self.0)
     }
 
-    /// The settings for a listener. Without HTTP it agrees on no protocol, because it does not know the backend's.
+    /// The configuration for a Gateway listener. A non-HTTP listener negotiates no ALPN protocol, because it does not
+    /// know the backend's.
     pub fn of_listener(&self, key: Arc<CertifiedKey>, speaks_http: bool) -> Arc<ServerConfig> {
         let mut config = ServerConfig::clone(&self.0);
         config.cert_resolver = Arc::new(SingleCertAndKey::from(key));
@@ -48,7 +49,7 @@ impl Server {
     }
 }
 
-/// Whether the client is a certificate authority that checks a host name.
+/// Whether the client is a CA that performs a TLS-ALPN-01 challenge.
 pub fn is_challenge(hello: &ClientHello<'_>) -> bool {
     hello.alpn().is_some_and(|protocols| protocols.eq([ACME]))
 }

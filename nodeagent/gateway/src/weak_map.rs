@@ -1,4 +1,4 @@
-//! Values that are shared by name, and live while somebody has them.
+//! A map of shared values by name. It holds weak references, so a value lives only while it is in use.
 
 use std::{
     collections::HashMap,
@@ -12,13 +12,13 @@ use minipod_component_base::lock;
 pub struct WeakMap<T>(Mutex<HashMap<String, Weak<T>>>);
 
 impl<T: Default> WeakMap<T> {
-    /// The value of this name. It is new if nobody has it.
+    /// Returns the value with this name, creating it if it is not in use.
     pub fn get(&self, name: &str) -> Arc<T> {
         let mut all = lock(&self.0);
         all.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
             if all.len() == all.capacity() {
                 all.retain(|_, value| value.strong_count() > 0);
-                // With this room, the searches take linear time in all.
+                // With this spare capacity, the total cost of sweeping dead entries stays linear.
                 let living = all.len();
                 all.reserve(living);
             }

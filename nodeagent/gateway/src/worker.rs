@@ -51,9 +51,9 @@ pub struct Shared {
     pub unrouted: Arc<Stats>,
     /// The state of all rate limits.
     pub buckets: RateLimiter,
-    /// The state of all limits of open requests.
+    /// The state of all concurrency limits.
     pub slots: ConcurrencyLimiter,
-    /// The lines for the file with all requests.
+    /// The buffered lines for the access log file.
     pub lines: LogBuffer,
     /// The unused bytes of [`Limits::h2_spare_bytes`].
     pub spare_window: Semaphore,

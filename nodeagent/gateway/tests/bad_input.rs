@@ -1,4 +1,5 @@
-//! Input that the gateway must refuse or bound, while it serves others.
+//! Tests with malformed or excessive input, which the gateway must reject or limit while it keeps serving other
+//! clients.
 
 use minipod_nodeagent_gateway::Limits;
 use minipod_routing::route::{AccessRules, Route};

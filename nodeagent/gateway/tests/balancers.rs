@@ -1,4 +1,4 @@
-//! Load balancers that speak the PROXY protocol.
+//! Tests with load balancers that use the PROXY protocol.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Changes of the table and of the process, under load.
+//! Tests of routing table updates and gateway restarts under load.
 
 use std::{
     net::SocketAddr,
@@ -20,14 +20,14 @@ use tokio::task::JoinSet;
 
 use crate::support::{backend::*, client::*, *};
 
-/// Clients that send requests without a pause. A failed request ends its client with a panic.
+/// Clients that send requests continuously. A client panics if a request fails.
 struct Load {
     clients: JoinSet<()>,
     responses: Arc<AtomicUsize>,
     must_stop: Arc<AtomicBool>,
 }
 
-/// The habits of one client.
+/// How one client connects and sends requests.
 #[derive(Clone)]
 struct ClientBehaviour {
     address: SocketAddr,
@@ -66,7 +66,7 @@ impl Load {
     }
 }
 
-/// Whether the client has not sent a request, because the connection has ended in order.
+/// Whether the request was never sent, because the connection was shut down gracefully.
 fn is_after_goaway(error: &hyper::Error) -> bool {
     let h2 = std::error::Error::source(error).and_then(|source| source.downcast_ref::<h2::Error>());
     error.is_canceled() || h2.is_some_and(|h2| h2.is_go_away() && h2.reason() == Some(h2::Reason::NO_ERROR))
@@ -120,7 +120,7 @@ async fn no_request_fails_while_routes_certificates_and_endpoints_change() {
     let mut ending = JoinSet::new();
 
     for version in 1..=100 {
-        // As in a rolling update, an endpoint leaves the table, and ends when the gateway has let go of it.
+        // As in a rolling update, an endpoint leaves the table, and stops once the gateway no longer uses it.
         let leaving = (version % 10 == 0).then(|| backends.remove(0));
         backends.resize_with(2, || Backend::start("a"));
         gateway.change(&rows(if version < 50 { old } else { new }, version, &addresses(&backends)), "").await;
@@ -215,7 +215,7 @@ async fn a_draining_gateway_serves_open_connections_from_the_newest_table() {
     until(async || tokio::net::TcpStream::connect(gateway.http).await.is_err()).await;
     until(async || h2.is_closed()).await;
     gateway.write(&rows(&b), "");
-    // Each look at the table costs a connection.
+    // Each check of the table uses up a connection.
     loop {
         let reply = kept.pop().expect("the new table in time").fetch(get("/")).await;
         assert_eq!(reply.status, 200);
@@ -262,7 +262,7 @@ async fn an_unreadable_site_serves_nothing_and_a_missing_file_changes_nothing() 
     std::fs::remove_file(gateway.table()).expect("no file");
     tokio::time::sleep(SHORT * 6).await;
     assert_eq!(statuses().await, [503, 200]);
-    // Only the poll finds a file that no rename has brought.
+    // Only polling detects a file that was not renamed into place.
     std::fs::write(gateway.table(), "").expect("an empty table");
     until(async || statuses().await == [404, 404]).await;
 }

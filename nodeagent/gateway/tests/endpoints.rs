@@ -1,4 +1,4 @@
-//! The round robin, kept connections, and second attempts.
+//! Tests of round-robin balancing, connection pooling and retries.
 
 use std::sync::{
     Arc,
@@ -17,7 +17,7 @@ use crate::support::{backend::*, client::*, *};
 
 const RETRIES: &str = r#"retries_total{namespace="team",ingress="shop"}"#;
 
-/// A gateway with one worker that forgets nothing.
+/// A gateway with one worker whose pool state never expires.
 async fn steady(rows: &[Row]) -> Gateway {
     let limits = Limits { backend_idle: NEVER, avoid: NEVER, ..Limits::default() };
     Gateway::with(rows, Setup { limits, threads: 1, ..Setup::default() }).await

@@ -1,4 +1,4 @@
-//! The ports of Gateways: listeners, filters, and TLS that the pods end.
+//! Tests of Gateway API ports: listeners, filters and TLS passthrough.
 
 use std::{
     net::{SocketAddr, TcpListener},

@@ -1,4 +1,4 @@
-//! Source ranges, rate limits, and both kinds of authentication.
+//! Tests of access rules (`Guards`): source ranges, rate limits, and basic and external authentication.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Request;

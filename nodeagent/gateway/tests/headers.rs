@@ -1,4 +1,4 @@
-//! The host, the path and the headers that a backend sees.
+//! Tests of the host, path and headers that a backend receives.
 
 use minipod_routing::{
     route::{AccessRules, Forward, HeaderEdit, Headers, PathMatch, Route},

@@ -1,4 +1,4 @@
-//! Early answers, interim answers and windows, as a client of HTTP/2 sees them.
+//! Tests of early responses, 1xx responses and flow control, as an HTTP/2 client sees them.
 
 use std::future::poll_fn;
 
@@ -49,7 +49,7 @@ async fn an_upload_may_go_on_for_a_moment_after_an_early_answer() {
         assert_eq!(with_timeout(answer).await.expect("an answer").status(), want);
         upload(&mut stream, 2 << 20).await.expect("no reset");
     }
-    // curl ends its upload before the stated length. That is no second request for the log.
+    // curl ends its upload before the declared length. That must not be logged as a second request.
     let mut sender = connect(&gateway).await;
     let request = http::Request::put("http://shop.test/small").header("content-length", 9).body(()).expect("a request");
     let (answer, mut stream) = sender.send_request(request, false).expect("a stream");
@@ -67,7 +67,7 @@ async fn an_upload_may_go_on_for_a_moment_after_an_early_answer() {
 async fn stalled_uploads_stop_no_other_while_the_gateway_has_spare_memory() {
     const WINDOW: usize = 512 << 10;
     let backend = Backend::start("a");
-    // Nobody reads a body while the login server is silent.
+    // No body is read while the auth server hangs.
     let silent = ExternalAuth { backend: "web".into(), host: HOST.into(), path: "/hang".into(), ..Default::default() };
     let routes =
         [guarded("/stalled", AccessRules { external: Some(silent), ..AccessRules::default() }), route("/", web())];

@@ -1,4 +1,4 @@
-//! Requests that are no use of a workload that can sleep.
+//! Tests of ignored requests, which neither wake a sleeping workload nor keep it awake.
 
 use std::net::SocketAddr;
 

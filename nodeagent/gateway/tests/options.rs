@@ -1,4 +1,4 @@
-//! Rewrites, redirects, the size of bodies, CORS, sticky cookies and canaries.
+//! Tests of route options: rewrites, redirects, body size limits, CORS, sticky cookies and canaries.
 
 use std::collections::BTreeSet;
 

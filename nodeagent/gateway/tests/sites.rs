@@ -1,4 +1,4 @@
-//! The options of a whole site: its addresses, HSTS, and TLS that the backend ends.
+//! Tests of per-host (site) options: addresses, HSTS and TLS passthrough.
 
 use std::{net::TcpListener, sync::Arc};
 

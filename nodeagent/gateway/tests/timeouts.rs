@@ -1,4 +1,4 @@
-//! Slow clients and slow backends. Each test shortens one limit, and the others cannot end its wait.
+//! Tests with slow clients and slow backends. Each test shortens one timeout, and the others never expire.
 
 use http::Request;
 use http_body::Frame;
@@ -27,7 +27,7 @@ async fn a_slow_handshake_or_head_ends_its_connection() {
         let _ = stream.write_all(start.as_bytes()).await;
         sleep(SHORT / 10).await;
         let _ = stream.write_all(b"GET / HTTP/1.1\r\nSlow: ").await;
-        // Progress must not extend the time of a head.
+        // Progress must not extend the request head timeout.
         until(async || stream.write_all(b"a").await.is_err()).await;
     }
 }

@@ -1,9 +1,9 @@
 //! Deletes entries of the kernel's connection tracking (conntrack). This is needed when a port of the node (`hostPort`)
 //! or of a Service moves to another pod, because the kernel decides only once for each connection where its packets go.
 //!
-//! A UDP connection has no end: a program that keeps sending from the same port would still reach the old pod, or
-//! nothing. An SCTP connection has an end, but its programs often use a fixed port on both sides. So the kernel would
-//! mistake a new connection for the old one, and send its packets to the old pod.
+//! A UDP connection is never closed: a process that keeps sending from the same port would still reach the old pod, or
+//! nothing. An SCTP connection can be closed, but applications often use a fixed port on both sides. So the kernel
+//! would mistake a new connection for the old one, and send its packets to the old pod.
 //!
 //! It also finds the pods that have open connections, which must not sleep.
 //!

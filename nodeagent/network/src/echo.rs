@@ -27,7 +27,7 @@ const IP_HEADER_BYTES: usize = 20;
 const PAYLOAD_PATTERN: &[u8; 7] = b"minipod";
 /// Number of requests to each node. The first packet may be lost while the kernel looks for the node's MAC address.
 const ATTEMPTS: u32 = 3;
-/// Room for one round of the search for the MTU, with 64 nodes. The kernel takes memory only for waiting packets.
+/// Enough for one round of MTU probes to 64 nodes. The kernel allocates memory only for queued packets.
 const BUFFER_BYTES: usize = 2 << 20;
 
 /// How long the agent waits for answers, for all `ATTEMPTS` together. An answer from another continent takes a third of
@@ -50,7 +50,7 @@ impl EchoSocket {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket = socket(AddressFamily::Inet, SockType::Raw, flags, SockProtocol::Icmp)?;
         bind(socket.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(from, 0)))?;
-        // A request leaves in one piece, also if the route has a smaller MTU. Otherwise that MTU could never rise.
+        // Never fragment a request, even if the route has a smaller MTU. Otherwise that MTU could never rise.
         set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::PROBE)?;
         // The kernel refuses this in a user namespace. The default sizes are enough for a small cluster.
         let _ = setsockopt(&socket, sockopt::RcvBufForce, &BUFFER_BYTES);
@@ -69,7 +69,7 @@ impl EchoSocket {
 
     /// The sender and the size of the next answer that has come, if there is one.
     pub(super) fn receive(&self) -> io::Result<Option<(Ipv4Addr, u32)>> {
-        // The kernel cuts a longer packet. Its header still has its size.
+        // The kernel truncates a longer packet, but its header still has the original size.
         let mut packet = [0; 256];
         loop {
             match recvfrom::<SockaddrIn>(self.0.as_raw_fd(), &mut packet) {
@@ -145,7 +145,7 @@ pub(super) fn answered_sizes(from: Ipv4Addr, to: &EchoSizes) -> io::Result<EchoS
     Ok(answered)
 }
 
-/// Waits until one of the files can be read, at most for `timeout`. It may return earlier.
+/// Waits until one of the file descriptors can be read, at most for `timeout`. It may return earlier.
 pub(super) fn wait_for_input<const N: usize>(files: [BorrowedFd<'_>; N], timeout: Option<Duration>) -> io::Result<()> {
     // `poll` counts whole milliseconds. Rounding down would make the caller spin.
     let timeout =

@@ -27,7 +27,7 @@ pub enum NetError {
     /// A file operation on the records of addresses and ports failed.
     #[error(transparent)]
     Io(#[from] FileError),
-    /// A text is not a usable CIDR. The fields are the text and the reason.
+    /// A string is not a usable CIDR. The fields are the string and the reason.
     #[error("pod CIDR {0:?}: {1}")]
     BadCidr(String, &'static str),
     /// No address is left for another pod.

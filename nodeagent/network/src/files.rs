@@ -1,5 +1,5 @@
-//! Makes the contents of a pod's /etc/hosts, /etc/hostname and /etc/resolv.conf. The caller reads the node's files and
-//! writes the pod's.
+//! Generates the contents of a pod's /etc/hosts, /etc/hostname and /etc/resolv.conf. The caller reads the node's files
+//! and writes the pod's.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Makes the packet rules of the pod network with `nft`, and lets the kernel forward packets of pods.
+//! Installs the pod network's firewall and NAT rules with `nft`, and enables IP forwarding for pods.
 
 use std::fs;
 use std::io;
@@ -15,9 +15,9 @@ use super::ports::PortForward;
 use super::programs::{find_program, run};
 use super::{Cidr, NetConfig, sysctls};
 
-/// The oldest version of nft that is known to take all rules of the agent.
+/// The oldest version of nft that is known to accept all rules of the agent.
 const TESTED_NFT: [u32; 3] = [1, 0, 6];
-/// A map of the sort that Services need. nft 1.0.2 refuses it, because the drawn number has no size there.
+/// A map of the kind that Services need. nft 1.0.2 rejects it, because a `numgen` value has no size there.
 const SAMPLE_RULES: &str = "table ip minipod_sample {
     map backends { typeof meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
     chain choice {
@@ -49,7 +49,7 @@ pub struct ApiForward {
     pub service: SocketAddrV4,
     /// The secure port of the API server.
     pub server: SocketAddrV4,
-    /// Whether the agent itself calls that address. Then the calls of pods need no way through WireGuard.
+    /// Whether the agent itself connects to that address. If so, the API calls of pods can bypass WireGuard.
     pub is_way_of_agent: bool,
 }
 
@@ -92,8 +92,8 @@ fn try_sample() -> io::Result<()> {
     run_nft(&["--check", "-f", "-"], SAMPLE_RULES).map(drop)
 }
 
-/// Judges nft by the output of `nft --version`. An older version must pass `try_sample`, because distributions add
-/// changes of newer versions to theirs. So the node does not wait for its first Service to find out.
+/// Checks the output of `nft --version`. An older version must pass `try_sample`, because distributions backport fixes.
+/// This way the node finds out before its first Service.
 fn check_nft(version: io::Result<String>, try_sample: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let [major, minor, patch] = TESTED_NFT;
     let lacks = |what: String| io::Error::other(format!("install nftables {major}.{minor}.{patch} or newer: {what}"));

@@ -11,8 +11,8 @@ use crate::programs::{find_program, run};
 /// The bit of the packet mark with which the table of Services marks the first packet of a connection to a backend. The
 /// agent copies it to the connection's mark, which all later packets of both directions have too.
 pub(super) const SERVICE_MARK: u32 = 0x4000;
-/// The UDP port of the hellos between encrypting nodes. Only root may send from a port below 1024, and the C library
-/// gives out those from 512 at random.
+/// The UDP port on which node agents negotiate WireGuard paths (see `encryption/paths/hello.rs`). Only root may send
+/// from a port below 1024, and the C library assigns those from 512 upwards at random.
 pub(super) const HELLO_PORT: u16 = 276;
 
 /// Rules for the chains of the machine, each as `iptables -S` prints it after the chain's name.
@@ -40,7 +40,8 @@ pub(super) fn for_pods(bridge: &str, dns_port: u16) -> HostRules {
 /// Adds the missing rules to each chain that drops packets by default.
 ///
 /// # Errors
-/// When such a chain does not take a rule. A chain that iptables cannot read is no error: nft's own syntax has made it.
+/// When such a chain rejects a rule. A chain that iptables cannot read is no error: nft's own syntax was used to create
+/// it.
 pub(super) fn add(rules: HostRules) -> io::Result<()> {
     let Some(iptables) = Iptables::find() else { return Ok(()) };
     for (name, rules) in rules {
@@ -78,7 +79,7 @@ impl Iptables {
         find_program("iptables").map(Self)
     }
 
-    /// No word has a space, because the name of a bridge has none.
+    /// `words` is split at spaces. No argument contains one, because bridge names cannot.
     fn run(&self, words: &str) -> io::Result<String> {
         let arguments: Vec<&str> = ["-w", "5"].into_iter().chain(words.split(' ')).collect();
         run(&self.0, &arguments, "")

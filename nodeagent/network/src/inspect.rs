@@ -13,11 +13,11 @@ use super::NetError;
 pub struct Attachment {
     /// The names of the pod's veths on the node.
     pub veths: Vec<String>,
-    /// The addresses that are reserved for the pod in the address book (see `ipam.rs`).
+    /// The addresses that IPAM has reserved for the pod (see `ipam.rs`).
     pub reserved: Vec<Ipv4Addr>,
 }
 
-/// The entries of the address books of all ranges that the node has had: a pod's uid and its address.
+/// The IPAM records of all pod CIDRs that the node has had, as pod uid and address.
 pub(super) fn reserved(data_dir: &Path) -> Result<Vec<(String, Ipv4Addr)>, NetError> {
     let ipam_dir = data_dir.join("ipam");
     let mut all = Vec::new();

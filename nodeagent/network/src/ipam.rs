@@ -1,5 +1,5 @@
-//! Assigns IP addresses to pods (IPAM). The *address book* is the directory `<data-dir>/ipam/<range>/`, with one small
-//! file per assigned address.
+//! Assigns IP addresses to pods (IPAM). The allocations are stored in `<data-dir>/ipam/<range>/`, with one small file
+//! per assigned address.
 //!
 //! The address is the file's name, and the pod's uid is its content. The agent writes the file under a temporary name
 //! and then hard-links it to the final name, which fails if the address is taken. So no file is ever incomplete, even

@@ -1,24 +1,36 @@
-//! The pod network of this node: a bridge, a veth pair and an address for each pod, routes to the pods of other nodes,
-//! and masquerade (source NAT) for packets that leave the pod network.
+//! The node agent's pod networking, which does the work of a CNI plugin and of kube-proxy: a bridge, a veth pair and an
+//! address for each pod, routes to the pods of other nodes, and masquerading (source NAT) for packets that leave the
+//! pod network.
 //!
 //! # Entry points
 //!
 //! - [`Network`] sets up the node's side and connects pods to it.
-//! - [`encryption`] has the keys and stages with which [`Network`] encrypts the packets between nodes.
-//! - [`ServiceRules`] makes the packet rules for Services.
-//! - [`PolicyRules`] makes those for NetworkPolicies, from [`KnownPolicies`].
-//! - [`sleep`] sees the use of pods, and holds packets while a workload wakes.
-//! - [`NetworkChanges`] reports that somebody has changed the node's links, addresses or routes.
-//! - [`virtual_ip`] elects the holders of the addresses that move between the nodes.
-//! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
+//! - [`encryption`] has the WireGuard keys and stages with which [`Network`] encrypts traffic between nodes.
+//! - [`ServiceRules`] programs the nftables rules for Services.
+//! - [`PolicyRules`] programs those for NetworkPolicies, from [`KnownPolicies`].
+//! - [`sleep`] tracks the network activity of pods, and holds packets while an idle workload wakes up.
+//! - [`NetworkChanges`] reports changes to the node's links, addresses and routes.
+//! - [`virtual_ip`] elects the node that owns each virtual IP.
+//! - [`files`] generates a pod's `hosts`, `hostname` and `resolv.conf`.
 //! - [`remove_from_machine`] removes the network of a stopped agent.
 //! - [`Netns`] runs code in another network namespace.
 //!
-//! # Tasks
+//! # Internal modules
 //!
-//! Each [`Network`] has one thread, `veth-reaper`. It removes the veth pairs of ended pods that the kernel has not
-//! removed. On a node with WireGuard, a second thread keeps the encrypted paths. Everything else runs only when the
-//! agent calls it. That includes the regular repairs and the probes of plain paths.
+//! | modules | purpose |
+//! |---|---|
+//! | `ipam`, `ports`, `inspect` | on-disk records of pod addresses and host ports |
+//! | `nodes`, `routes`, `route_table`, `uplink` | routes to other nodes, direct or over VXLAN |
+//! | `reachability`, `echo`, `path_mtu`, `unencrypted_mtu` | ICMP probes and path MTU discovery |
+//! | `firewall`, `host_firewall`, `conntrack`, `sysctls` | nftables, iptables and kernel settings |
+//! | `netlink`, `nfnetlink`, `links`, `requests` | netlink sockets and messages |
+//! | `cidr`, `error`, `programs` | address ranges, errors, and running external commands |
+//!
+//! # Threads
+//!
+//! Each [`Network`] has one thread, `veth-reaper`. It removes the veth pairs of terminated pods that the kernel has not
+//! removed. On a node with WireGuard, a second thread monitors the encrypted paths. Everything else runs only when the
+//! agent calls it, including the periodic repairs and the probes of unencrypted paths.
 //!
 //! # Namespaces
 //!

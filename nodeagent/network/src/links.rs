@@ -165,7 +165,8 @@ pub(super) fn own_address(answer: &RouteNetlinkMessage) -> Option<(Ipv4Addr, Cid
 /// The time after which the kernel removes a moving address that nobody has renewed.
 pub(super) const VIRTUAL_IP_LIFETIME_S: u32 = 5;
 
-/// A moving address, with the seconds that it has left. Only moving addresses are single ones with such a short life.
+/// Parses a virtual IP and its remaining lifetime in seconds. Only virtual IPs are /32 addresses with such a short
+/// lifetime.
 pub(super) fn virtual_ip_address(address: &AddressMessage) -> Option<(Ipv4Addr, u32)> {
     let seconds_left = address.attributes.iter().find_map(|attribute| match attribute {
         AddressAttribute::CacheInfo(lifetime) => Some(lifetime.ifa_valid),

@@ -1,5 +1,5 @@
-//! Makes the bridge, connects pods to it, and keeps the packet rules of the pod network. `network/others.rs` has the
-//! methods that concern the other nodes.
+//! Creates the node's bridge, connects pods to it, and maintains the packet rules of the pod network.
+//! `network/others.rs` has the methods that concern the other nodes.
 
 mod others;
 

@@ -1,5 +1,5 @@
-//! The messages of netfilter's netlink socket (linux/netfilter/nfnetlink.h). No well-kept crate has those of the
-//! connection tracking and of the packet queue.
+//! Encodes and decodes netfilter's netlink messages (linux/netfilter/nfnetlink.h). No well-maintained crate covers
+//! conntrack and NFQUEUE.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! Keeps the ways to the other nodes: their routes, plain or encrypted, and the results of their probes. This state has
-//! a lock of its own, so a new pod never waits for it.
+//! Maintains connectivity to the other nodes: their routes, encrypted or not, and their probe results. This state has
+//! its own lock, so a new pod never waits for it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -39,7 +39,7 @@ impl OtherNode {
         unencrypted_route(self.pod_cidr, self.address)
     }
 
-    /// Says for a message why the node's pods cannot be reached.
+    /// Formats a message that explains why the node's pods are unreachable.
     pub(crate) fn describe(&self, reason: &str) -> String {
         let address = self.address.map_or_else(|| self.name.clone(), |address| address.to_string());
         format!("{} at {address}: {reason}", self.pod_cidr)
@@ -55,7 +55,7 @@ pub(crate) struct NodeRules {
     pub(crate) encryption: Option<EncryptionRules>,
 }
 
-/// The ways from this node to the others.
+/// This node's connectivity to the other nodes.
 #[derive(Debug)]
 pub(crate) struct OtherNodes {
     netlink: Netlink,
@@ -138,7 +138,7 @@ impl OtherNodes {
         let tunnel_peers = plan.as_ref().map_or_else(|| self.rules.tunnel_peers.clone(), RoutePlan::peers);
         let encryption = encrypted.as_ref().map(|plan| plan.firewall_rules.clone());
 
-        // A tunnel that goes keeps its guard until it is gone.
+        // A tunnel that is being removed keeps its firewall rule until it is gone.
         let guarded = if tunnel_peers.is_empty() { &self.rules.tunnel_peers } else { &tunnel_peers }.clone();
         let loaded = self.set_rules(NodeRules { tunnel_peers: guarded, encryption: encryption.clone() }, &load);
 
@@ -176,7 +176,8 @@ impl OtherNodes {
         public.filter_map(|(peer, _)| unencrypted_route(peer.pod_cidr, peer.address)).take(PROBES_AT_A_TIME).collect()
     }
 
-    /// The large echoes that follow these answers, and the number of packets that this node's pods have sent.
+    /// The sizes of the MTU probes to send after these replies, and the number of packets that this node's pods have
+    /// sent.
     pub(crate) fn next_sizes(&mut self, bridge: &str, answers: &[(NodeRoute, ProbeResult)]) -> (EchoSizes, u64) {
         let pod_packets = packet_counts(&mut self.netlink, bridge).map_or(0, |counts| counts.received);
         (self.mtus.next_round(answering(answers, ProbeResult::PodNetwork), pod_packets), pod_packets)

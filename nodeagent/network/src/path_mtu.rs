@@ -1,5 +1,5 @@
-//! Finds the largest packet that a path carries, from the echoes that come back. Some networks drop large packets and
-//! their fragments without a message (RFC 2923).
+//! Path MTU discovery: finds the largest packet that reaches another node, using ICMP echoes. Some networks silently
+//! drop large packets and their fragments (RFC 2923).
 //!
 //! The caller works in rounds. It sends one echo request for each of [`MtuSearch::sizes`], waits, and gives the sizes
 //! of the answers to [`MtuSearch::record`]. All sizes are those of whole IPv4 packets, in bytes.
@@ -13,7 +13,7 @@ const STEP_BYTES: u32 = 4;
 /// The number of parts into which one round divides the remaining sizes. Two rounds are enough on Ethernet.
 const PARTS: u32 = 16;
 
-/// The knowledge about the MTU of one path.
+/// The state of MTU discovery for one path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MtuSearch {
     full: u32,

@@ -1,4 +1,4 @@
-//! Finds and runs the programs `nft` and `iptables`.
+//! Finds and runs the `nft` and `iptables` binaries.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -11,7 +11,7 @@ pub(super) fn find_program(name: &str) -> Option<String> {
     PROGRAM_DIRS.into_iter().map(|dir| format!("{dir}/{name}")).find(|path| fs::metadata(path).is_ok())
 }
 
-/// Runs a program and returns its output. An error has the first line that the program wrote to stderr.
+/// Runs a command and returns its output. An error contains the first line of its stderr.
 pub(super) fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<String> {
     let mut child = Command::new(program)
         .args(arguments)
@@ -21,7 +21,7 @@ pub(super) fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<
         .spawn()
         .map_err(|e| io::Error::new(e.kind(), format!("run {program}: {e}")))?;
     if let Some(mut stdin) = child.stdin.take() {
-        // If the program ends early, its own error message says more than the broken pipe here.
+        // If the command exits early, its own error message says more than the broken pipe here.
         let _ = stdin.write_all(input.as_bytes());
     }
 

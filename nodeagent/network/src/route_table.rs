@@ -1,4 +1,4 @@
-//! Reads the agent's routes from the kernel, and changes them into the wanted ones.
+//! Reads the node agent's routes from the kernel, and reconciles them with the desired routes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -41,8 +41,8 @@ impl RouteKey {
     }
 }
 
-/// The place to which a route sends packets. `link` is the index of a link. `source` is this node's address in the pod
-/// network: the node's own packets get it as their sender, so that the answers come back the same way.
+/// Where a route sends packets. `link` is the index of a link. `source` is this node's address in the pod network: the
+/// node's own packets get it as their sender, so that the answers come back the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NextHop {
     /// The node at this address, which is on the same link.
@@ -64,7 +64,7 @@ pub(crate) struct AgentRoute {
 
 pub(crate) type AgentRoutes = BTreeMap<RouteKey, AgentRoute>;
 
-/// The existing routes that an agent has made and whose key is meant.
+/// Reads the existing routes that an agent has created, filtered by key.
 pub(crate) fn read(netlink: &mut Netlink, is_selected: impl Fn(&RouteKey) -> bool) -> Result<AgentRoutes, NetError> {
     let messages = netlink.dump(links::all_routes()).map_err(|e| netlink_error("list", "routes", e))?;
     Ok(messages.iter().filter_map(parse).filter(|(key, _)| is_selected(key)).collect())
@@ -93,7 +93,7 @@ pub(crate) fn change(
     Ok(refused)
 }
 
-/// Removes the routes that an agent has made and whose key is meant.
+/// Removes the routes that an agent has created, filtered by key.
 pub(crate) fn remove(netlink: &mut Netlink, is_selected: impl Fn(&RouteKey) -> bool) -> Result<(), NetError> {
     let existing = read(netlink, is_selected)?;
     change(netlink, &existing, &AgentRoutes::new()).map(drop)

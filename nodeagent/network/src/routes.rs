@@ -144,9 +144,9 @@ impl LocalNode {
         Ok(())
     }
 
-    /// Whether packets between this node and another need no router, in both directions. `hop` describes the way there.
-    /// For the way back, `self.ip` must be in the subnet of the same link, because the other node sends to that
-    /// address.
+    /// Whether packets between this node and another need no router, in both directions. `hop` describes the outbound
+    /// route. For the return route, `self.ip` must be in the subnet of the same link, because the other node sends to
+    /// that address.
     fn is_on_same_link(&self, hop: &Hop, link: &Link) -> bool {
         let subnet = hop.source.and_then(|source| self.addresses.get(&source));
         let is_direct_back = self.ip.is_none_or(|ip| subnet.is_some_and(|range| range.contains(ip)));

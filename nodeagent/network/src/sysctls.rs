@@ -8,7 +8,8 @@ use std::path::Path;
 /// The directory of the parameters. It shows those of the reader's network namespace.
 const NET: &str = "/proc/sys/net";
 /// The kernel must be able to track this many connections for each processor, and at least the second number. These are
-/// the values of kube-proxy. The kernel's own limit follows the memory, and a full table drops new connections.
+/// the values of kube-proxy. The kernel's own limit depends on the amount of memory, and a full table drops new
+/// connections.
 const CONNECTIONS_PER_PROCESSOR: u64 = 32_768;
 const MIN_CONNECTIONS: u64 = 131_072;
 /// The hash table gets one bucket for so many connections. The kernel drops a connection whose bucket is too full.

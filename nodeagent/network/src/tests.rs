@@ -51,7 +51,7 @@ pub(crate) fn open(dir: &Path) -> Network {
     Network::open(config(dir, "10.99.0.0/24")).expect("a network")
 }
 
-/// Ends all pods and the agent, and then resets the machine.
+/// Stops all pods and the agent, and then resets the machine.
 fn remove(network: Network) {
     network.reconcile(std::collections::HashSet::new).expect("the pods' veths are removed");
     drop(network);

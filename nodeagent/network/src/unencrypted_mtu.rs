@@ -1,5 +1,6 @@
-//! Keeps one search for the MTU of each plain path, and decides which paths get large echoes. A path gets them when it
-//! is new, and later only if pods of this node have sent something. So an idle node sends none.
+//! Runs MTU discovery for each unencrypted path to another node, and decides which paths get MTU probes (large ICMP
+//! echoes). A path is probed when it is new, and later only if this node's pods have sent something. So an idle node
+//! sends no probes.
 
 use std::collections::BTreeMap;
 

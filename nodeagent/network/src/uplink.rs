@@ -46,7 +46,7 @@ impl Route {
     }
 
     /// wg-quick and Tailscale override the default route from another table, and OpenVPN with two halves. Others put a
-    /// default route into the main table, which only its link tells from that of the machine.
+    /// default route into the main table, where only its link distinguishes it from the machine's own.
     fn is_full_tunnel(&self, vpn_links: &[u32]) -> bool {
         match self.destination.prefix {
             0 => self.table != MAIN_TABLE || self.leads_into(vpn_links),
@@ -78,7 +78,7 @@ pub fn source_without_vpn(target: Ipv4Addr) -> Option<Ipv4Addr> {
     let mut lookup = links::route_to(Some(Cidr::around(target, 32)));
     lookup.header.flags = RouteFlags::FibMatch | RouteFlags::LookupTable;
     let used = Route::parse(&netlink.get(RouteNetlinkMessage::GetRoute(lookup)).ok()?)?;
-    // This spares most calls the list of links.
+    // This saves listing the links in most calls.
     if used.destination.prefix > 1 {
         return None;
     }

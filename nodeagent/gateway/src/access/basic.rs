@@ -1,4 +1,5 @@
-//! Basic authentication. Hashes are slow on purpose, so one thread beside the workers computes them.
+//! HTTP basic authentication. Password hashes are slow by design, so they are computed one at a time, off the worker
+//! threads.
 
 use std::{
     collections::HashSet,
@@ -16,15 +17,15 @@ use crate::{
     weak_map::WeakMap,
 };
 
-/// The requests of one Ingress that may wait for a hash. A browser sends many at once.
+/// How many requests per Ingress may wait for a password check. A browser sends many at once.
 const MAX_QUEUED_REQUESTS: usize = 128;
-/// The right passwords that the gateway remembers.
+/// How many verified passwords are cached.
 const MAX_CACHED_PASSWORDS: usize = 4_096;
 
 /// Checks passwords.
 #[derive(Default)]
 pub struct PasswordVerifier {
-    /// The fingerprints of right passwords together with their hashes. So a new hash needs a new check.
+    /// Fingerprints of verified passwords combined with their hashes, so that a changed hash forces a new check.
     known: Mutex<HashSet<Vec<u8>>>,
     /// The queue of each Ingress. Only its first request waits in `namespaces`.
     queues: WeakMap<sync::Mutex<()>>,
@@ -40,7 +41,7 @@ impl PasswordVerifier {
         let (user, password) = credentials.ok_or_else(|| challenge(auth, "the route needs a name and a password"))?;
         let wrong = || challenge(auth, "the name or the password is wrong");
 
-        // An unknown user also costs a hash, so that the time does not show which users exist.
+        // Hash for an unknown user too, so that timing does not reveal which users exist.
         let own_hash = auth.users.get(&user);
         let hash = own_hash.or(auth.users.values().next()).ok_or_else(wrong)?.clone();
         let mut fingerprint = Context::new(&SHA256);

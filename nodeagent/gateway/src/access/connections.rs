@@ -1,4 +1,4 @@
-//! Limits the open requests of one client.
+//! Limits the number of concurrent requests per client.
 
 use std::{
     net::IpAddr,

@@ -1,4 +1,5 @@
-//! External authentication: another backend decides about the head of each request.
+//! External authentication, like nginx's `auth_request`: an auth server allows or denies each request based on its
+//! headers.
 
 use std::rc::Rc;
 
@@ -15,11 +16,11 @@ use crate::{
     },
 };
 
-/// The question about one request.
+/// The subrequest to the auth server for one client request.
 pub struct AuthRequest<'a> {
-    /// The guard.
+    /// The route's external authentication settings.
     pub auth: &'a ExternalAuth,
-    /// The guard's backend.
+    /// The auth server.
     pub backend: Option<&'a Backend>,
     /// The request.
     pub values: TemplateValues<'a>,
@@ -30,8 +31,8 @@ pub struct AuthRequest<'a> {
 }
 
 impl AuthRequest<'_> {
-    /// Asks. If the request may pass, `head` gets the headers of the answer that the guard names. The result has the
-    /// cookies that the answer sets, which are for the client.
+    /// Sends the subrequest. If the request is allowed, copies the configured response headers into `head`. Returns the
+    /// cookies that the auth server sets for the client.
     pub async fn authorize(self, pools: &Rc<Pools>, head: &mut Parts) -> Result<Vec<HeaderValue>, LocalReply> {
         let auth = self.auth;
         let names: Option<Vec<(HeaderName, &str)>> =
@@ -92,7 +93,7 @@ impl AuthRequest<'_> {
     }
 }
 
-/// Whether the backend takes a header of this name for the word of the login server.
+/// Whether the backend trusts a header of this name as coming from the auth server.
 fn is_reserved(auth: &ExternalAuth, name: &str) -> bool {
     identity_headers(auth).any(|(reserved, _)| hops::is_same_name(reserved, name))
 }

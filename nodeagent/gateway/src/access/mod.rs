@@ -1,4 +1,5 @@
-//! The checks that a request must pass before its route's action.
+//! Access rules (`Guards` in the routing table): source ranges, rate and concurrency limits, and authentication. A
+//! request must pass them before its route's action runs.
 
 pub mod basic;
 pub mod connections;
@@ -12,7 +13,8 @@ use minipod_routing::route::AccessRules;
 
 use crate::message::{forwarded::is_in, local_reply::LocalReply};
 
-/// Checks the source ranges. A denied range counts before an allowed one. Returns whether the client must log in.
+/// Checks the source ranges. A denied range takes precedence over an allowed one. Returns whether the client must
+/// authenticate.
 pub fn check_ranges(guards: &AccessRules, client: IpAddr) -> Result<bool, LocalReply> {
     let is_listed = is_in(&guards.allowed, client);
     let has_auth = guards.basic.is_some() || guards.external.is_some();

@@ -1,4 +1,5 @@
-//! Rate limits, by the generic cell rate algorithm: one time for each client says when its bucket is full again.
+//! Rate limiting with the generic cell rate algorithm (GCRA): one timestamp per client says when its bucket is full
+//! again.
 
 use std::{
     collections::HashMap,
@@ -24,7 +25,7 @@ pub struct RateLimiter {
 }
 
 /// The time at which each bucket is full, in nanoseconds after the start. A full young generation replaces the old one.
-/// So the gateway forgets only a client that has been silent while [`GENERATION`] others have come.
+/// So the gateway forgets only a client that has been inactive while [`GENERATION`] others have come.
 #[derive(Default)]
 struct Generations {
     young: HashMap<u64, u64>,
@@ -54,7 +55,7 @@ impl RateLimiter {
     }
 }
 
-/// The address under which limits count a client. One machine usually has a whole /64.
+/// The address that identifies a client for limits. One IPv6 host usually has a whole /64.
 pub fn limit_key(client: IpAddr) -> IpAddr {
     match client {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

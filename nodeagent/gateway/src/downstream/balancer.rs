@@ -11,7 +11,8 @@ use crate::message::{
 };
 
 impl Connection {
-    /// Reads the header. `None`: the connection must end, because the guards would judge the balancer's address.
+    /// Reads the header. On `None` the connection must be closed, because access rules would see the load balancer's
+    /// address.
     pub(super) async fn read_client_address(&mut self, stream: &mut TcpStream) -> Option<()> {
         let Header::Complete(_, origin) = self.before_deadline(read_header(stream)).await?? else {
             let reason = "the setting proxy-protocol names the sender, but it has sent no valid PROXY header";

@@ -1,4 +1,5 @@
-//! Begins a TLS connection. The name that the client asks for decides who ends TLS, and with which certificate.
+//! Starts a client's TLS connection. The SNI host name decides between termination and passthrough, and selects the
+//! certificate.
 
 use std::{net::SocketAddr, sync::Arc};
 

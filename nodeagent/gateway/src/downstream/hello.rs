@@ -1,4 +1,4 @@
-//! Reads the first message of a TLS client, and keeps its bytes for a backend that ends TLS itself.
+//! Reads the TLS ClientHello, and keeps its bytes so that they can be replayed for TLS passthrough.
 
 use bytes::{Bytes, BytesMut};
 use rustls::server::{Accepted, Acceptor};
@@ -7,12 +7,12 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The most that rustls takes in one step.
+/// The most that rustls reads in one call.
 const STEP_BYTES: usize = 4_096;
-/// A usual message has 2 KiB.
+/// A typical ClientHello is 2 KiB.
 const MAX_BYTES: usize = 64 << 10;
 
-/// The first message of a client.
+/// A TLS ClientHello.
 pub struct Hello {
     /// The message, and the state with which rustls can go on.
     pub accepted: Accepted,

@@ -26,11 +26,11 @@ use crate::{
     message::{local_reply::LocalReply, unreadable::MALFORMED},
 };
 
-/// The bytes of one request's body that a client may send ahead.
+/// The flow-control window for one request body, in bytes.
 const STREAM_WINDOW: u32 = 512 << 10;
 
-/// The bytes of all bodies that a client may send ahead. It grows while uploads wait for their endpoints, so that those
-/// do not stop the others. HTTP/2 cannot take a window back, so the growth counts until the connection ends.
+/// The connection-level flow-control window. It grows while uploads wait for their endpoints, so that they do not block
+/// other streams. HTTP/2 cannot shrink this window, so the growth stays reserved until the connection closes.
 struct Window<'a> {
     bodies: Vec<Weak<RefCell<RecvStream>>>,
     spare: &'a Semaphore,
@@ -42,7 +42,7 @@ impl Window<'_> {
         (2 + self.growth.len() as u32) * STREAM_WINDOW
     }
 
-    /// Makes room for one more stream, if the window lacks that. Returns whether it has grown.
+    /// Grows the window by one stream's share if necessary. Returns whether it grew.
     fn grow(&mut self) -> bool {
         self.bodies.retain(|body| body.strong_count() > 0);
         let unread = |body: Rc<RefCell<RecvStream>>| body.borrow_mut().flow_control().used_capacity();
@@ -60,7 +60,7 @@ impl Connection {
         let handshake = h2::server::Builder::new()
             .max_concurrent_streams(limits.h2_streams)
             .max_pending_accept_reset_streams(limits.h2_streams as usize)
-            // The request's own check has the true limit, and logs its refusal.
+            // The request handler enforces the real limit, so that the rejection is logged.
             .max_header_list_size(u32::try_from(2 * limits.head_bytes).unwrap_or(u32::MAX))
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(window.bytes())
@@ -69,7 +69,7 @@ impl Connection {
         let Some(Ok(mut connection)) = Box::pin(self.before_deadline(handshake)).await else { return };
         let mut has_sent_goaway = false;
 
-        // The last accepted streams. They have their lines in the log, also if a client cuts its upload short.
+        // The most recently accepted streams. They already have access log entries, even if a client aborts its upload.
         let mut accepted = VecDeque::new();
         poll_fn(|cx| {
             while self.client.resets() <= limits.h2_resets {
@@ -103,7 +103,7 @@ impl Connection {
                         connection.graceful_shutdown();
                         has_sent_goaway = true;
 
-                        // A request may be on its way. It gets the time of a head.
+                        // A request may be in flight, so allow it the request head timeout.
                         self.client.stage.set((ConnectionStage::Head, Instant::now()));
                     }
                 }

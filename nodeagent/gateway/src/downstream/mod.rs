@@ -1,4 +1,4 @@
-//! Serves one connection of a client, and ends it at its deadline.
+//! The downstream side of the gateway: serves one client connection, and closes it at its deadline.
 
 mod balancer;
 mod handshake;

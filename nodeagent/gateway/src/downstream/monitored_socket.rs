@@ -1,4 +1,4 @@
-//! A client's socket that reports its progress.
+//! Wraps a client's socket to track its read and write progress, which drives the connection's timeouts.
 
 use std::{
     io::{self, IoSlice},
@@ -40,7 +40,7 @@ pub enum ProtocolState {
     Tunnel,
 }
 
-/// A socket that tells its [`Client`] when a head begins, and when the client takes no more bytes.
+/// A socket that notifies its [`Client`] when a request head starts, and when writes are blocked.
 pub struct MonitoredSocket {
     socket: Socket,
     /// The bytes that were read from the socket too early.
@@ -57,7 +57,7 @@ impl MonitoredSocket {
         MonitoredSocket { socket, unread, client, protocol, unsent: Vec::new() }
     }
 
-    /// Ends HTTP. `early` has the bytes that hyper has read after the last head.
+    /// Switches from HTTP to a tunnel. `early` holds the bytes that hyper read past the last request head.
     pub fn become_tunnel(&mut self, early: &[u8]) {
         self.unread = [early, &self.unread].concat().into();
         self.protocol = ProtocolState::Tunnel;
@@ -169,7 +169,8 @@ impl AsyncWrite for MonitoredSocket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // hyper flushes only when it has written all of its own bytes, so this cannot cut an earlier answer.
+        // hyper flushes only when it has written all of its own bytes, so this cannot interleave with an earlier
+        // response.
         if let MonitoredSocket { protocol: ProtocolState::Http1 { interim, .. }, unsent, .. } = &mut *self {
             interim.take_as_text(unsent);
         }

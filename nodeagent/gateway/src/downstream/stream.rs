@@ -74,7 +74,7 @@ pub async fn serve(
     }
 }
 
-/// The code with which an endpoint has reset its own stream, if it has. gRPC makes a status of it.
+/// The error code with which the endpoint reset its stream, if it did. gRPC maps it to a status.
 fn reason_of(error: &(dyn std::error::Error + 'static)) -> Reason {
     let mut causes = std::iter::successors(Some(error), |error| error.source());
     causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason()).unwrap_or(Reason::INTERNAL_ERROR)
@@ -119,7 +119,8 @@ async fn send(
     Ok(())
 }
 
-/// Waits until the client's window has room beyond the bytes that h2 has buffered. `None`: the client takes no more.
+/// Waits until the client's flow-control window has capacity beyond what h2 has buffered. `None` if the client has
+/// stopped reading.
 async fn wait_for_capacity(stream: &mut SendStream<Bytes>, stall: Duration) -> Option<()> {
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {

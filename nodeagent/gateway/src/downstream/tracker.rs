@@ -1,4 +1,4 @@
-//! The open connections of one worker.
+//! Tracks a worker's open client connections, so that it can wake them and wait for them to drain.
 
 use std::{
     cell::{Cell, RefCell},
@@ -29,12 +29,12 @@ pub struct Registration {
 }
 
 impl ConnectionTracker {
-    /// An empty roster.
+    /// Creates an empty tracker.
     pub fn new(count: Arc<AtomicUsize>) -> ConnectionTracker {
         ConnectionTracker { count, tasks: RefCell::default(), last_number: Cell::new(0), emptied: Notify::new() }
     }
 
-    /// Makes the entry of a connection that the accepting thread has counted.
+    /// Registers a connection that the accepting thread has already counted.
     pub fn register(self: &Rc<Self>) -> Registration {
         self.last_number.set(self.last_number.get() + 1);
         Registration { tracker: Rc::clone(self), number: self.last_number.get() }
@@ -54,7 +54,7 @@ impl ConnectionTracker {
 }
 
 impl Registration {
-    /// Names the task of the connection.
+    /// Sets the waker of the connection's task.
     pub fn set_waker(&self, task: Waker) {
         self.tracker.tasks.borrow_mut().insert(self.number, task);
     }

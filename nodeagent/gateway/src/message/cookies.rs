@@ -1,4 +1,4 @@
-//! Reads cookies, and writes the sticky one.
+//! Reads cookies, and writes the session affinity (sticky) cookie.
 
 use http::{HeaderMap, HeaderValue, header};
 use minipod_routing::route::StickyCookie;

@@ -1,4 +1,4 @@
-//! The headers for requests from the pages of other sites.
+//! CORS: handles preflight requests, and adds the `Access-Control-*` response headers.
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 use minipod_routing::route::Cors;

@@ -1,4 +1,4 @@
-//! Reads headers for the conditions of a route, and changes them as its filters say.
+//! Reads headers for route matching, and applies a route's header modifications.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,8 @@ use minipod_routing::route::HeaderEdit;
 
 use super::{hops, local_reply::LocalReply, variables::TemplateValues};
 
-/// The values that a route may add to one message. Each variable can stand for a whole URL of the client's choice.
+/// How many bytes of header values a route may add to one message. Each variable can expand to a whole
+/// client-controlled URL.
 const ADDED_BYTES: usize = 128 << 10;
 
 /// The values with commas between them (RFC 9110, section 5.3); `None` without any.

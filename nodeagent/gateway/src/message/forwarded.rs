@@ -1,4 +1,4 @@
-//! The headers that tell a backend who has sent a request.
+//! Sets `X-Forwarded-*` and related headers, which tell a backend who sent a request.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -84,7 +84,7 @@ pub fn replace(
     trusted: &[Range],
 ) -> ClientIdentity {
     let is_trusted = is_in(trusted, peer.address);
-    // CGI and its heirs give `X_Real_IP` the same variable as `X-Real-IP`.
+    // CGI and its descendants map `X_Real_IP` and `X-Real-IP` to the same environment variable.
     let is_alias = |name: &str| name.starts_with('x') && name.contains('_') && is_from_proxies(&name.replace('_', "-"));
     remove_where(headers, |name| {
         is_alias(name) || if is_trusted { is_misleading(name) } else { is_from_proxies(name) }
@@ -129,7 +129,7 @@ pub fn add_via(headers: &mut HeaderMap, version: Version) {
     extend_list(headers, &VIA, own);
 }
 
-/// The request's own id if that is one short word, else `random` in hexadecimal digits.
+/// The request's own id if it is a short token, otherwise `random` in hexadecimal.
 pub fn request_id(headers: &HeaderMap, random: u128) -> HeaderValue {
     let is_word = |id: &[u8]| (1..=ID_BYTES).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic);
     headers.get(&REQUEST_ID).filter(|id| is_word(id.as_bytes())).cloned().unwrap_or_else(|| {

@@ -7,7 +7,7 @@
 const LENGTH: &[u8] = b"content-length:";
 const ENCODING: &[u8] = b"transfer-encoding:";
 
-/// The findings in the bytes of one head so far.
+/// The state of the scan of one request head.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HeadScan {
     /// The start of the current line.
@@ -20,7 +20,7 @@ pub struct HeadScan {
 }
 
 impl HeadScan {
-    /// The findings after more bytes. The bytes after the head do not count.
+    /// Scans more bytes. Bytes after the head are ignored.
     pub fn after(mut self, mut bytes: &[u8]) -> HeadScan {
         while !self.has_ended {
             let end = bytes.iter().position(|byte| *byte == b'\n');

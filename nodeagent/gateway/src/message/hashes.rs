@@ -23,7 +23,8 @@ pub fn credentials(header: &[u8]) -> Option<(String, Vec<u8>)> {
     Some((String::from_utf8(user).ok()?, password)).filter(|(_, password)| password.len() <= PASSWORD_BYTES)
 }
 
-/// Whether the password has this hash. No password fits a hash of an unknown kind. The comparison takes constant time.
+/// Whether the password matches this hash. No password matches a hash of an unknown kind. The comparison takes constant
+/// time.
 pub fn verify(password: &[u8], hash: &str) -> bool {
     if let Some(encoded) = hash.strip_prefix("{SHA}") {
         let computed = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password));

@@ -1,10 +1,10 @@
-//! The headers that belong to one connection (RFC 9110, section 7.6.1), and the framing of bodies.
+//! Hop-by-hop headers (RFC 9110, section 7.6.1) and body framing.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts};
 
 use super::{framing::HeadScan, local_reply::LocalReply};
 
-/// The items of all headers of a name that hold lists.
+/// The items of all comma-separated headers with this name.
 pub fn items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
     let lists = headers.get_all(name).into_iter();
     lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
@@ -25,7 +25,7 @@ pub fn remove_where(headers: &mut HeaderMap, test: impl Fn(&str) -> bool) {
     }
 }
 
-/// Whether a backend may take two names for the same header. CGI and its heirs do not tell `_` from `-`.
+/// Whether a backend may treat two names as the same header. CGI and its descendants do not distinguish `_` from `-`.
 pub fn is_same_name(one: &str, other: &str) -> bool {
     let plain = |byte: u8| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
     one.bytes().map(plain).eq(other.bytes().map(plain))
@@ -37,7 +37,8 @@ fn is_only_chunked(headers: &HeaderMap) -> bool {
     codings.next().is_some_and(|coding| coding.eq_ignore_ascii_case(b"chunked")) && codings.next().is_none()
 }
 
-/// Refuses a request whose end two programs could find at different places. hyper has refused the other such cases.
+/// Rejects a request with ambiguous framing, which would allow request smuggling. hyper has already rejected the other
+/// such cases.
 pub fn check_framing(head: &Parts, scan: HeadScan) -> Result<(), LocalReply> {
     if !head.headers.contains_key(header::TRANSFER_ENCODING) {
         Ok(())
@@ -50,7 +51,7 @@ pub fn check_framing(head: &Parts, scan: HeadScan) -> Result<(), LocalReply> {
     }
 }
 
-/// Whether a header belongs to one connection.
+/// Whether a header is hop-by-hop.
 pub fn is_hop_by_hop(name: &str) -> bool {
     matches!(
         name,
@@ -88,7 +89,7 @@ pub fn clean_request(head: &mut Parts) -> Option<HeaderValue> {
         }
     }
 
-    // hyper answers `Expect` itself. CGI programs would take `Proxy` for the variable HTTP_PROXY.
+    // hyper handles `Expect` itself. CGI programs would turn `Proxy` into the environment variable HTTP_PROXY.
     let is_unwanted = |name: &str| {
         is_hop_by_hop(name) || matches!(name, "expect" | "trailer" | "proxy" | "content_length" | "transfer_encoding")
     };

@@ -1,4 +1,4 @@
-//! Reads the header with which a load balancer names its client: haproxy's PROXY protocol, versions 1 and 2.
+//! Parses HAProxy's PROXY protocol header (versions 1 and 2), with which a load balancer reports the client's address.
 
 use std::net::IpAddr;
 

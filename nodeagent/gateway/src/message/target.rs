@@ -1,4 +1,4 @@
-//! The host and the path that a request asks for.
+//! Validates and normalizes the request target: the host, path and query.
 
 use std::{borrow::Cow, net::Ipv6Addr};
 
@@ -41,7 +41,7 @@ impl Target {
             _ => join(written, [head.uri.query()])?,
         };
 
-        // A raw letter outside of ASCII gets the form that a browser would send, so that both meet the same route.
+        // Percent-encode raw non-ASCII characters as a browser would, so that both forms match the same route.
         let ascii = Cow::from(utf8_percent_encode(written, CONTROLS));
         let path = normalise_with_hidden_dots(&ascii).map_err(|bad| LocalReply::bad(bad.text()))?;
         if path == written && (matches!(path, Cow::Borrowed(_)) || !has_dots(written)) {
@@ -51,7 +51,7 @@ impl Target {
         Ok(Target { authority, path_and_query: join(&path, [head.uri.query()])?, unusual: Some(sent) })
     }
 
-    /// The path and the query as the client has sent them, if the path is not normal or has hidden dots.
+    /// The path and query as the client sent them, if the path is not normalized or has disguised dot segments.
     pub fn unusual(&self) -> Option<&PathAndQuery> {
         self.unusual.as_ref()
     }
@@ -97,7 +97,8 @@ fn join<const N: usize>(path: &str, queries: [Option<&str>; N]) -> Result<PathAn
     PathAndQuery::try_from(joined).map_err(|_| LocalReply::bad("the path is too long, or has a forbidden character"))
 }
 
-/// The authority of the URI counts before the header `Host` (RFC 9112, section 3.2.2). In HTTP/2 they must agree.
+/// The authority of the URI takes precedence over the header `Host` (RFC 9112, section 3.2.2). In HTTP/2 they must
+/// agree.
 pub fn authority_of(head: &Parts) -> Result<HeaderValue, LocalReply> {
     let mut hosts = head.headers.get_all(header::HOST).into_iter();
     let host = hosts.next();

@@ -1,11 +1,11 @@
-//! Finds out about the requests that hyper and h2 refuse before the gateway sees them, for the access log.
+//! Recovers details for the access log about requests that hyper and h2 reject before the gateway sees them.
 
 /// The reason for a request whose head is above the limit.
 pub const TOO_LARGE: &str = "the request has too many headers, or its head is too large";
 /// The reason for all other such requests.
 pub const MALFORMED: &str = "the request is malformed; in a URL, quotes, < and > need an escape";
 
-/// The method, the header `Host` and the path in the start of a head of HTTP/1. Each may be empty.
+/// Extracts the method, the `Host` header and the path from the start of an HTTP/1 request. Each may be empty.
 pub fn outline(head: &str) -> [&str; 3] {
     let mut lines = head.trim_start().lines().take_while(|line| !line.is_empty());
     let first = lines.next().and_then(|line| line.split_once(' ')).filter(|(_, rest)| rest.starts_with('/'));
@@ -15,12 +15,13 @@ pub fn outline(head: &str) -> [&str; 3] {
     [method, host.unwrap_or_default(), rest.split([' ', '?', '#']).next().unwrap_or_default()]
 }
 
-/// The bytes of the head of a frame (RFC 9113, section 4.1).
+/// The size of an HTTP/2 frame header (RFC 9113, section 4.1).
 const FRAME_HEAD: usize = 9;
 const RST_STREAM: u8 = 3;
 const PROTOCOL_ERROR: u8 = 1;
 
-/// Follows the frames that the gateway sends. h2 tells nobody when it resets the stream of a malformed request.
+/// Scans the frames that the gateway sends, because h2 does not report when it resets the stream of a malformed
+/// request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ResetScan {
     /// The head of the current frame, and the code of a reset.
@@ -30,7 +31,7 @@ pub struct ResetScan {
 }
 
 impl ResetScan {
-    /// The streams whose resets for an error of the client end in these bytes.
+    /// Returns the streams whose `RST_STREAM` frame with `PROTOCOL_ERROR` is completed by these bytes.
     pub fn streams(&mut self, mut bytes: &[u8]) -> Vec<u32> {
         let mut resets = Vec::new();
         loop {

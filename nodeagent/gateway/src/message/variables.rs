@@ -1,4 +1,4 @@
-//! The texts that a route makes of a request: locations, and the values of headers.
+//! Expands nginx-style variables, such as `$host`, in a route's redirect locations and header values.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ use super::{
     target::Target,
 };
 
-/// The characters that get an escape in the value of a query's parameter.
+/// The characters that are percent-encoded in a query parameter's value.
 const IN_PARAMETER: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// Browsers read a backslash as a slash, so the location `/\a.example` would lead to another site.
 const IN_LOCATION: &AsciiSet = &CONTROLS.add(b'\\');

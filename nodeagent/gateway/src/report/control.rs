@@ -1,4 +1,4 @@
-//! Answers the questions of the agent.
+//! The control socket, over which the node agent queries the gateway for metrics, logs and status.
 
 use std::{
     io,
@@ -20,11 +20,11 @@ use tokio::{
 use super::metrics;
 use crate::worker::Shared;
 
-/// The longest question.
+/// The maximum size of a request.
 const MAX_REQUEST_BYTES: u64 = 4_096;
-/// The time for a question and its answer.
+/// The timeout for a request and its response.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
-/// The pause after the listener has failed, for example because the process has no file left.
+/// The back-off after `accept` fails, for example because the process is out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The state that the answers come from.
@@ -35,7 +35,7 @@ pub struct ControlState {
     pub connections: Vec<Arc<AtomicUsize>>,
 }
 
-/// Answers questions. It never returns.
+/// Serves control requests. Never returns.
 pub async fn serve(listener: UnixListener, sources: ControlState) {
     let sources = Arc::new(sources);
     loop {
@@ -46,7 +46,7 @@ pub async fn serve(listener: UnixListener, sources: ControlState) {
     }
 }
 
-/// An unknown question gets no answer.
+/// An unknown request gets no response.
 async fn handle_request(mut stream: UnixStream, sources: Arc<ControlState>) -> io::Result<()> {
     let mut line = Vec::new();
     BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).read_until(b'\n', &mut line).await?;

@@ -1,5 +1,5 @@
-//! The lines of the file with all requests. The agent fetches and writes them, so the gateway never waits for a disk,
-//! and needs no file that it may write.
+//! Buffers lines for the node's access log file. The node agent fetches and writes them, so the gateway never blocks on
+//! disk I/O and needs no writable file.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -18,14 +18,14 @@ use serde::Serialize;
 
 use super::stats::RequestRecord;
 
-/// The lines that may wait for the agent: about 20,000.
+/// The buffer size: about 20,000 lines.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
-/// The bytes of a header in a line.
+/// The maximum length of a header value in a line, in bytes.
 const HEADER_BYTES: usize = 300;
 /// The characters with which a client could end a field or a line.
 const IN_QUOTES: &AsciiSet = &CONTROLS.add(b'"').add(b'\\');
 
-/// The facts of a request that only the file has.
+/// The request details that appear only in the access log file.
 #[derive(Default)]
 pub struct LogDetails {
     version: Option<Version>,
@@ -89,7 +89,7 @@ impl Line<'_> {
 #[derive(Default)]
 pub struct LogBuffer {
     waiting: Mutex<Vec<u8>>,
-    /// The lines for which there was no room.
+    /// The number of lines dropped because the buffer was full.
     pub lost: AtomicU64,
 }
 

@@ -1,4 +1,4 @@
-//! The gateway's account of its work.
+//! The gateway's observability: metrics, access logs, and the control socket that exposes them.
 
 pub mod control;
 pub mod log_buffer;

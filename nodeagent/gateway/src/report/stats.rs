@@ -1,4 +1,4 @@
-//! The counters and the access log of each Ingress.
+//! The request counters and the in-memory access log of each Ingress.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,20 +18,20 @@ use crate::{message::local_reply::LocalReply, weak_map::WeakMap};
 /// The upper bounds of the histogram of durations, in microseconds.
 pub const BOUNDS_US: [u64; 10] =
     [1_000, 5_000, 10_000, 25_000, 100_000, 250_000, 1_000_000, 2_500_000, 10_000_000, 60_000_000];
-/// The bytes of the entries of all access logs. The namespaces that have had a request get equal shares, and so do
-/// the Ingresses of a namespace.
+/// The memory budget for all access logs. It is divided equally among the namespaces that have had a request, and then
+/// among a namespace's Ingresses.
 const ALL_LOGS_BYTES: usize = 2 << 20;
 /// The largest share: about 1,300 entries.
 const LOG_BYTES: usize = 256 << 10;
-/// The bytes of the method, the host and the path in an entry.
+/// The maximum lengths of the method, the host and the path in an entry, in bytes.
 const TEXT_BYTES: [usize; 3] = [20, 254, 200];
 
 /// The [`Stats`] of all Ingresses.
 #[derive(Default)]
 pub struct Registry {
-    /// By `NAMESPACE/NAME`. The routes own the values, so those end with their Ingress.
+    /// Keyed by `NAMESPACE/NAME`. The routes own the values, so they are dropped with their Ingress.
     all: Mutex<BTreeMap<String, Weak<Stats>>>,
-    /// The logs with entries in each namespace.
+    /// The number of non-empty logs in each namespace.
     used_logs: WeakMap<AtomicUsize>,
     used_namespaces: AtomicUsize,
 }
@@ -41,7 +41,7 @@ pub struct Stats {
     source: String,
     registry: Arc<Registry>,
     used_in_namespace: Arc<AtomicUsize>,
-    /// Tells the cursors of this log from those of an earlier Ingress or process.
+    /// Distinguishes the cursors of this log from those of an earlier Ingress or process.
     id: u64,
     state: Mutex<State>,
 }
@@ -51,13 +51,13 @@ pub struct Stats {
 pub struct Counters {
     /// The answers with 1xx to 5xx.
     pub by_class: [u64; 5],
-    /// The durations up to each of [`BOUNDS_US`] and above the one before.
+    /// The non-cumulative histogram buckets for [`BOUNDS_US`].
     pub by_duration: [u64; BOUNDS_US.len()],
     /// The sum of all durations.
     pub sum_us: u64,
     /// All requests.
     pub requests: u64,
-    /// The attempts after a request's first.
+    /// The number of retries.
     pub retries: u64,
 }
 
@@ -68,7 +68,7 @@ struct State {
     log_bytes: usize,
 }
 
-/// The end of a request.
+/// How a request finished.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestOutcome {
     /// The status of the answer.
@@ -80,7 +80,7 @@ pub struct RequestOutcome {
 }
 
 impl RequestOutcome {
-    /// The outcome of a request without an answer. The status is that of nginx.
+    /// The outcome of a request whose client disconnected before the response. The status is nginx's 499.
     pub const CLIENT_GONE: RequestOutcome =
         RequestOutcome { status: 499, endpoint: None, reason: "the client has left before the answer" };
 
@@ -98,7 +98,7 @@ pub struct RequestRecord<'a> {
     pub texts: [&'a str; 3],
     /// Its id, or nothing.
     pub id: &'a str,
-    /// Its end.
+    /// How it finished.
     pub outcome: RequestOutcome,
     /// The time until the head of the answer.
     pub duration: Duration,
@@ -110,7 +110,7 @@ impl<'a> RequestRecord<'a> {
         RequestRecord { client, texts, id: "", outcome, duration: Duration::ZERO }
     }
 
-    /// The texts, cut at their limits.
+    /// The method, host and path, truncated to their limits.
     pub fn short_texts(&self) -> [&'a str; 3] {
         std::array::from_fn(|at| &self.texts[at][..self.texts[at].floor_char_boundary(TEXT_BYTES[at])])
     }
@@ -206,12 +206,13 @@ impl Stats {
         lock(&self.state).counters
     }
 
-    /// Counts an attempt after a request's first.
+    /// Counts a retry.
     pub fn count_retry(&self) {
         lock(&self.state).counters.retries += 1;
     }
 
-    /// The bytes of the log. The share changes only at powers of two, because each change must trim the logs.
+    /// This log's share of the memory budget, in bytes. The share changes only at powers of two, because each change
+    /// must trim the logs.
     fn share(&self) -> usize {
         let parts = |count: &AtomicUsize| count.load(Ordering::Relaxed).next_power_of_two();
         LOG_BYTES.min(ALL_LOGS_BYTES / parts(&self.registry.used_namespaces) / parts(&self.used_in_namespace))
@@ -256,7 +257,7 @@ impl Stats {
         }
         let is_first = counters.requests == 1;
         state.log_bytes += entry.bytes();
-        // Without this, the first entry would take the room of four.
+        // Without this, the first entry would allocate capacity for four.
         if is_first {
             state.log.reserve_exact(1);
         }

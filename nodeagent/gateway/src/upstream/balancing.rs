@@ -1,4 +1,5 @@
-//! Chooses among the shares of a route, between a backend and its canary, and among the endpoints of a backend.
+//! Load balancing: chooses among a route's weighted actions, between a backend and its canary, and among a backend's
+//! endpoints.
 
 use std::net::SocketAddr;
 
@@ -11,7 +12,7 @@ use crate::{
     table::{Endpoint, Table},
 };
 
-/// The action for one request, with the changes of headers on the way to it.
+/// Chooses the action for one request, and collects the header edits that apply to it.
 pub fn action(mut action: &Action) -> (&Action, Vec<&ActionWithHeaderEdits>) {
     let mut edits = Vec::new();
     loop {
@@ -41,7 +42,7 @@ pub fn canary<'a>(forward: &'a Forward, table: &Table, headers: &HeaderMap, toke
     let endpoints = |name: &str| table.backend(name).map_or(&[][..], |backend| &backend.endpoints);
     let is_pinned_to = |name: &str| token.is_some() && endpoints(name).iter().any(|it| Some(it.token) == token);
     let by_weight = || {
-        // A weight of none or of all moves sticky clients too, so that a release can end.
+        // A weight of 0% or 100% moves sticky clients too, so that a rollout can finish.
         let is_open = 0 < canary.weight && canary.weight < canary.total;
         if is_open && (is_pinned_to(&canary.backend) || is_pinned_to(&forward.backend)) {
             return is_pinned_to(&canary.backend);
@@ -71,8 +72,8 @@ fn client_preference(canary: &Canary, headers: &HeaderMap) -> Option<bool> {
     by_header.or_else(|| parse_preference(cookies::find(headers, canary.cookie.as_ref()?)?))
 }
 
-/// The token of the endpoint for all requests that agree in `parts`. Each gateway finds the same one. When an endpoint
-/// comes or goes, only its own requests move (rendezvous hashing).
+/// The token of the endpoint for all requests with the same `parts`. Every gateway chooses the same endpoint. When an
+/// endpoint is added or removed, only its own requests move (rendezvous hashing).
 pub fn hashed(
     endpoints: &[Endpoint],
     parts: &[RequestPart],
@@ -99,8 +100,8 @@ pub fn hashed(
     endpoints.iter().map(|endpoint| endpoint.token).max_by_key(|token| token.wrapping_mul(key | 1))
 }
 
-/// The endpoint for the request with the number `turn`. It is never one that has `failed` for this request. It is an
-/// avoided one only if no other is left.
+/// Chooses the endpoint for the round-robin counter `turn`. Never returns one that has `failed` for this request, and
+/// returns one that recently failed to connect only if no other is left.
 pub fn endpoint(
     endpoints: &[Endpoint],
     turn: usize,
@@ -121,7 +122,7 @@ pub fn endpoint(
         others.extend(endpoints.iter().filter(is_left));
     }
 
-    // The others share the turns of a bad endpoint. Its neighbour alone would get twice its load.
+    // Spread a bad endpoint's requests over all others. Otherwise the next endpoint would get twice its load.
     Some(*others[(turn / endpoints.len()).checked_rem(others.len())?])
 }
 

@@ -1,4 +1,4 @@
-//! One connection to an endpoint.
+//! One HTTP/1.1 or HTTP/2 connection from the gateway to an upstream endpoint.
 
 use std::{
     cell::Cell,
@@ -23,14 +23,14 @@ use tokio::{net::TcpStream, task::spawn_local, time::Instant};
 use super::upload::Outgoing;
 use crate::{limits::BUFFER_BYTES, socket::Socket, timer::DeadlineTimer, tls::Connectors};
 
-/// The headers of an answer over HTTP/1.
+/// The maximum number of headers in an HTTP/1 response.
 const MAX_RESPONSE_HEADERS: usize = 200;
-/// The concurrent requests of one HTTP/2 connection. More requests get another connection.
+/// The maximum number of concurrent requests on an HTTP/2 connection. More requests open another connection.
 const H2_STREAMS: usize = 100;
-/// The bytes of an answer that an HTTP/2 endpoint may send ahead.
+/// The HTTP/2 flow-control window for one response, in bytes.
 const H2_WINDOW: u32 = 256 << 10;
 
-/// A connection, or for HTTP/2 the right to one of its streams.
+/// A connection or, for HTTP/2, a reservation of one of its streams.
 pub enum UpstreamConnection {
     /// HTTP/1.1.
     Http1(Box<Http1>),
@@ -38,33 +38,34 @@ pub enum UpstreamConnection {
     Http2(Rc<Http2>),
 }
 
-/// A connection with HTTP/1.1. It has no task: the request that uses it drives it, which saves two changes of tasks.
+/// An HTTP/1.1 connection. It has no task of its own: the request that uses it drives it, which saves two task
+/// switches.
 pub struct Http1 {
-    /// Takes a request.
+    /// Sends a request.
     pub sender: http1::SendRequest<Outgoing>,
-    /// The socket after the end of HTTP.
+    /// The socket, once hyper has finished with the connection.
     pub rest: Option<http1::Parts<TokioIo<Socket>>>,
-    /// The timer for answers. Its deadline only moves on, which is cheaper than a new timer for each request.
+    /// The response timer. Extending its deadline is cheaper than a new timer for each request.
     pub timer: DeadlineTimer,
     connection: Option<http1::Connection<TokioIo<Socket>, Outgoing>>,
     wake_state: Arc<ConnectionWaker>,
-    /// `relay` as a waker.
+    /// `wake_state` as a waker.
     waker: Waker,
 }
 
 /// A connection with HTTP/2.
 pub struct Http2 {
-    /// Takes requests.
+    /// Sends requests.
     pub sender: http2::SendRequest<Outgoing>,
-    /// The end of the last request.
+    /// When the last request finished.
     pub used_at: Cell<Instant>,
     /// The concurrent requests that the endpoint allows. 0: the connection takes no more requests.
     pub max_streams: Rc<Cell<usize>>,
 }
 
 impl Http1 {
-    /// Drives the connection until `result` is ready. `result` polls an answer or a body of this connection. Only the
-    /// connection brings those nearer, so they get no real waker.
+    /// Drives the connection until `result` is ready. `result` polls a response or a body of this connection. Those
+    /// progress only when the connection is driven, so they get a no-op waker.
     pub fn poll<T>(&mut self, cx: &Context<'_>, mut result: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
         let mut quiet = Context::from_waker(Waker::noop());
         lock(&self.wake_state.0).task = None;
@@ -86,7 +87,7 @@ impl Http1 {
         let cx = &mut Context::from_waker(&self.waker);
         if is_due && self.connection.as_mut().is_some_and(|connection| connection.poll_without_shutdown(cx).is_ready())
         {
-            // This also tells the open request or body about the end.
+            // This also notifies the pending request or body that the connection has closed.
             self.rest = self.connection.take().map(http1::Connection::into_parts);
         }
         is_due
@@ -128,7 +129,7 @@ impl<F: Future<Output = ()> + 'static> Executor<F> for LocalExecutor {
     }
 }
 
-/// Begins TLS and HTTP on a new connection.
+/// Performs the TLS and HTTP handshakes on a new connection.
 pub async fn open(
     stream: TcpStream,
     (address, protocol): (SocketAddr, Protocol),

@@ -1,4 +1,4 @@
-//! The body of an endpoint's answer.
+//! Streams a response body from an upstream endpoint.
 
 use std::{
     pin::Pin,
@@ -36,7 +36,7 @@ pub struct Download {
 }
 
 impl Download {
-    /// The body fails when nothing moves in either direction for the time `silence`.
+    /// The body fails if no data moves in either direction for `idle_timeout`.
     pub fn new(
         incoming: Incoming,
         conn: UpstreamConnection,
@@ -69,7 +69,7 @@ impl Download {
         Some(Tunnel { socket: rest.io.into_inner(), unread: Bytes::copy_from_slice(&rest.read_buf), idle_timeout })
     }
 
-    /// Drops the body. A short one that has arrived does not cost the connection.
+    /// Drops the body. If it is short and has already arrived, the connection stays reusable.
     pub fn discard(mut self) {
         for _ in 0..4 {
             if !matches!(self.poll_frame(&mut Context::from_waker(Waker::noop())), Poll::Ready(Some(Ok(_)))) {

@@ -1,4 +1,4 @@
-//! Sends a request to an endpoint, and to another one if that is safe.
+//! Sends a request to an upstream endpoint, and retries on another one if that is safe.
 
 use std::{
     error::Error,
@@ -38,9 +38,9 @@ use crate::{
 };
 
 const NO_RESPONSE: &str = "the endpoint has closed the connection without an answer";
-/// The attempts for one request.
+/// The maximum number of attempts for one request.
 pub(super) const MAX_ATTEMPTS: usize = 6;
-/// The longest time that a route can set: a year, in milliseconds. A much longer one would overflow a deadline.
+/// The longest timeout that a route can set: a year, in milliseconds. A much longer one would overflow a deadline.
 pub const MAX_TIMEOUT_MS: u64 = 365 * 24 * 3_600_000;
 
 /// The time limits of one request. [`Limits`] explains them.
@@ -51,12 +51,12 @@ pub struct Timeouts {
     read: Duration,
     send: Duration,
     client: Duration,
-    /// The silence of a stream or a tunnel.
+    /// The idle timeout of a stream or a tunnel.
     pub stream: Duration,
 }
 
 impl Timeouts {
-    /// The route's times, else the gateway's.
+    /// The route's timeouts, falling back to the gateway's defaults.
     pub fn new(limits: &Limits, route: Option<&Forward>, is_stream: bool) -> Timeouts {
         let time = |ms: Option<u64>| ms.map(|ms| Duration::from_millis(ms.clamp(1, MAX_TIMEOUT_MS)));
         let connect = time(route.and_then(|route| route.connect_timeout_ms));
@@ -97,11 +97,11 @@ pub struct Exchange<'a> {
     pub upgrade: Option<HeaderValue>,
     /// The body.
     pub upload: Option<Upload>,
-    /// Takes the interim answers, if the client may get them.
+    /// Collects 1xx responses, if the client may receive them.
     pub interim: Option<&'a InterimResponses>,
 }
 
-/// Why an attempt has no answer.
+/// Why an attempt got no response.
 enum AttemptError {
     /// The endpoint has certainly not processed the request.
     Unprocessed,
@@ -211,7 +211,7 @@ impl Exchange<'_> {
         let mut request = Request::new(self.upload.as_ref().map(Upload::start).unwrap_or_default());
         *request.method_mut() = self.method.clone();
 
-        // hyper uses the map again for later heads. The original has room for those, and the copy has none.
+        // hyper reuses the map for later messages. The original has spare capacity for those, and the copy has none.
         let mut headers = self.headers.clone();
         std::mem::swap(&mut headers, self.headers);
         if headers.get(header::HOST).is_none_or(HeaderValue::is_empty) {

@@ -1,7 +1,9 @@
-//! Serves a request that is no use of its backend's workload, such as an uptime check.
+//! Serves *ignored requests*: those that do not count as activity of a workload that can sleep (scale to zero or
+//! freeze), such as uptime checks.
 //!
-//! Such a request has a connection of its own, from one of [`IGNORED_SOURCE_PORTS`]. The pod's node does not count it,
-//! and refuses it while the pod is frozen. A broken app refuses it too, so only the table proves that the app sleeps.
+//! Such a request uses a dedicated connection from one of [`IGNORED_SOURCE_PORTS`]. The pod's node does not count it,
+//! and rejects it while the pod is frozen. A broken app rejects it too, so only the routing table can confirm that the
+//! app is asleep.
 
 use std::{
     io::{self, ErrorKind},
@@ -26,9 +28,9 @@ use crate::{
     table::{Backend, CurrentTable, Endpoint},
 };
 
-/// The pause after all endpoints have refused.
+/// The delay after all endpoints have refused the connection.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How often a source port may be taken before the connection fails.
+/// How many source ports to try before the connection fails.
 const PORT_ATTEMPTS: usize = 16;
 
 /// Whether the backend's workload ignores a request. A connection of a TLSRoute has an empty path.
@@ -38,7 +40,7 @@ pub fn is_ignored(backend: Option<&Backend>, client: IpAddr, path: &str) -> bool
     ignored.is_all || is_in(&ignored.clients, client) || ignored.paths.iter().any(fits)
 }
 
-/// Sends an ignored request to the backend with this name, or answers for it.
+/// Sends an ignored request to the named backend, or responds on its behalf.
 pub async fn run(
     exchange: &mut Exchange<'_>,
     current: &CurrentTable,
@@ -57,8 +59,8 @@ pub async fn run(
     exchange.run().await
 }
 
-/// A connection to a pod that is awake. `None`: the pods refuse for an unknown reason, so the request must go the usual
-/// way, which has the true answer. Only a request that `is_read_only` gets a success in the place of a sleeping app.
+/// Connects to a pod that is awake. `None` means that the pods refuse for an unknown reason, so the request must take
+/// the normal path to get the real response. Only a read-only request gets a success on behalf of a sleeping app.
 pub async fn connect(
     current: &CurrentTable,
     name: &str,
@@ -82,7 +84,7 @@ pub async fn connect(
                 Err(error) => failures.push(error),
             }
 
-            // A frozen pod whose node does not answer could not wake.
+            // A frozen pod on an unreachable node could not wake up.
             if let Some(error) = failures.get(MAX_ATTEMPTS.min(endpoints.len()) - 1) {
                 return Err(not_connected(error));
             }

@@ -1,4 +1,4 @@
-//! The way of a request to an endpoint, and of its answer back.
+//! The upstream side of the gateway: sends a request to a backend's endpoint, and streams the response back.
 
 pub mod balancing;
 pub mod connection;

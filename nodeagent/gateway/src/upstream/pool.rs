@@ -1,4 +1,5 @@
-//! The kept connections of one worker, and the endpoints that it avoids.
+//! A worker's upstream connection pool. It also tracks endpoints that recently failed to connect, so that they can be
+//! avoided.
 
 use std::{
     cell::{Cell, RefCell},
@@ -18,11 +19,11 @@ use tokio::{
 use super::connection::{self, Http1, Http2, UpstreamConnection};
 use crate::{limits::Limits, tls::Connectors};
 
-/// The unused HTTP/1 connections that one worker keeps to one endpoint.
+/// The maximum number of idle HTTP/1 connections per worker and endpoint.
 const MAX_IDLE_PER_ENDPOINT: usize = 256;
-/// The unused HTTP/1 connections that one worker keeps in all.
+/// The maximum number of idle HTTP/1 connections per worker.
 const MAX_IDLE_TOTAL: usize = 1_024;
-/// The time between two searches for old connections.
+/// How often to sweep for expired connections.
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 
 /// An endpoint and its protocol.
@@ -32,7 +33,7 @@ pub type PoolKey = (SocketAddr, Protocol);
 pub struct Pools {
     limits: Limits,
     tls: Connectors,
-    /// Unused connections with the end of their last request. The newest is last.
+    /// Idle connections, each with the time at which its last request finished. The newest is last.
     http1: RefCell<BTreeMap<(SocketAddr, bool), Vec<Idle>>>,
     idle_count: Cell<usize>,
     http2: RefCell<HashMap<PoolKey, Vec<Rc<Http2>>>>,
@@ -44,7 +45,7 @@ struct Idle {
     since: Instant,
 }
 
-/// The key of an HTTP/1 connection for a tree. A search there takes less time than the hash of an address.
+/// Converts the key for the `BTreeMap`, where a lookup is faster than hashing an address.
 fn ordered((address, protocol): PoolKey) -> (SocketAddr, bool) {
     (address, protocol == Protocol::Https)
 }
@@ -67,7 +68,7 @@ impl Pools {
         &self.limits
     }
 
-    /// Whether the endpoint has lately not accepted a connection.
+    /// Whether connecting to the endpoint has failed recently.
     pub fn is_avoided(&self, address: SocketAddr) -> bool {
         self.avoided_until.borrow().get(&address).is_some_and(|until| Instant::now() < *until)
     }
@@ -89,7 +90,7 @@ impl Pools {
         is_young && conn.max_streams.get() > 0 && !conn.sender.is_closed()
     }
 
-    /// Keeps a connection whose answer is complete, if it can take another request.
+    /// Returns a connection to the pool after its response is complete, if it is reusable.
     pub fn check_in(&self, key: PoolKey, conn: UpstreamConnection) {
         match conn {
             UpstreamConnection::Http2(conn) => conn.used_at.set(Instant::now()),
@@ -125,7 +126,7 @@ impl Pools {
         result
     }
 
-    /// Begins TLS and HTTP on a connection, and does not keep it.
+    /// Performs the TLS and HTTP handshakes on a connection that is not pooled.
     pub async fn open(&self, stream: TcpStream, key: PoolKey) -> io::Result<UpstreamConnection> {
         timeout(self.limits.handshake, connection::open(stream, key, &self.tls, self.limits.head_bytes)).await?
     }

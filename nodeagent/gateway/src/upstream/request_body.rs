@@ -23,15 +23,15 @@ pub enum RequestBody {
     Http2 {
         /// The stream.
         stream: Rc<RefCell<RecvStream>>,
-        /// The stated length. h2 checks it.
+        /// The declared `Content-Length`, which h2 enforces.
         length: Option<u64>,
-        /// Its end tells the stream's task that nobody reads on.
+        /// Dropping it tells the stream's task that the body has no reader left.
         _in_use: oneshot::Sender<()>,
     },
 }
 
 impl RequestBody {
-    /// The length that the client has stated. It is right only before the first read.
+    /// The length that the client declared. It is accurate only before the first read.
     pub fn length(&self) -> Option<u64> {
         match self {
             RequestBody::Http1(incoming) => incoming.size_hint().exact(),
@@ -59,7 +59,7 @@ impl RequestBody {
     }
 }
 
-/// The next bytes of a stream. The client may then send as many again.
+/// Reads the next chunk of a stream, and releases as much flow-control capacity to the client.
 pub fn poll_stream(stream: &mut RecvStream, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
     stream.poll_data(cx).map_ok(|data| {
         // This fails only for a stream that has ended.

@@ -1,4 +1,4 @@
-//! The body of a request on its way to an endpoint.
+//! Streams a request body to an upstream endpoint, and buffers its start for retries.
 
 use std::{
     cell::RefCell,
@@ -14,18 +14,18 @@ use tokio::time::Instant;
 
 use super::{BodyError, request_body::RequestBody};
 
-/// The bytes and the frames of a body that the gateway keeps for a second attempt. Only HTTP/2 can say that a request
-/// that was sent has not been processed, so only its bodies are kept.
+/// The maximum number of body bytes that are buffered for a retry. Only HTTP/2 can report that a request was sent but
+/// not processed, so only its bodies are buffered.
 const MAX_REPLAY_BYTES: u64 = 64 << 10;
 /// The maximum number of body frames that are buffered for a retry.
 const MAX_REPLAY_FRAMES: usize = 16;
 
-/// The side that an upload waits for, or its end.
+/// Which side an upload is waiting for, or how it finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UploadPhase {
     /// The client must send more.
     Client,
-    /// The endpoint must take the last bytes.
+    /// The endpoint has yet to read the last chunk.
     Backend,
     /// Nothing more goes to the endpoint.
     Sent,
@@ -45,7 +45,7 @@ struct State {
     max_bytes: u64,
     read_bytes: u64,
     has_ended: bool,
-    /// All frames so far, while they are few.
+    /// All frames so far, as long as they fit the replay limits.
     replay_buffer: Option<Vec<Bytes>>,
     attempt: u32,
     phase: (UploadPhase, Instant),
@@ -86,10 +86,10 @@ impl Upload {
         state.read_bytes == 0 || state.replay_buffer.is_some()
     }
 
-    /// Frees the kept frames, because an endpoint has answered.
+    /// Frees the replay buffer, because an endpoint has responded.
     pub fn commit(&self) {
         let mut state = self.0.borrow_mut();
-        // An endpoint may answer while the kept frames are still on their way to it.
+        // An endpoint may respond while the buffered frames are still being replayed to it.
         if state.attempt == 1 {
             state.replay_buffer = None;
         }

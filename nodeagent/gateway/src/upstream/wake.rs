@@ -1,8 +1,8 @@
-//! Lets a request wait while the workload of its backend wakes.
+//! Holds a request while its backend's workload wakes from sleep (scale to zero).
 //!
-//! The gateway *knocks*: it connects to the Service's cluster IP. The node holds that connection, and wakes the
-//! workload if the NetworkPolicies allow it. No request uses that connection, because it may lead to an endpoint that
-//! the API server has not checked.
+//! The gateway triggers the wake-up by connecting to the Service's cluster IP. The node holds that connection, and
+//! wakes the workload if the NetworkPolicies allow it. No request is sent on that connection, because it may lead to an
+//! endpoint that the API server has not validated.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use crate::{
     table::{CurrentTable, Table},
 };
 
-/// The pause after a knock that has had an answer.
+/// The delay before the next wake-up connection, after one was accepted or refused.
 const WAKE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// If the backend sleeps, this waits for a table in which it does not, and returns that table.

@@ -43,7 +43,7 @@ pub fn count(counter: &AtomicUsize) -> usize {
     counter.load(Ordering::SeqCst)
 }
 
-/// A server for HTTP/1.1 and HTTP/2. When it is dropped, it ends its connections in order, and refuses new ones.
+/// A server for HTTP/1.1 and HTTP/2. When it is dropped, it closes its connections gracefully, and refuses new ones.
 pub struct Backend {
     pub address: SocketAddr,
     pub counts: Arc<Counts>,

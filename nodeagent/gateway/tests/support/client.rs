@@ -154,7 +154,7 @@ pub async fn raw(address: SocketAddr, bytes: impl AsRef<[u8]>) -> String {
     rest(&mut stream).await
 }
 
-/// All that comes until the connection ends, in order or by a reset.
+/// Reads until the connection is closed or reset.
 pub async fn rest(stream: &mut (impl AsyncRead + Unpin)) -> String {
     let mut bytes = Vec::new();
     let _ = with_timeout(stream.read_to_end(&mut bytes)).await;

@@ -1,4 +1,4 @@
-//! A gateway in threads of the test's process, and the rows of its table.
+//! Test support: runs a gateway inside the test process, and builds rows for its routing table.
 
 pub mod backend;
 pub mod client;
@@ -28,9 +28,9 @@ use self::client::{Connection, Reply, get};
 
 /// The host of most tests.
 pub const HOST: &str = "shop.test";
-/// A time that no test waits for.
+/// A timeout that never expires during a test.
 pub const NEVER: Duration = Duration::from_secs(3_600);
-/// A limit that a test waits for.
+/// A timeout that a test waits for.
 pub const SHORT: Duration = Duration::from_millis(200);
 
 /// Fails the test if `work` hangs. The limit is below the gateway's default limits that tests shorten.
@@ -81,7 +81,7 @@ pub fn shop(routes: impl Into<Vec<Route>>, addresses: &[SocketAddr]) -> Vec<Row>
     vec![site(HOST, routes), endpoints("web", addresses)]
 }
 
-/// A certificate that signs itself.
+/// A self-signed certificate.
 pub fn certificate(name: &str, host: &str) -> table::Certificate {
     let made = rcgen::generate_simple_self_signed([host.to_owned()]).expect("a certificate");
     table::Certificate { name: name.into(), chain: made.cert.pem(), key: made.signing_key.serialize_pem() }

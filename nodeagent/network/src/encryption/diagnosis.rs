@@ -1,5 +1,6 @@
-//! Says whether the encrypted paths reach the other nodes, and the likely cause if they do not. As in a plain network,
-//! a node that answers nowhere may be down, and is no fault of this node. Its path is still listed as broken.
+//! Reports whether the WireGuard paths reach the other nodes, and the likely cause if they do not. As in an unencrypted
+//! network, a node that responds on no address may be down, which is not a failure of this node. Its path is still
+//! listed as broken.
 
 use std::collections::{BTreeMap, BTreeSet};
 

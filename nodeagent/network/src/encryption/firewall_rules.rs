@@ -1,4 +1,4 @@
-//! Writes the chains for nft that encryption needs. They are part of the agent's main table.
+//! Generates the nftables chains for WireGuard encryption between nodes. They are part of the agent's main table.
 //!
 //! The routes decide that a packet is encrypted, and these chains make the exceptions. So a node without the chains
 //! encrypts more packets, and never fewer. Only packets to the address of a node get a mark for routing.
@@ -13,8 +13,8 @@ use crate::firewall::set_of;
 use crate::host_firewall::SERVICE_MARK;
 use crate::{ApiForward, Cidr};
 
-/// A bit of the packet mark: the packet goes to a node's address without encryption. Like the next two bits, it is none
-/// that kube-proxy, Tailscale or the agent's probes use.
+/// A packet mark bit: the packet goes to a node's address unencrypted. Like the next two bits, it is not used by
+/// kube-proxy, Tailscale or the agent's probes.
 pub(super) const UNENCRYPTED_MARK: u32 = 0x1000_0000;
 /// A bit of the packet mark: the packet goes to a node's address through the device. In the mark of a connection: the
 /// connection has done so.
@@ -62,18 +62,19 @@ impl EncryptionRules {
     /// the device. For a machine behind 1:1 NAT, this chain and `wg_leaving` do the router's work on packets that the
     /// router could not see.
     ///
-    /// Chain `wg_choice`: the answer to a client of a node port goes back the way that the client has come. A TCP
-    /// connection keeps the way on which it has begun, because its sender's address differs between the two ways. An
-    /// ICMP error quotes a packet, so it is encrypted if that packet was.
+    /// Chain `wg_choice`: the answer to a client of a node port returns on the route by which the request arrived. A
+    /// TCP connection stays on the route on which it started, because its sender's address differs between the two
+    /// routes. An ICMP error quotes a packet, so it is encrypted if that packet was.
     ///
     /// Chain `wg_prerouting`: packets that only pass through the machine stay as they are.
     ///
     /// Chain `wg_output`: the machine's own connections are encrypted if a Service has chosen their receiver.
     ///
-    /// In both chains, pods and Services open no connection to another machine while the nodes are unknown. And the
-    /// calls of pods to the API, which are TLS, take the agent's way: it needs no agent on the server's machine.
+    /// In both chains, pods and Services open no connection to another machine while the nodes are unknown. And the API
+    /// calls of pods, which use TLS, take the same route as the agent's, which needs no agent on the server's machine.
     ///
-    /// Chain `wg_forward`: a peer cannot use this node as a way out, and a pod of a relay cannot speak for other nodes.
+    /// Chain `wg_forward`: a peer cannot use this node as an exit node, and a pod of a relay cannot impersonate other
+    /// nodes.
     ///
     /// Chain `wg_leaving`: in the stage On, it drops the packets that deleted routing rules would let out.
     pub(crate) fn commands(&self, table: &str, api: Option<ApiForward>) -> String {

@@ -1,4 +1,5 @@
-//! Keeps the routing rules (ip-rule(8)) that lead into the agent's own tables, ahead of those of other programs.
+//! Maintains the policy routing rules (ip-rule(8)) that select the node agent's own routing tables, ahead of other
+//! software's rules.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -40,8 +41,8 @@ impl RoutingTables {
         Self { nodes, internal: nodes + 1 }
     }
 
-    /// The metric of a route into the device, and the worse one of the route that remains when the device is gone. They
-    /// equal the ids, so they also mark this agent's routes in the main table.
+    /// The metric of a route through the device, and the higher metric of the fallback route that remains when the
+    /// device is gone. They equal the table ids, so they also identify this agent's routes in the main table.
     pub(super) fn metrics(self) -> [u32; 2] {
         [self.nodes, self.internal]
     }
@@ -165,7 +166,7 @@ pub(super) fn set(netlink: &mut Netlink, tables: RoutingTables, wanted: &[IpRule
         added.map_err(|e| netlink_error("add the routing rule", &rule.priority.to_string(), e))?;
     }
 
-    // A rule goes before the earlier rules that make exceptions to it, and the target of the jumps goes last.
+    // Delete a rule before the earlier rules that make exceptions to it, and delete the jump target last.
     existing.sort_by_key(|rule| (rule.action == RuleAction::Nop, Reverse(rule.priority)));
     for rule in existing.iter().filter(|rule| !wanted.contains(rule)) {
         let removed = ignore_errno(netlink.call(RouteNetlinkMessage::DelRule(rule.message()), 0), Errno::ENOENT);

@@ -12,7 +12,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 
-/// The public half of a node's key. Its text is base64, as the program `wg` prints it.
+/// A node's public key. It is formatted as base64, as `wg` prints it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct PublicKey(pub [u8; 32]);
@@ -53,7 +53,7 @@ impl TryFrom<String> for PublicKey {
     }
 }
 
-/// The key of this node. Its secret half goes only to the key's file and to the WireGuard device.
+/// This node's key pair. The private key is written only to the key file and to the WireGuard device.
 #[derive(Clone)]
 pub struct NodeKey {
     secret: [u8; 32],
@@ -98,7 +98,7 @@ impl NodeKey {
         Self { secret, public: PublicKey(x25519(secret, X25519_BASEPOINT_BYTES)) }
     }
 
-    /// The half that other nodes get.
+    /// The public key.
     #[must_use]
     pub fn public(&self) -> PublicKey {
         self.public
@@ -119,8 +119,8 @@ fn decode(text: &[u8]) -> Option<[u8; 32]> {
     STANDARD.decode(text).ok()?.try_into().ok()
 }
 
-/// Sets the five fixed bits of a secret key (RFC 7748, section 5). The kernel stores a key in this form. It would take
-/// any other form of the same key for a new key, and end all sessions.
+/// Sets the five fixed bits of a secret key (RFC 7748, section 5). The kernel stores a key in this form. It would treat
+/// any other form of the same key as a new key, and end all sessions.
 fn clamped(mut secret: [u8; 32]) -> [u8; 32] {
     secret[0] &= 0b1111_1000;
     secret[31] = (secret[31] & 0b0111_1111) | 0b0100_0000;

@@ -19,9 +19,9 @@ const OVERHEAD_BYTES: u32 = 80;
 /// The MTU of Ethernet, in bytes.
 const USUAL_LINK_MTU: u32 = 1500;
 
-/// Gives the device exactly these addresses: the two helper addresses, and that of the bridge. Masquerade takes an
-/// address of the link on which a packet leaves, and none of the scope `link`. So it takes one whose answers are
-/// encrypted.
+/// Gives the device exactly these addresses: the two monitoring addresses (see `peer.rs`), and the bridge's address.
+/// Masquerading picks an address of the outgoing link, but none with the scope `link`. So it picks one whose replies
+/// are encrypted.
 pub(super) fn set_addresses(netlink: &mut Netlink, device: &Device, pod_cidr: Cidr) -> Result<(), NetError> {
     let addresses = vec![
         (pod_cidr.gateway(), AddressScope::Universe),
@@ -30,8 +30,8 @@ pub(super) fn set_addresses(netlink: &mut Netlink, device: &Device, pod_cidr: Ci
     ];
     requests::set_single_addresses(netlink, device.name(), device.index(), addresses)?;
 
-    // An answer may take another way than its request while the stage changes, so the reverse path filter is loose. A
-    // relay sends packets back into the device, and a redirect would quote them in plain text. The kernel sends
+    // A reply may take a different route than its request while the stage changes, so the reverse path filter is loose.
+    // A relay sends packets back into the device, and a redirect would quote them in plain text. The kernel sends
     // redirects if `all` or the link asks for it. The kernel's own WireGuard clears both too.
     let name = device.name();
     for (link, parameter, value) in [(name, "rp_filter", 2), (name, "send_redirects", 0), ("all", "send_redirects", 0)]

@@ -1,21 +1,21 @@
-//! Encrypts the packets between nodes with WireGuard. docs/design/network.md has the reasons.
+//! Encrypts the traffic between nodes with WireGuard. See docs/design/network.md for the design.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `stage.rs` | the stages between a plain and an encrypted network |
-//! | `key.rs` | the node's key |
-//! | `device/` | the WireGuard device, of the kernel or of wireguard-go |
-//! | `peer.rs` | another node as WireGuard knows it, and the helper addresses |
+//! | `stage.rs` | the stages in which a cluster turns encryption on or off |
+//! | `key.rs` | the node's key pair |
+//! | `device/` | the WireGuard device, in the kernel or in wireguard-go |
+//! | `peer.rs` | a node as a WireGuard peer, and its addresses |
 //! | `paths/` | decides whether the path to a peer is direct or relayed |
-//! | `keeper.rs` | the thread that keeps the device's peers and probes the paths |
-//! | `saved.rs` | the node's knowledge of the cluster, on the disk |
-//! | `plan.rs` | decides on the routes and rules of each stage |
-//! | `boundary.rs` | the addresses whose packets use only minipod's interfaces, and the firewall rules for that |
-//! | `ip_rules.rs` | the routing rules that lead into the agent's own tables |
-//! | `packet_rules.rs` | writes the chains for nft |
+//! | `path_monitor.rs` | the thread that manages the device's peers and probes the paths |
+//! | `saved.rs` | persists the node's view of the cluster |
+//! | `plan.rs` | computes the routes and rules for each stage |
+//! | `boundary.rs` | confines pod and cluster IP traffic to minipod's interfaces |
+//! | `ip_rules.rs` | the policy routing rules that select the agent's routing tables |
+//! | `firewall_rules.rs` | generates the nftables chains |
 //! | `link_settings.rs` | the device's addresses and MTU |
-//! | `setup.rs` | gives the plan to the kernel, and removes everything again |
-//! | `verdict.rs` | says whether other nodes can be reached, and the likely cause if not |
+//! | `setup.rs` | applies the plan to the kernel, and tears everything down |
+//! | `diagnosis.rs` | reports whether other nodes are reachable, and the likely cause if not |
 
 pub(crate) mod boundary;
 pub(crate) mod device;

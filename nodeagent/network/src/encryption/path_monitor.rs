@@ -1,4 +1,6 @@
-//! The thread `path-keeper`. It owns the peers of the WireGuard device, and performs the decisions of [`Paths`].
+//! The path monitor: a thread (named `path-keeper`) that owns the WireGuard device's peers and executes the decisions
+//! of [`Paths`]. It sends ICMP echoes to probe the paths, and *hellos*, the UDP messages with which two node agents
+//! negotiate a path.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -26,14 +28,14 @@ use crate::netlink::Netlink;
 
 /// The most packets that the thread reads from one socket before it does its other work.
 const PACKETS_AT_A_TIME: usize = 256;
-/// Room for one hello from each of some thousand peers. The kernel takes memory only for waiting packets.
+/// Enough for one hello from each of several thousand peers. The kernel allocates memory only for queued packets.
 const HELLO_BUFFER_BYTES: usize = 2 << 20;
 /// The pause after an error of the device or of a socket.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The shortest time between two reports of such errors. Each report causes a repair, which may fail in the same way.
 const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Keeps the device's peers and the paths to them. Dropping it ends the thread and leaves the device as it is.
+/// Manages the device's peers and the paths to them. Dropping it stops the thread and leaves the device as it is.
 #[derive(Debug)]
 pub(crate) struct PathMonitor {
     /// The thread ends when this sender is gone.
@@ -84,7 +86,7 @@ impl PathMonitor {
             start: Instant::now(),
         };
 
-        // Each caller waits for its answer, so one place is enough.
+        // Each caller waits for its result, so a capacity of one is enough.
         let (requests, received) = mpsc::sync_channel(1);
         let thread = thread::Builder::new().name("path-keeper".to_owned()).spawn(move || worker.run(&received))?;
         Ok(Self { requests: Some(requests), shared, thread: Some(thread) })
@@ -113,7 +115,7 @@ impl PathMonitor {
     }
 }
 
-/// Ends the keep-alives of a device without a keeper. The device still carries packets on the present paths.
+/// Stops the keep-alives of a device that has no path monitor. The device still carries packets on its current paths.
 pub(super) fn stop_keepalives(device: &Device) -> io::Result<()> {
     let kept_alive = device.peers()?.into_iter().filter(|peer| peer.keepalive_s != 0);
     let stop = |key| PeerChange::Set { key, endpoint: None, keepalive_s: Some(0), allow: vec![] };
@@ -217,7 +219,7 @@ impl Worker {
 
     fn perform(&mut self) -> io::Result<()> {
         let actions = self.paths.take_actions();
-        // A hello may tell the other end that the device has changed, so none leaves after an error.
+        // A hello may tell the peer that the device was reconfigured, so none is sent after an error.
         self.device.apply(&actions.changes)?;
         for (to, hello) in actions.hellos {
             if let Err(error) = self.hellos.send_to(&hello.encode(), (to, HELLO_PORT)) {

@@ -1,8 +1,8 @@
-//! Describes another node for WireGuard, and says which addresses belong to it.
+//! Describes another node as a WireGuard peer, and determines which addresses belong to it.
 //!
-//! Each node has two *helper addresses* on its device. Its *link address* always belongs to its own key, so a packet
-//! from that address has come directly. Its *probe address* is in its *range set*, with the addresses of its pods and
-//! of the node. The range set belongs to the node's key or to that of a relay.
+//! Each node has two *monitoring addresses* on its device. Its *link address* is always an allowed IP of its own key,
+//! so a packet from that address has come directly. Its *probe address* is part of its *range set*, together with its
+//! pod CIDR and its node address. The range set is assigned to the allowed IPs of either the node or a relay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -38,7 +38,7 @@ pub struct Peer {
     pub virtual_ips: Vec<Ipv4Addr>,
 }
 
-/// The facts about this node that decide which addresses its peers may have.
+/// The properties of this node that decide which addresses its peers may have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OwnNode {
     pub(crate) key: PublicKey,
@@ -58,15 +58,16 @@ pub(crate) fn probe_address(pod_cidr: Cidr) -> Ipv4Addr {
     link_address(pod_cidr) | Ipv4Addr::new(0, 0, 0, 1)
 }
 
-/// Whether packets for this address can mean another machine. `pod_cidr` is that of this node.
+/// Whether this address can belong to another machine. `pod_cidr` is that of this node.
 pub(super) fn can_be_node_address(ip: Ipv4Addr, pod_cidr: Cidr, cluster_cidr: Option<Cidr>) -> bool {
     let is_taken = [pod_cidr, MONITORING_RANGE].into_iter().chain(cluster_cidr).any(|range| range.contains(ip));
     !is_taken && minipod_component_base::ip::is_routable(ip.into())
 }
 
-/// The InternalIP of each peer, in the order of `peers`, if it is in the peer's range set. A node chooses that address
-/// itself, so it must not get the packets of another node or of a pod by it. Two homes may also use the same address.
-/// A relay is trusted with the packets of others, so it keeps its address against nodes that are no relays.
+/// The InternalIP of each peer, in the order of `peers`, if it is in the peer's range set. A node reports that address
+/// itself, so it must not be able to capture the traffic of another node or a pod with it. Two home networks may also
+/// use the same address. A relay is trusted with other nodes' traffic, so it wins a conflict with nodes that are not
+/// relays.
 pub(crate) fn routable_node_addresses(own: &OwnNode, peers: &[Peer]) -> Vec<Option<Ipv4Addr>> {
     // For each address, the number of peers that have it, and the number of relays among them.
     let mut holders: BTreeMap<Option<IpAddr>, (u32, u32)> = BTreeMap::new();

@@ -1,11 +1,11 @@
-//! Decides on the routes and rules of a node with encryption. They keep packets secret without nftables and without the
-//! device: each route into the device has an `unreachable` route below it.
+//! Computes the routes and rules of a node with WireGuard encryption. They prevent plaintext leaks even without
+//! nftables and without the device: each route through the device has an `unreachable` fallback route.
 //!
-//! The routes to pods and cluster IPs are in a table of the agent, which comes before those of other programs. The main
-//! table has them too, for the time in which the routing rules are deleted or overtaken.
+//! The routes to pods and cluster IPs are in a routing table of the agent, which takes precedence over other software's
+//! tables. The main table has them too, in case the routing rules are deleted or overridden.
 //!
-//! The routes to the nodes' own and moving addresses are in a second table, which only forwarded packets and those from
-//! the pod range use. So ssh, the store and WireGuard itself keep their ways.
+//! The routes to node addresses and virtual IPs are in a second table, which is used only by forwarded packets and
+//! those from the pod CIDR. So ssh, the datastore and WireGuard itself keep their normal routes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -21,7 +21,7 @@ use super::{Peer, Stage};
 use crate::route_table::{AgentRoute, AgentRoutes, MAIN_TABLE, NextHop, RouteKey};
 use crate::{Cidr, NAMESERVER, NetConfig};
 
-/// Stands in the packet rules for a missing device. No link has this name.
+/// A placeholder for a missing device in the firewall rules. No link has this name.
 const NO_DEVICE: &str = "mpw";
 
 /// The node's WireGuard device.
@@ -69,8 +69,8 @@ pub(crate) struct EncryptionPlan {
 }
 
 impl PlanInputs<'_> {
-    /// Whether the node with these pods and this address is this machine too: another agent here, or a former self. A
-    /// link of another program may have the address of a node's bridge by chance.
+    /// Whether the node with these pods and this address is this machine too: another agent here, or an earlier
+    /// registration of this node. A link of another program may have the address of a node's bridge by chance.
     fn is_here(&self, pod_cidr: Cidr, address: Option<IpAddr>) -> bool {
         let has_bridge = self.addresses.contains_key(&pod_cidr.gateway());
         pod_cidr.overlaps(self.config.pod_cidr) || (has_bridge && address.is_none_or(|address| self.is_own(address)))
@@ -283,7 +283,7 @@ fn ip_rules(rules: &EncryptionRules, tables: RoutingTables, first_priority: u32)
         all.push(IpRule { from: Some(rules.pod_cidr), ..rule(3) });
         all.push(IpRule { link: Some("lo".to_owned()), is_inverted: true, ..rule(4) });
     } else {
-        // A relay passes on the packets of nodes that are a stage further.
+        // A relay forwards the packets of nodes that are one stage ahead.
         all.push(IpRule { link: device.clone(), ..rule(5) });
     }
     if let Some((public, _)) = rules.address.zip(rules.private_address) {
@@ -358,7 +358,7 @@ pub(super) mod tests {
         })
     }
 
-    /// The fate of a pod's packet to this address, if the packet looks in the table of the nodes.
+    /// What happens to a pod's packet to this address, if it is looked up in the routing table for nodes.
     fn route_taken(plan: &EncryptionPlan, to: &str) -> String {
         let to: Ipv4Addr = to.parse().expect("an address");
         let all = plan.routes.iter().chain(plan.pod_routes.iter().flatten());

@@ -1,5 +1,5 @@
-//! The node's knowledge of the cluster's network, and its file. With the file, a node that boots without an API server
-//! is encrypted and connected. A node without encryption has no file.
+//! Persists the node's view of the cluster network, so that a node that boots without an API server is still encrypted
+//! and connected. A node without encryption has no such file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,7 +16,8 @@ use crate::{Cidr, OtherNode};
 /// The name of the file in the agent's data directory.
 pub const VIEW_FILE: &str = "encryption.json";
 
-/// The node's copy of the cluster's stage and of the other nodes, with its own facts that must outlast a boot.
+/// The node's copy of the cluster's encryption stage and of the other nodes, plus its own state that must survive a
+/// reboot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterView {
@@ -38,10 +39,11 @@ pub(crate) struct ClusterView {
     /// `None` until an API server has named the other nodes. The existing plain routes stay until then.
     pub(crate) nodes: Option<Vec<OtherNode>>,
     pub(crate) peers: Vec<Peer>,
-    /// The holder of each moving address, or an empty text.
+    /// The owner of each virtual IP, or an empty string.
     #[serde(default)]
     pub(crate) moving: BTreeMap<Ipv4Addr, String>,
-    /// The nodes whose plain packets need the tunnel. An encrypted node cannot probe that for its way back.
+    /// The nodes whose unencrypted traffic needs the VXLAN tunnel. This is remembered for when encryption is turned
+    /// off, because an encrypted node cannot probe it.
     pub(crate) tunnelled: BTreeSet<Ipv4Addr>,
 }
 

@@ -1,4 +1,4 @@
-//! Makes the device, the routes and the routing rules of encryption, and removes them again.
+//! Sets up and tears down the WireGuard device, and the routes and routing rules for encryption.
 //!
 //! Back in the stage Off, connections to other nodes' addresses that began encrypted still need the device. So the
 //! device stays *frozen*, without probes and keep-alives, until it has been idle for some time.
@@ -57,7 +57,7 @@ pub(crate) struct Encryption {
     mtus: BTreeMap<String, u32>,
     /// The first failure of the last update.
     problem: Option<String>,
-    /// The packets that another program's routing rule takes, with the remedy.
+    /// Describes the traffic that a third-party routing rule diverts, and how to fix that.
     diversion: Option<String>,
 }
 
@@ -100,7 +100,7 @@ impl Encryption {
             && let Err(problem) = self.ensure_device(netlink, config)
         {
             self.note(problem);
-            // A device that has only failed to answer goes on with its work.
+            // A device that merely failed to respond keeps working.
             self.device.take_if(|open| packet_counts(netlink, open.device.name()).is_none());
         }
 
@@ -218,7 +218,8 @@ impl Encryption {
         if let Some(error) = rules_error {
             self.note(format!("make packet rules with nft: {error}"));
         }
-        // Each part drops or encrypts packets by itself, so a failure of one must not keep the others out.
+        // Each part drops or encrypts packets by itself, so a failure of one must not prevent the others from being
+        // applied.
         let tables = RoutingTables::of(&config.bridge);
         let knows_nodes = view.nodes.is_some();
         // A kernel without routing rules has only the main table. It would put the routes to the nodes' addresses
@@ -226,7 +227,8 @@ impl Encryption {
         let has_tables = !ip_rules::read_all(netlink)?.is_empty();
         let is_possible = |key: &RouteKey| tables.owns(key) && (has_tables || key.table == MAIN_TABLE);
 
-        // The rules of the boundary drop what the agent's table lacks. So they come after its routes, and go before.
+        // The boundary's rules drop whatever the agent's table has no route for. So they are added after its routes,
+        // and removed before them.
         let own_routing = if view.stage >= Stage::Sending {
             let routes = set_routes(netlink, &plan.routes, is_possible, knows_nodes);
             ip_rules::set(netlink, tables, &plan.ip_rules).and(routes)
@@ -341,7 +343,8 @@ fn private_address(netlink: &mut Netlink, public: IpAddr) -> Option<Ipv4Addr> {
     source_without_vpn(ip).or(hop.source)
 }
 
-/// A destination whose packets miss their route, because another program's rule leaves no room for the agent's.
+/// A destination whose packets bypass their route, because a third-party rule leaves no higher priority free for the
+/// agent's rules.
 fn diverted_range(netlink: &mut Netlink, config: &NetConfig, plan: &EncryptionPlan) -> Option<Cidr> {
     let is_crowded = plan.ip_rules.iter().any(|rule| rule.priority == ip_rules::EARLIEST_PRIORITY);
     if !is_crowded {
@@ -368,7 +371,7 @@ fn start_monitor(device: &Arc<Device>, config: &NetConfig) -> io::Result<PathMon
     PathMonitor::start(Arc::clone(device), config.pod_cidr, move || changed.notify_one())
 }
 
-/// Sets the routes whose key is meant. Without `knows_nodes`, it removes only plain routes.
+/// Sets the routes with selected keys. Without `knows_nodes`, it removes only unencrypted routes.
 fn set_routes(
     netlink: &mut Netlink,
     wanted: &AgentRoutes,
@@ -389,8 +392,8 @@ fn is_in_use(idle: &mut Option<(PacketCounts, Instant)>, counts: PacketCounts, n
     now < idle.get_or_insert((counts, now)).1 + FROZEN_IDLE_TIME
 }
 
-/// The addresses that have a route, and have been a node's or a moving one within [`DEPARTED_TIME`]. The routes are the
-/// record, so a restart of the agent forgets no address.
+/// The addresses that have a route, and have been a node address or a virtual IP within [`DEPARTED_TIME`]. The routes
+/// are the record, so a restart of the agent forgets no address.
 fn still_departed(
     departed: &mut BTreeMap<Ipv4Addr, Instant>,
     routed: impl Iterator<Item = Ipv4Addr>,
@@ -406,7 +409,8 @@ fn still_departed(
     departed.iter().filter(|(_, since)| now < **since + DEPARTED_TIME).map(|(ip, _)| *ip).collect()
 }
 
-/// The MTUs of the narrow paths. A new keeper knows none, so a route keeps its MTU until its path works.
+/// The MTUs of the paths with a reduced MTU. A new path monitor knows none, so a route keeps its MTU until its path
+/// works.
 fn path_mtus<'a>(paths: &[PathReport], view: &'a ClusterView, existing: &AgentRoutes) -> BTreeMap<&'a str, u32> {
     let working = paths.iter().filter(|path| path.state == PathState::Works);
     let found: BTreeMap<&str, Option<u32>> = working.map(|path| (path.node.as_str(), path.mtu)).collect();

@@ -1,11 +1,11 @@
-//! The stages between a plain and an encrypted network, and a node's report of its own.
+//! The stages in which a cluster turns WireGuard encryption on or off, and a node's encryption status.
 
 use minipod_proto::v1::{EncryptionStage, NodePath};
 use serde::{Deserialize, Serialize};
 
 use super::PublicKey;
 
-/// A stage between a plain and an encrypted pod network. Nodes in neighbouring stages reach each other.
+/// A step between an unencrypted and an encrypted pod network. Nodes in adjacent stages can reach each other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
     /// The node sends and accepts plain packets.
@@ -44,7 +44,7 @@ impl From<Stage> for EncryptionStage {
     }
 }
 
-/// A node's part in the network between the nodes.
+/// A node's encryption status, and the state of its paths to other nodes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct EncryptionReport {
     /// The cluster's stage, as an API server has last sent it.

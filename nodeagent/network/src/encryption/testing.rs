@@ -1,8 +1,9 @@
-//! Machines, routers with NAT and an "internet" between them, for tests. Each of them is a network namespace without a
-//! way out. The tests need root, `ip` (iproute2), `nft` (nftables), and `wireguard-go` if the kernel lacks WireGuard.
+//! Machines, routers with NAT and an "internet" between them, for tests. Each of them is a network namespace without
+//! outside connectivity. The tests need root, `ip` (iproute2), `nft` (nftables), and `wireguard-go` if the kernel lacks
+//! WireGuard.
 //!
-//! Each *site* has a number S and one machine. Its public addresses are in 198.18.S.0/24 and
-//! 2001:db8:S::/64. A machine behind NAT has an address in 192.168.S.0/24.
+//! Each *site* has a number S and one machine. Its public addresses are in 198.18.S.0/24 and 2001:db8:S::/64. A machine
+//! behind NAT has an address in 192.168.S.0/24.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
@@ -81,8 +82,8 @@ impl Internet {
         Machine { netns, address: own[0], public_addresses, site, nat, dir }
     }
 
-    /// Drops the fragments and the packets above `bytes` from and to the site of `machine`, without a message. A later
-    /// call replaces the limit.
+    /// Silently drops the fragments and the packets above `bytes` from and to the site of `machine`. A later call
+    /// replaces the limit.
     pub(crate) fn narrow(&self, machine: &Machine, bytes: u32) {
         let site = machine.site;
         let rules = ["iifname", "oifname"].map(|direction| {
@@ -94,7 +95,7 @@ impl Internet {
         nft(&self.netns, &format!("{table}\ndelete {table}\n{table} {{\n{chain}\n}}\n"));
     }
 
-    /// Drops all packets from and to the site of `machine`, without a message.
+    /// Silently drops all packets from and to the site of `machine`.
     pub(crate) fn cut_off(&self, machine: &Machine) {
         self.narrow(machine, 0);
     }
@@ -145,7 +146,7 @@ fn nat_router(site: u8, uplink: Uplink) -> Netns {
         _ => String::new(),
     };
 
-    // A home router drops unasked packets before conntrack confirms them. Otherwise such a packet would take the
+    // A home router drops unsolicited packets before conntrack confirms them. Otherwise such a packet would take the
     // port that the machine behind the router is about to use.
     let rules = format!(
         "table ip nat {{

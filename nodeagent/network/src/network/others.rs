@@ -1,4 +1,4 @@
-//! The methods of [`Network`] that concern the other nodes: their routes, their encryption and their probes.
+//! The methods of [`Network`] for connectivity to other nodes: routes, encryption and probes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,21 +12,19 @@ use crate::nodes::{NodeRules, OtherNode, OtherNodes};
 use crate::{Cidr, NetError, NodeRoute, PortMapping, Protocol, Reachability, echo, firewall};
 
 impl Network {
-    /// Sets the address that other nodes use for this node. It takes effect when the agent makes the routes the next
-    /// time.
+    /// Sets the address that other nodes use for this node. Takes effect at the next route update.
     pub fn set_node_ip(&self, node_ip: Option<IpAddr>) {
         self.shared.with_others(|others| others.view.address = node_ip.or(others.view.address));
     }
 
-    /// Sets whether other nodes reach this one only while it keeps sending to them. It takes effect when the agent
-    /// makes the routes the next time.
+    /// Sets whether other nodes reach this one only while it keeps sending to them. Takes effect at the next route
+    /// update.
     pub fn set_behind_nat(&self, is_behind_nat: bool) {
         self.shared.with_others(|others| others.view.is_behind_nat = is_behind_nat);
     }
 
-    /// Sets the holder of each moving address; an empty text stands for none. The packets of pods for these addresses
-    /// are encrypted like those for the holder's own address. It takes effect when the agent makes the routes the next
-    /// time.
+    /// Sets the owner of each virtual IP; an empty string means none. Pod traffic to these addresses is encrypted like
+    /// traffic to the owner's node address. Takes effect at the next route update.
     pub fn set_virtual_ips(&self, holders: BTreeMap<Ipv4Addr, String>) {
         self.shared.with_others(|others| others.view.moving = holders);
     }
@@ -151,7 +149,7 @@ impl Shared {
         self.others.lock().unwrap_or_else(PoisonError::into_inner).as_mut().map(work)
     }
 
-    /// Makes a change, and makes the kernel follow it. The lock of the pods is held only while nft runs.
+    /// Makes a change and applies it to the kernel. The pod state lock is held only while nft runs.
     pub(super) fn update_others(&self, change: impl FnOnce(&mut OtherNodes)) -> Result<(), NetError> {
         let updated = self.with_others(|others| {
             change(others);
@@ -173,7 +171,7 @@ impl Shared {
             && !mapping.host_ip.is_some_and(|ip| ip.is_loopback())
     }
 
-    /// The problem with a pod that has got WireGuard's port while the node was plain.
+    /// An error message if a pod took WireGuard's port while encryption was off.
     fn taken_port(&self) -> Option<String> {
         let forward = self.lock().ports.all().into_iter().find(|forward| self.is_wireguard_port(&forward.mapping))?;
         Some(format!(

@@ -1,8 +1,8 @@
-//! Writes the table of the bridge. The rules for connections see only IPv4 packets that the node routes, and believe
-//! their sender. This table keeps pods from getting past them.
+//! Generates the bridge-family nftables table for NetworkPolicies. The connection rules in `table.rs` see only routed
+//! IPv4 packets and trust their source address. This table stops pods from spoofing or bypassing them.
 //!
-//! The *group* of a veth is a number that the kernel keeps for each link. The agent derives it from the pod's address.
-//! So the rules know the true sender of a frame, and a new pod that no policy selects needs no change of them.
+//! The *group* of a veth is a number that the kernel stores for each link. The agent derives it from the pod's address.
+//! So the rules know the real sender of a frame, and need no update for a new pod that no policy selects.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Keeps the policies and the node's pods, and decides which policy selects which pod.
+//! Tracks the NetworkPolicies and the node's pods, and decides which policy selects which pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -37,7 +37,7 @@ struct LocalPod {
     address: Option<Ipv4Addr>,
     /// Whether the API server has removed the pod. Its processes may still run.
     is_gone: bool,
-    /// The isolation by policies that were deleted. Only a pod that is gone keeps it.
+    /// The isolation from policies that were deleted. Only a deleted pod retains it.
     kept: Isolation,
 }
 
@@ -59,8 +59,8 @@ impl KnownPolicies {
         let Some(changes) = message.policy_changes else { return self.take_resolved(message) };
         self.resolved.clear();
 
-        // The removal of a policy may overtake that of its pods. So all pods stay isolated until it is known which of
-        // them are gone.
+        // A policy's deletion may arrive before that of its pods. So all pods stay isolated until it is known which of
+        // them were deleted.
         if changes.is_complete || !changes.removed_policies.is_empty() {
             self.awaits_pods = true;
             for pod in self.pods.values_mut().filter(|pod| pod.address.is_some()) {
@@ -121,13 +121,13 @@ impl KnownPolicies {
         }
     }
 
-    /// Takes the newest state of a pod. Returns whether the rules may have to change.
+    /// Records the latest state of a pod. Returns whether the rules may have to change.
     pub fn note_pod(&mut self, pod: &Pod) -> bool {
         let Some(meta) = &pod.metadata else { return false };
         let known = self.pods.entry(meta.uid.clone()).or_default();
         known.is_gone = false;
 
-        // The ports change with the pod's helpers.
+        // The ports change with the pod's injected sidecars.
         let ports = NamedPort::all_of(pod.spec());
         if known.namespace == meta.namespace && known.labels == meta.labels && known.ports == ports {
             return false;
@@ -166,7 +166,7 @@ impl KnownPolicies {
         isolation(&self.selecting, known) != Isolation::default()
     }
 
-    /// Takes the address from a pod whose last process has ended.
+    /// Releases the address of a pod whose last process has exited.
     pub fn release(&mut self, uid: &str) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
         pod.address = None;
@@ -176,7 +176,7 @@ impl KnownPolicies {
         }
     }
 
-    /// The addresses of a range that rules list as peers. A new pod must not get one, or it would have the rights of
+    /// The addresses of a range that rules list as peers. A new pod must not get one, or it would inherit the access of
     /// the pod that had the address.
     #[must_use]
     pub fn peers_in(&self, range: Cidr) -> BTreeSet<Ipv4Addr> {

@@ -1,5 +1,5 @@
-//! Writes addresses and ports as conditions for nft. This module parses each value and prints it again, so that no text
-//! of a user reaches nft.
+//! Formats the addresses and ports of NetworkPolicies as nftables matches. Each value is parsed and printed again, so
+//! that no user-supplied string reaches nft.
 
 use std::fmt::Display;
 use std::net::Ipv4Addr;

@@ -1,11 +1,11 @@
-//! Makes the packet rules for NetworkPolicies.
+//! Enforces NetworkPolicies with nftables.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `known.rs` | keeps the policies and the node's pods, and decides which policy selects which pod |
-//! | `matches.rs` | writes addresses and ports as conditions for nft |
-//! | `table.rs` | writes the table that judges connections, and the commands that change it |
-//! | `frames.rs` | writes the table of the bridge, which keeps pods from bypassing the first one |
+//! | `known.rs` | tracks the policies and the node's pods, and decides which policy selects which pod |
+//! | `matches.rs` | formats addresses and ports as nftables matches |
+//! | `table.rs` | generates the table that filters connections, and the commands that update it |
+//! | `bridge_filter.rs` | generates the bridge table, which stops pods from bypassing the first one |
 
 pub(crate) mod bridge_filter;
 mod known;
@@ -30,7 +30,7 @@ pub struct PolicyPlan {
     table: Table,
     /// `None` in a cluster without policies.
     bridge_filter: Option<BridgeFilter>,
-    /// The addresses of peers that have ended since the last plan.
+    /// The addresses of peers that have terminated since the last plan.
     freed: BTreeSet<Ipv4Addr>,
 }
 
@@ -91,7 +91,7 @@ impl PolicyRules {
         }
     }
 
-    /// Makes the kernel forget the connections of these addresses, so that the rules judge their next packets.
+    /// Deletes the conntrack entries of these addresses, so that their next packets are evaluated against the rules.
     pub fn forget_connections(addresses: &BTreeSet<Ipv4Addr>) {
         if !addresses.is_empty()
             && let Err(error) = conntrack::delete_entries_of(addresses)

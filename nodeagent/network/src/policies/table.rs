@@ -1,8 +1,8 @@
-//! Writes the table that judges connections, and the commands that change it. The table sees the first packet of each
-//! connection that the node forwards from or to one of its pods, after a Service has chosen the backend. Connections
-//! between a pod and its own node always pass.
+//! Generates the nftables table that enforces NetworkPolicies, and the commands that change it. The table sees the
+//! first packet of each connection that the node forwards from or to one of its pods, after a Service has chosen the
+//! backend. Connections between a pod and its own node always pass.
 //!
-//! Each direction has a base chain, so `accept` ends the judgement of that direction only. The base chain jumps to the
+//! Each direction has a base chain, so `accept` ends the evaluation of that direction only. The base chain jumps to the
 //! chains of the pod's policies. These test the peers of each rule, and jump to a chain with the rule's ports. So the
 //! table has each peer and each port once. A group of peers is a named set, whose elements change one by one.
 
@@ -149,7 +149,7 @@ impl Table {
         }
     }
 
-    /// Adds the set of a group, and returns the word by which a rule names it. The id 0 is no group.
+    /// Adds the set for a peer group, and returns the reference to use in a rule. The id 0 means no group.
     fn group(&mut self, prefix: &str, id: u64, set: &PolicySet) -> Option<String> {
         if id == 0 {
             return None;
@@ -243,7 +243,7 @@ impl Base {
     }
 }
 
-/// The name stays when other policies come and go, and has no text of a user.
+/// The name is stable when other policies change, and contains no user-supplied string.
 fn chain_name(direction: Direction, key: &str) -> String {
     let digest = Sha256::digest(key).first_chunk().copied().map_or(0, u128::from_be_bytes);
     format!("{}_{digest:032x}", direction.chain())
@@ -258,7 +258,7 @@ fn own_ports(rule: &Rule, pods: &[Selected]) -> Option<String> {
     Some(format!("{PORT_FIELDS} {}", set_of(members.into_iter().map(matches::element))?))
 }
 
-/// `None` if no IPv4 connection meets the permit.
+/// `None` if the permit matches no IPv4 connection.
 fn permit_rule(permit: &Permit, direction: Direction) -> Option<String> {
     let mut words = vec![matches::addresses(direction.peer(), matches::without(&permit.peers, &permit.except))?];
     if !permit.receivers.is_empty() {

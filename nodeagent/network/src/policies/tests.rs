@@ -1,4 +1,4 @@
-//! Tests of the rules on the real kernel, with UDP between network namespaces.
+//! Tests of the NetworkPolicy rules on the real kernel, with UDP between network namespaces.
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
@@ -245,7 +245,7 @@ fn the_next_pod_with_an_address_inherits_nothing() {
     });
 }
 
-/// Each way leads from `a` to `b` without a policy, and not with one.
+/// Each kind of packet gets from `a` to `b` without a policy, but not with one.
 #[test]
 fn no_sort_of_packet_gets_past_a_policy() {
     for bridge_calls_iptables in ["0", "1"] {

@@ -1,8 +1,8 @@
-//! Writes the rules by which a client keeps its backend (`sessionAffinity: ClientIP`).
+//! Generates the nftables rules for Service session affinity (`sessionAffinity: ClientIP`).
 //!
 //! Each backend has a set of its clients. The kernel adds a client at each new connection, and forgets it after the
-//! timeout. The set ends with its backend, so no client returns to a backend that was away. All ports and addresses of
-//! a Service use the same sets, so a client has the same pod at all of them.
+//! timeout. The set is deleted with its backend, so no client returns to a backend that was removed in the meantime.
+//! All ports and addresses of a Service use the same sets, so a client has the same pod at all of them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use super::targets::Target;
 /// Kubernetes' default for `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const DEFAULT_TIMEOUT_S: u32 = 10_800;
 /// Each backend costs a set and two rules, and each change of the Service writes all these rules again. With more
-/// backends, the client's address alone chooses.
+/// backends, a hash of the client's address selects the backend.
 const MAX_BACKENDS: usize = 250;
 /// The kernel limits a set without a size to 65,535 elements. With a size, it would reserve 1 MiB for each set at once.
 /// By default it would look for expired elements each second.
@@ -31,8 +31,8 @@ pub(super) struct AffinityChain {
 }
 
 impl AffinityChain {
-    /// `mark` is the bit for packets that go to a backend. The chain `by_address` gets the clients for which no set has
-    /// room.
+    /// `mark` is the bit for packets that go to a backend. The chain `by_address` gets the clients that do not fit into
+    /// a set.
     pub fn of(frontend: &Frontend, target: &Target, mark: u32, by_address: &str) -> Option<AffinityChain> {
         let count = target.backends.len();
         let affinity = target.affinity.as_ref().filter(|_| count <= MAX_BACKENDS)?;
@@ -65,7 +65,7 @@ impl AffinityChain {
     }
 }
 
-/// The name of a chain or a set that follows from a text.
+/// Derives the name of a chain or a set from a hash of `text`.
 pub(super) fn digest_name(prefix: &str, text: &str) -> String {
     format!("{prefix}_{:032x}", Sha256::digest(text).first_chunk().copied().map_or(0, u128::from_be_bytes))
 }

@@ -1,4 +1,4 @@
-//! Decides which addresses and ports (*frontends*) lead to which endpoints (*backends*) on this node.
+//! Maps the addresses and ports of Services (*frontends*) to their endpoints (*backends*) on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -15,7 +15,7 @@ use crate::Protocol;
 
 /// The Service of the API. The agent forwards it to the API server that it uses itself, see [`crate::ApiForward`].
 const API_SERVICE: &str = "default/kubernetes";
-/// The most refusals in the node's status, for one Service and for all. One has about 100 bytes.
+/// The maximum number of refused ports in the node's status, per Service and in total. Each takes about 100 bytes.
 const MAX_REFUSALS_PER_SERVICE: usize = 8;
 const MAX_REFUSALS: usize = 1_000;
 
@@ -58,7 +58,7 @@ impl FromIterator<(SocketAddrV4, WaitingPort)> for WaitingPorts {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Frontends {
     pub targets: BTreeMap<Frontend, Target>,
-    /// The node refuses connections to these that no target takes.
+    /// The node rejects connections to these addresses that match no target.
     pub cluster_ips: BTreeSet<Ipv4Addr>,
     /// See [`PortGrants::excluded`].
     pub excluded: BTreeSet<Frontend>,
@@ -148,7 +148,7 @@ impl Routing {
         !self.wakeable.is_empty()
     }
 
-    /// Whether this was an address of the node at the last look.
+    /// Whether this was an address of the node at the last scan.
     pub fn is_own_address(&self, ip: Ipv4Addr) -> bool {
         self.machine.addresses.contains(&ip)
     }
@@ -165,7 +165,7 @@ impl Routing {
         })
     }
 
-    /// Takes changes of Services, and the machine's state if the caller has read it anew.
+    /// Applies Service changes, and the machine's state if the caller has reread it.
     pub fn change(&mut self, changes: ServiceChanges, machine: Option<Machine>) -> Delta {
         let mut must_decide = self.changes_requests(&changes);
         let mut stale = BTreeSet::new();
@@ -173,7 +173,7 @@ impl Routing {
             if machine.addresses != self.machine.addresses
                 || machine.reserved.of_nodes != self.machine.reserved.of_nodes
             {
-                // Source ranges hold at an external IP only while a node has it.
+                // Source ranges apply at an external IP only while a node has it.
                 let limited = self.services.iter().filter(|(_, service)| service.route.limited_balancer.is_some());
                 stale.extend(limited.map(|(key, _)| key.clone()));
             }
@@ -382,7 +382,7 @@ mod tests {
         let route = |words| ServiceRoute { endpoints: vec![endpoint("2.0.0.2", "b")], ..service(words, 1) };
         let asleep = ServiceRoute { wake_timeout_seconds: 30, ..service("s 80 balancer", 1) };
 
-        // A frontend with `!` keeps a stranger out.
+        // A frontend marked with `!` blocks clients outside the source ranges.
         for (route, moving_address, want) in [
             (route("s 80 balancer 30001 3.0.0.1"), "", "tcp/*:80! tcp/*:30001 tcp/3.0.0.1:80 tcp/10.43.0.1:80"),
             (route("s 30001 balancer 30001"), "", "tcp/*:30001! tcp/10.43.0.1:30001"),

@@ -1,7 +1,7 @@
 //! Decides which Service gets which port outside of the cluster IPs: node ports, the ports of LoadBalancers, and the
 //! ports at external IPs. Endpoints play no part, so a Service keeps its port while it has no pod.
 //!
-//! The machine's own programs come first, then node ports, and then the Service that has asked first.
+//! Host processes take precedence, then node ports, and then the Service that requested the port first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,14 +34,14 @@ impl Frontend {
     }
 }
 
-/// The wish of a Service for a frontend.
+/// A Service's request for a frontend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PortRequest {
     pub frontend: Frontend,
     /// The position of the port in the Service.
     pub index: usize,
     is_node_port: bool,
-    /// Whether this node may hold the address for a time.
+    /// Whether the address is a virtual IP, which this node may own temporarily.
     is_virtual_ip: bool,
     since_ms: i64,
 }
@@ -132,8 +132,8 @@ pub(super) struct PortRefusal {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PortGrants {
     pub granted: BTreeMap<String, Vec<PortRequest>>,
-    /// Lacks the case that two Services ask for the same frontend in the same way. The controller of Services sees that
-    /// itself, and every node would report it.
+    /// Omits conflicts between two Services that make the same type of request for a frontend. The Service controller
+    /// detects those itself, and every node would report them.
     pub refused: BTreeMap<String, Vec<PortRefusal>>,
     /// Ports at single addresses of the node, to which a frontend for all addresses does not apply.
     pub excluded: BTreeSet<Frontend>,
@@ -183,7 +183,7 @@ impl<'a> PortAllocator<'a> {
             return self.refuse(key, request, Some(ip), cause);
         }
 
-        // Packets to another node travel there untouched, because only that node knows its programs.
+        // Packets to another node are left untouched, because only that node knows which of its ports are in use.
         let is_of_other_node = !is_own && self.machine.reserved.of_nodes.contains(&ip);
         if is_of_other_node || self.owners.contains_key(&frontend) {
             return;

@@ -11,7 +11,7 @@ use crate::{Cidr, NetError, Network, Protocol, links};
 /// The addresses of the cluster that no Service may take.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceExclusions {
-    /// The range of the cluster IPs. API servers of version 0.1.1 do not tell it.
+    /// The range of the cluster IPs. API servers of version 0.1.1 do not send it.
     pub services: Option<Cidr>,
     /// The TCP ports of the API servers and of the store.
     pub servers: BTreeSet<SocketAddrV4>,
@@ -19,7 +19,7 @@ pub struct ServiceExclusions {
     pub of_nodes: BTreeSet<Ipv4Addr>,
 }
 
-/// Something that has a port of the machine.
+/// What occupies a port on the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PortHolder {
     /// An API server or a member of the store, also while it restarts.
@@ -38,7 +38,7 @@ pub(super) struct HeldPort {
     pub holder: PortHolder,
 }
 
-/// All that the decision about ports needs to know of the machine and the cluster.
+/// The host and cluster state that port allocation depends on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Machine {
     pub reserved: ServiceExclusions,

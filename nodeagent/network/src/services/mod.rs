@@ -1,18 +1,18 @@
-//! Makes the packet rules for Services, in an nftables table of their own. The work for a change grows with the changed
-//! Services, and not with all Services.
+//! Implements Services, like kube-proxy, in a dedicated nftables table. The cost of an update is proportional to the
+//! changed Services, not to all Services.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `listeners.rs` | reads the ports on which programs of the machine listen |
-//! | `socket_tables.rs` | parses the kernel's tables of sockets |
-//! | `machine.rs` | the addresses and ports that are not free for Services |
-//! | `grants.rs` | decides which Service gets which port outside of the cluster IPs |
+//! | `listeners.rs` | finds the ports on which host processes listen |
+//! | `socket_tables.rs` | parses the kernel's socket tables |
+//! | `machine.rs` | the addresses and ports that are unavailable to Services |
+//! | `grants.rs` | assigns node ports, LoadBalancer ports and external IP ports to Services |
 //! | `targets.rs` | decides which endpoints of a Service this node uses, and which clients it accepts |
-//! | `frontends.rs` | decides which addresses lead to which endpoints on this node |
-//! | `table.rs` | writes the commands for nft that make or change the table of Services |
-//! | `affinity.rs` | writes the rules by which a client keeps its endpoint |
-//! | `removal.rs` | empties the table but for the clients that these rules have recorded |
-//! | `sessions.rs` | decides which senders of UDP and SCTP get another endpoint |
+//! | `frontends.rs` | maps Service addresses and ports (frontends) to endpoints (backends) |
+//! | `table.rs` | generates the nft commands that create or update the table |
+//! | `affinity.rs` | generates the session affinity rules |
+//! | `removal.rs` | empties the table, but preserves the session affinity state |
+//! | `sessions.rs` | decides which UDP and SCTP flows must move to another endpoint |
 
 mod affinity;
 mod frontends;
@@ -44,8 +44,8 @@ use crate::network::delete_connections;
 use crate::sleep::queue_rule::{self, WithoutAgent};
 use crate::{Cidr, NetError, Network, firewall};
 
-/// How long the agent trusts its knowledge of the machine's addresses and ports. A little less than the pause between
-/// its regular calls of [`ServiceRules::apply`].
+/// How long a scan of the machine's addresses and ports stays valid. Slightly less than the interval between the
+/// agent's periodic calls of [`ServiceRules::apply`].
 const MACHINE_SCAN_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The rules that this agent has given to the kernel. The kernel keeps them when the agent ends.
@@ -55,11 +55,11 @@ pub struct ServiceRules {
     routing: Routing,
     /// The changes that `routing` does not have yet.
     pending: ServiceChanges,
-    /// The last look at the machine, and the addresses that were reserved then.
+    /// The time of the last scan of the machine, and the addresses that were reserved then.
     last_scan: Option<(Instant, ServiceExclusions)>,
     /// `None`: the kernel's table is not known, and has to be replaced.
     table: Option<Table>,
-    /// The frontends whose senders may have to move, as soon as the kernel has the new rules.
+    /// The frontends whose conntrack entries may need deleting, as soon as the kernel has the new rules.
     pending_cleanup: BTreeSet<Frontend>,
 }
 
@@ -97,10 +97,10 @@ impl ServiceRules {
         self.pending.extend(newer);
     }
 
-    /// Makes the kernel's rules follow these changes, in one transaction. It runs nft only if a rule changes.
+    /// Applies these changes to the kernel's rules, in one transaction. It runs nft only if a rule changes.
     ///
     /// # Errors
-    /// An error of nft or netlink. The old rules stay, and the next call makes up for these changes.
+    /// An error of nft or netlink. The old rules stay, and the next call retries these changes.
     pub fn apply(
         &mut self,
         network: &Network,
@@ -128,7 +128,8 @@ impl ServiceRules {
         }
 
         if table.is_new() {
-            // Endpoints may have gone while the agent was down. Senders may have begun while the rules were missing.
+            // Endpoints may have been removed while the agent was down, and flows may have started while the rules were
+            // missing.
             self.pending_cleanup
                 .extend(self.routing.frontends().targets.keys().copied().filter(sessions::has_sessions));
             if let Err(error) = firewall::nft(&table::failover(&layout)) {
@@ -145,7 +146,7 @@ impl ServiceRules {
     }
 
     fn add_queue_rule(&self, table: &str) {
-        // A client repeats a dropped packet, so it outlasts a restart of the agent.
+        // A client retransmits a dropped packet, so its connection attempt survives an agent restart.
         if let Err(error) = queue_rule::insert(table, &self.bridge, WithoutAgent::Drop) {
             tracing::warn!(%error, "this node refuses connections to stopped workloads, and does not wake them");
             let _ = firewall::nft(&format!("flush chain ip {table} {}\n", queue_rule::CHAIN));

@@ -1,4 +1,4 @@
-//! Empties a table of the kernel but for some of its sets. The deletion of the whole table would lose their elements.
+//! Empties an nftables table except for some of its sets. Deleting the whole table would lose their elements.
 
 use std::fmt::Write as _;
 use std::io;
@@ -14,7 +14,7 @@ const NFTA_CHAIN_NAME: u16 = 3;
 const NFTA_SET_NAME: u16 = 2;
 /// Both `NFTA_CHAIN_TABLE` and `NFTA_SET_TABLE`.
 const NFTA_TABLE: u16 = 1;
-/// The start of the name of a set that is written within a rule, and that ends with the rule.
+/// The name prefix of an anonymous set, which is defined inside a rule and deleted with it.
 const ANONYMOUS: &str = "__";
 
 /// The commands for nft that remove all rules, chains and maps of a table, and the sets that are not kept.

@@ -1,6 +1,6 @@
-//! Decides which senders of UDP and SCTP get another endpoint after a change. Their connections (*sessions*) have no
-//! end, so they would go on sending to a backend that is gone. The session of a client that the Service no longer
-//! accepts ends too. All other sessions stay with their backend.
+//! Decides which UDP and SCTP flows (*sessions*) lose their conntrack entry after a Service change. Such flows are
+//! never closed, so they would keep sending to a removed backend. The session of a client that the Service no longer
+//! accepts is dropped too. All other sessions stay with their backend.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
@@ -25,7 +25,8 @@ pub(super) fn concerned(delta: &Delta) -> impl Iterator<Item = Frontend> {
     moved.chain(before.excluded.symmetric_difference(&after.excluded)).copied().filter(has_sessions)
 }
 
-/// Whether a session calls one of the frontends `concerned`, and goes to a place that the rules would not choose now.
+/// Whether a session targets one of the `concerned` frontends, and goes to a destination that the current rules would
+/// not choose.
 pub(super) fn must_move(connection: &Connection, concerned: &BTreeSet<Frontend>, routing: &Routing) -> bool {
     let protocol = if connection.protocol == conntrack::UDP { Protocol::Udp } else { Protocol::Sctp };
     let exact = Frontend { address: Some(connection.to), protocol, port: connection.port };

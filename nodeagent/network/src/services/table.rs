@@ -1,12 +1,13 @@
-//! Writes the commands for nft that make or change the table of Services.
+//! Generates the nft commands that create or update the nftables table for Services. A *frontend* is an address and
+//! port of a Service, and a *backend* is one of its endpoints.
 //!
 //! The first packet of a connection costs two lookups, however many Services there are. The map `*_chains` leads from
-//! its frontend to the chain for the frontend's number of backends. That chain draws a number, and a map `*_backends_*`
-//! leads from the frontend and this number to the backend. So a change of a Service changes only elements of maps.
-//! A frontend that accepts only some clients has a [`SourceFilter`] between the two lookups. If clients keep their backend, an
-//! [`AffinityChain`] comes before the second lookup, and usually chooses in its place.
+//! its frontend to the chain for the frontend's number of backends. That chain picks a random index, and a map
+//! `*_backends_*` leads from the frontend and this index to the backend. So a change of a Service changes only elements
+//! of maps. A frontend that accepts only some clients has a [`SourceFilter`] between the two lookups. With session
+//! affinity, an [`AffinityChain`] comes before the second lookup, and usually chooses in its place.
 //!
-//! The key of the second map contains the drawn number. nft 1.0.2 refuses such a key.
+//! The key of the second map contains the random index. nft 1.0.2 refuses such a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -28,8 +29,8 @@ const MARK: u32 = 0x4000;
 /// The number of chains in a [`Group`].
 const GROUP_CHAINS: usize = 16;
 
-/// The chains for a range of numbers of backends, with a map of backends of their own. A group is added when a frontend
-/// needs it. It brings its map along, because nft 1.0.6 cannot add a rule for such a map that exists already.
+/// The chains for a range of backend counts, with their own backend map. A group is added when a frontend needs it. It
+/// has its own map because nft 1.0.6 cannot add a rule that uses an existing map of this type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     has_address: bool,
@@ -54,8 +55,9 @@ impl Group {
 
     /// The commands that add the map and the chains to the table.
     ///
-    /// A change between a packet's two lookups can remove the number that the packet draws. The chain then drops the
-    /// packet, and the client repeats it. Otherwise it would be refused, as if the Service had no backend.
+    /// A change between a packet's two lookups can remove the index that was picked for the packet. The chain then
+    /// drops the packet, and the client retransmits it. Otherwise it would be refused, as if the Service had no
+    /// backend.
     fn commands(self, table: &str) -> String {
         let key = if self.has_address { "ip daddr . meta l4proto . th dport" } else { "meta l4proto . th dport" };
         let map = self.map();
@@ -80,8 +82,9 @@ impl Group {
     }
 }
 
-/// A chain that drops the packets of strangers, and passes the others to the next chain. The lookup of the frontend
-/// leads to it. So no packet finds a backend without its gate during a change, and no stranger wakes a workload.
+/// A chain that drops packets from outside the allowed source ranges, and passes the others to the next chain. The
+/// frontend lookup jumps to it. So no packet reaches a backend unfiltered during an update, and no blocked client wakes
+/// a workload.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SourceFilter {
     clients: Arc<[Cidr]>,
@@ -213,8 +216,8 @@ fn family(has_address: bool) -> &'static str {
 }
 
 impl Table {
-    /// The table with the frontends `all`, and the commands for [`Table::load`]. `delta` is the way from the frontends
-    /// of the old table to `all`.
+    /// The table with the frontends `all`, and the commands for [`Table::load`]. `delta` is the difference from the
+    /// frontends of the old table to `all`.
     pub fn after(old: Option<Table>, layout: &NetworkLayout, all: &Frontends, delta: &Delta) -> (Table, String) {
         let exists = !all.cluster_ips.is_empty();
         if let Some(mut table) = old.filter(|old| old.layout == *layout && old.exists == exists) {
@@ -368,15 +371,15 @@ impl Table {
 /// The table without its groups and its elements.
 ///
 /// Chain `source`: the backend's answer must come back through this node, which restores the addresses. That is so if
-/// the client or the backend is a pod of this node, and then the backend sees who calls. Otherwise, and for a pod that
-/// reaches itself, the node puts its own address in the client's place. A packet that no rule has redirected has its
-/// mark from another program.
+/// the client or the backend is a pod of this node, and then the backend sees the client's address. Otherwise, and for
+/// a pod that reaches itself, the node puts its own address in the client's place. A packet that no rule has redirected
+/// has its mark from another program.
 ///
 /// Chain `outsiders`: closes the cluster IPs to the senders that the boundary of an encrypted node has marked.
 ///
 /// Chain `asleep`: the first packet of a connection waits in the agent's queue, and then passes `frontends` again. The
 /// same lookup finds either a backend or the queue, so no connection falls between the two. Until the agent has put the
-/// queue's rule before the `drop`, clients repeat their packet.
+/// queue's rule before the `drop`, clients retransmit their packet.
 fn rules(layout: &NetworkLayout) -> String {
     let name = layout.table();
     let NetworkLayout { bridge, pods, cluster } = layout;
@@ -558,7 +561,7 @@ mod tests {
             StickyNode { layout, routing: Routing::new("a"), table: None, backends }
         }
 
-        /// `ends` has the last number of each backend's address.
+        /// `ends` holds the last octet of each backend's address.
         fn serve(&mut self, sticky_seconds: u32, ends: impl IntoIterator<Item = u8>) {
             let endpoints = ends.into_iter().map(|end| endpoint(&format!("10.42.0.{end}"), "a")).collect();
             let route = ServiceRoute { is_sticky: true, sticky_seconds, endpoints, ..service("s 80 30001", 9) };

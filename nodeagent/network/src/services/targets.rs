@@ -11,7 +11,7 @@ use super::grants::Frontend;
 use super::machine::Machine;
 use crate::Cidr;
 
-/// The place of this node in the cluster.
+/// This node's name and zone.
 #[derive(Debug, Default)]
 pub(super) struct NodeLocation {
     pub node: String,
@@ -24,18 +24,18 @@ pub(super) struct NodeLocation {
 pub(super) struct Target {
     /// Sorted. Without any, a new connection waits in the agent's queue.
     pub backends: Vec<SocketAddrV4>,
-    /// `None`: chance chooses the backend of each connection.
+    /// `None`: each connection gets a random backend.
     pub affinity: Option<Affinity>,
     /// The ranges of the clients that may connect, sorted and without overlaps. `None`: all clients may connect.
     pub clients: Option<Arc<[Cidr]>>,
 }
 
-/// A client keeps its backend.
+/// Session affinity: a client keeps its backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Affinity {
     /// The Service's key.
     pub service: Arc<str>,
-    /// `None`: the timeout is the default one, and the address of a new client chooses its backend, instead of chance.
+    /// `None`: the default timeout applies, and a new client's backend is chosen by its address instead of at random.
     pub timeout_s: Option<u32>,
 }
 
@@ -64,8 +64,8 @@ pub struct ServiceHealth {
 }
 
 impl ServiceHealth {
-    /// An ending endpoint does not count, so that the balancer leaves the node while that endpoint still answers. All
-    /// nodes want the connections to a stopped workload, because only a connection wakes the workload.
+    /// A terminating endpoint does not count, so that the load balancer drains the node while that endpoint still
+    /// serves. All nodes accept connections for a workload that is scaled to zero, because only a connection wakes it.
     pub(super) fn of(service: &ServiceRoute, node: &str) -> ServiceHealth {
         let local = service.endpoints.iter().filter(|endpoint| endpoint.node == node && !endpoint.is_ending);
         let local_endpoints = local.map(|endpoint| &endpoint.ip).collect::<BTreeSet<_>>().len();
@@ -82,7 +82,7 @@ pub(super) fn holds_connections(service: &ServiceRoute) -> bool {
 /// The backends for the port at this position, sorted. With `is_local`, the node uses only its own endpoints.
 ///
 /// The first of these groups that has a backend wins: the endpoints for this node, those for its zone, all ready
-/// endpoints, and the ending endpoints.
+/// endpoints, and the terminating endpoints.
 pub(super) fn backends(service: &ServiceRoute, port: usize, here: &NodeLocation, is_local: bool) -> Vec<SocketAddrV4> {
     let preferences = [(&service.by_node, &here.node), (&service.by_zone, &here.zone)];
     let preferred = preferences.into_iter().filter(|_| !is_local).map(|(preferences, name)| {
@@ -106,8 +106,8 @@ fn addresses<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, port: usize) -> 
     usable.into_iter().collect()
 }
 
-/// The value of [`Target::clients`]. As in Kubernetes, the source ranges hold only for the LoadBalancer's own
-/// frontends. They hold there also if the Service has got the same frontend as a node port or as an external IP.
+/// The value of [`Target::clients`]. As in Kubernetes, the source ranges apply only to the LoadBalancer's own
+/// frontends. They apply there also if the Service has got the same frontend as a node port or as an external IP.
 pub(super) fn clients(service: &ServiceRoute, frontend: Frontend, machine: &Machine) -> Option<Arc<[Cidr]>> {
     let balancer = service.limited_balancer.as_ref()?;
     let is_at_balancer = match frontend.address {
@@ -119,7 +119,7 @@ pub(super) fn clients(service: &ServiceRoute, frontend: Frontend, machine: &Mach
     (is_at_balancer && own_ports.any(|own| own == Some(frontend))).then(|| widest(&balancer.source_ranges))
 }
 
-/// The IPv4 ranges that lie in no other one. A text that is no such range allows no client.
+/// The IPv4 ranges that are not contained in another one. A string that is not such a range allows no client.
 fn widest(texts: &[String]) -> Arc<[Cidr]> {
     let mut ranges: Vec<Cidr> = texts.iter().filter_map(|text| range_of(text)).collect();
     ranges.sort();

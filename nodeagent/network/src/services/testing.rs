@@ -10,8 +10,8 @@ use super::frontends::{Frontend, ServiceChanges};
 use super::machine::{Machine, PortHolder, ServiceExclusions};
 use crate::Protocol;
 
-/// A Service from words: its key, its TCP port, and then `balancer`, a node port or external IPs. `number` is the time
-/// of its creation and the end of its cluster IP.
+/// Builds a Service from a space-separated description: its key, its TCP port, and then `balancer`, a node port or
+/// external IPs. `number` is its creation time and the last octet of its cluster IP.
 pub fn service(words: &str, number: u8) -> ServiceRoute {
     let mut words = words.split_whitespace();
     let key = words.next().expect("a key").to_owned();

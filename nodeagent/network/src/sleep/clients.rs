@@ -1,4 +1,5 @@
-//! Reads from the kernel who has used a pod, and when. The kernel has each time as the expiry of a set's element.
+//! Reads which clients have used a pod and when, for idle detection. The kernel records each time as the expiry of an
+//! nftables set element.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,14 +13,15 @@ use super::ignored::IgnoredTraffic;
 use super::probes::for_connections_of_clients;
 use crate::firewall;
 
-/// The life of an element in the set `used`.
+/// The lifetime of an element in the set `used`.
 pub(super) const ACTIVITY_TTL: Duration = Duration::from_secs(MAX_AFTER_S as u64 + 86_400);
-/// The life of an element in the set `clients`. It is shorter, because a full set takes no new client.
+/// The lifetime of an element in the set `clients`. It is shorter, because a full set accepts no new client.
 pub(super) const CLIENT_TTL: Duration = Duration::from_secs(2 * 3_600);
-/// The clients in a [`PodUse`].
+/// The maximum number of clients in a [`PodUse`].
 const MAX_CLIENTS: usize = 10;
 
-/// The use of a pod within the past time `watched`. The kernel also has the clients of the address's former pods.
+/// A pod's activity during the last `watched`. Older entries in the kernel may belong to previous pods with the same
+/// address.
 ///
 /// # Errors
 /// An error of nft or netlink.
@@ -76,8 +78,8 @@ fn clients_of(pod: Ipv4Addr, watched: Duration, listing: &str, open: &[(Ipv4Addr
     clients
 }
 
-/// The words and the age of elements such as `10.42.0.5 expires 7d23h59m58s12ms`. An unknown form of the time counts
-/// as now.
+/// The fields and the age of elements such as `10.42.0.5 expires 7d23h59m58s12ms`. An unknown time format counts as
+/// now.
 fn elements(listing: &str, ttl: Duration) -> impl Iterator<Item = (Vec<&str>, Duration)> {
     listing.split_once("elements = {").unwrap_or_default().1.split([',', '}']).map(move |element| {
         let left = element.split_whitespace().skip_while(|word| *word != "expires").nth(1);

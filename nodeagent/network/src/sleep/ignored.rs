@@ -1,7 +1,8 @@
-//! Makes the rules for the packets that are no use of a pod. A node without such pods has none of them.
+//! Generates the nftables rules for *ignored traffic*: packets that neither wake a sleeping pod nor keep it awake. A
+//! node has these rules only if one of its pods ignores traffic.
 //!
-//! Each pod has two chains with the same conditions. One keeps the packets from counting. The other refuses them while
-//! the pod is frozen: the kernel would accept a connection that no process answers.
+//! Each pod has two chains with the same matches. One excludes the packets from activity tracking. The other rejects
+//! them while the pod is frozen, because the kernel would accept a connection that no process serves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -11,18 +12,18 @@ use std::ops::RangeInclusive;
 use super::probes::{PROBE_MARK, PROBE_MASK};
 use crate::firewall::set_of;
 
-/// The packets that are no use of one pod.
+/// The traffic that does not count as activity of one pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IgnoreRules {
     /// Ports of the pod.
     pub ports: BTreeSet<u16>,
-    /// Clients. A gateway is never among them, because it calls for all visitors.
+    /// Client addresses. They never match a gateway, because it connects on behalf of all its clients.
     pub clients: Vec<RangeInclusive<Ipv4Addr>>,
     /// The ports from which gateways send the requests that they ignore.
     pub gateway_ports: RangeInclusive<u16>,
 }
 
-/// The packets that are no use, for all pods of the node.
+/// The ignored traffic of all pods on the node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IgnoredTraffic {
     /// By the pod's address.
@@ -44,9 +45,9 @@ impl IgnoredTraffic {
     }
 
     /// The commands that replace the rules of `old`. The base chains stay, because the kernel drops all held packets
-    /// when one goes. They come after those of the NetworkPolicies.
+    /// when one is deleted. They come after those of the NetworkPolicies.
     ///
-    /// Chain `refuse`: acknowledgements pass, so that an answer that is under way can end before the freeze.
+    /// Chain `refuse`: acknowledgements pass, so that an in-flight response can finish before the freeze.
     pub(super) fn commands(&self, old: &IgnoredTraffic, table: &str) -> String {
         let mut text = format!(
             "table ip {table} {{

@@ -1,4 +1,4 @@
-//! Reads the addresses and ports at the start of an IPv4 packet. Any client chooses these bytes.
+//! Parses the addresses and ports at the start of an IPv4 packet. The bytes are untrusted.
 
 use std::net::SocketAddrV4;
 

@@ -1,14 +1,14 @@
-//! The kernel's part in the sleep of workloads.
+//! Network support for *sleep*: idle workloads are frozen or scaled to zero, and incoming traffic wakes them.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `queue.rs` | receives the packets that the kernel holds, and releases them |
-//! | `ip_header.rs` | reads the addresses and ports of such a packet |
-//! | `queue_rule.rs` | makes the rule that leads into that queue |
-//! | `table.rs` | keeps the table that sees the use of pods, and holds the packets for those that rest |
-//! | `ignored.rs` | makes the table's rules for the packets that are no use |
-//! | `probes.rs` | tells the packets of probes from those of clients |
-//! | `clients.rs` | reads who has used a pod, and when |
+//! | `queue.rs` | receives the packets that the kernel holds in NFQUEUE, and releases them |
+//! | `ip_header.rs` | parses the addresses and ports of such a packet |
+//! | `queue_rule.rs` | adds the rule that sends packets to that queue |
+//! | `table.rs` | maintains the nftables table that tracks pod activity and queues packets for idle pods |
+//! | `ignored.rs` | generates the rules for traffic that does not count as activity |
+//! | `probes.rs` | distinguishes probe traffic from client traffic |
+//! | `clients.rs` | reads which clients have used a pod, and when |
 
 mod clients;
 mod ignored;

@@ -1,5 +1,5 @@
-//! Tells the packets of probes, which are no use of a pod, from all others. VPNs and firewalls set marks too. So a
-//! probe must also begin on this node, and have none of the bits near its own.
+//! Recognises container probes by their packet mark, so that they do not count as pod activity. VPNs and firewalls set
+//! marks too, so a probe must also originate on this node and have none of the neighbouring mark bits.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -28,14 +28,15 @@ const NF_INET_PRE_ROUTING: u8 = 0;
 const NF_INET_LOCAL_OUT: u8 = 3;
 /// The longest header of IPv4, and the two ports.
 const COPIED_BYTES: u32 = 64;
-/// The kernel drops further packets. The agent holds fewer, so that there is room for those that it releases at once.
+/// The kernel drops packets beyond this queue length. The agent holds fewer, which leaves capacity for those that it
+/// releases immediately.
 const KERNEL_LIMIT: u32 = 16_384;
 /// The kernel counts about 1 KiB for each message that the agent has not read.
 const SOCKET_BYTES: usize = 8 << 20;
 /// The verdicts in one write.
 const VERDICTS_AT_ONCE: usize = 128;
 
-/// The place of a packet on its way through the node.
+/// Where in the node's packet path a packet was queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PacketStage {
     /// It comes from a pod or another machine, and waits for a backend of a Service.
@@ -49,7 +50,7 @@ pub enum PacketStage {
 /// A packet that the kernel holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Packet {
-    /// Names the packet in its [`PacketVerdict`].
+    /// Identifies the packet in its [`PacketVerdict`].
     pub id: u32,
     /// The point at which the kernel holds the packet.
     pub stage: PacketStage,
@@ -59,14 +60,14 @@ pub struct Packet {
     pub to: SocketAddrV4,
 }
 
-/// The end of a packet's wait. The numbers are those of linux/netfilter.h.
+/// The NFQUEUE verdict for a held packet. The values are from linux/netfilter.h.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PacketVerdict {
     /// The packet is lost. A TCP client sends it again.
     Drop = 0,
     /// The packet goes on. One that has waited for a backend gets none, so the node refuses its connection.
     Pass = 1,
-    /// The rules that have held the packet judge it again.
+    /// The rules that queued the packet evaluate it again.
     Repeat = 4,
 }
 
@@ -121,7 +122,7 @@ impl PacketQueue {
         Ok(packets.filter_map(|(_, body)| parse(attributes_of(body))).collect())
     }
 
-    /// Ends the wait of packets. The kernel forwards them within this call.
+    /// Issues verdicts for held packets. The kernel forwards them within this call.
     ///
     /// # Errors
     /// An error of netlink.

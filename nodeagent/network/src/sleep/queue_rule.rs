@@ -1,4 +1,5 @@
-//! Makes the rule that leads packets into the agent's queue.
+//! Adds the nftables rule that sends packets to the node agent's NFQUEUE, where they wait for a sleeping workload to
+//! wake.
 //!
 //! Some kernels lack nft's own statement `queue`, and have only the target NFQUEUE of iptables. nft cannot write that,
 //! so the agent then sends the rule itself. The constants are those of linux/netfilter/nf_tables.h.
@@ -27,7 +28,7 @@ const NFTA_TARGET_NAME: u16 = 1;
 const NFTA_TARGET_REV: u16 = 2;
 const NFTA_TARGET_INFO: u16 = 3;
 
-/// The fate of a packet while no agent reads the queue.
+/// What happens to a packet while no agent reads the queue.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WithoutAgent {
     Drop,

@@ -1,7 +1,8 @@
-//! Keeps the table that sees the use of pods, and holds the packets for those that rest.
+//! Maintains the nftables table that tracks the network activity of pods that can sleep, and queues packets for idle
+//! ones.
 //!
-//! The table sees a packet after the NetworkPolicies. The kernel notes the time of each pod's last packet itself, as
-//! the expiry of an element in the set `used`. So the agent has to look only when a pod may have become unused.
+//! The table sees a packet after the NetworkPolicies. The kernel records the time of each pod's last packet itself, as
+//! the expiry of an element in the set `used`. So the agent has to check only when a pod may have become idle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -15,12 +16,12 @@ use super::probes::{PROBE_MARK, PROBE_MASK, for_connections_of_clients};
 use super::queue_rule::{self, CHAIN, WithoutAgent};
 use crate::firewall;
 
-/// The result of a look at the use of a pod.
+/// A pod's network activity at the time of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PodActivity {
     /// The time since its last use: zero while it has an open connection, and very long if it has never been used.
     pub unused: Duration,
-    /// Whether it has an open connection that is no use.
+    /// Whether it has an open connection that does not count as activity.
     pub has_ignored_connection: bool,
 }
 
@@ -29,11 +30,11 @@ pub struct PodActivity {
 pub struct WatchedPods {
     /// All of them.
     pub all: BTreeSet<Ipv4Addr>,
-    /// Those whose new connections go through the queue.
-    pub resting: BTreeSet<Ipv4Addr>,
-    /// Those for which the data on their own connections goes through the queue too.
+    /// The idle pods, whose new connections go through the queue (the nftables set `resting`).
+    pub idle: BTreeSet<Ipv4Addr>,
+    /// The frozen pods, for which incoming data on their outbound connections goes through the queue too.
     pub frozen: BTreeSet<Ipv4Addr>,
-    /// The packets that are no use of them.
+    /// The traffic that does not count as activity.
     pub ignored: IgnoredTraffic,
 }
 
@@ -72,7 +73,7 @@ impl SleepRules {
     }
 
     /// Makes the kernel watch these pods. The table stays without pods, because the kernel drops all held packets when
-    /// a table goes.
+    /// a table is deleted.
     ///
     /// # Errors
     /// An error of nft, or a kernel without the queue. The next call makes a new table.
@@ -93,7 +94,7 @@ impl SleepRules {
 
         let sets = [
             ("watched", &old.all, &wanted.all),
-            ("resting", &old.resting, &wanted.resting),
+            ("resting", &old.idle, &wanted.idle),
             ("frozen", &old.frozen, &wanted.frozen),
         ];
 
@@ -113,11 +114,12 @@ impl SleepRules {
         Ok(())
     }
 
-    /// Looks at the use of these pods. A pod that was used within its time in `after` needs no look at its connections.
+    /// Reads the activity of these pods. Open connections are checked only for pods that have been inactive for their
+    /// duration in `after`.
     ///
     /// # Errors
     /// An error of nft or netlink.
-    pub fn look(&self, after: &BTreeMap<Ipv4Addr, Duration>) -> io::Result<BTreeMap<Ipv4Addr, PodActivity>> {
+    pub fn read_activity(&self, after: &BTreeMap<Ipv4Addr, Duration>) -> io::Result<BTreeMap<Ipv4Addr, PodActivity>> {
         let used = last_uses(&self.name)?;
         let mut activities = BTreeMap::new();
         for pod in after.keys() {
@@ -129,11 +131,11 @@ impl SleepRules {
             after.iter().filter(|(it, after)| activities[*it].unused >= **after).map(|(it, _)| *it).collect();
         if !quiet.is_empty() {
             for_connections_of_clients(|from, to| {
-                let Some(look) = activities.get_mut(to.ip()).filter(|_| quiet.contains(to.ip())) else { return };
+                let Some(activity) = activities.get_mut(to.ip()).filter(|_| quiet.contains(to.ip())) else { return };
                 if self.applied.as_ref().is_some_and(|applied| applied.ignored.has(from, to)) {
-                    look.has_ignored_connection = true;
+                    activity.has_ignored_connection = true;
                 } else {
-                    look.unused = Duration::ZERO;
+                    activity.unused = Duration::ZERO;
                 }
             })?;
         }
@@ -141,7 +143,7 @@ impl SleepRules {
         Ok(activities)
     }
 
-    /// Ends the refusal of ignored connections, for pods that run without an agent.
+    /// Stops rejecting ignored connections, for pods that keep running without an agent.
     ///
     /// # Errors
     /// An error of nft.
@@ -151,8 +153,9 @@ impl SleepRules {
     }
 }
 
-/// Chain `to_pod`: the connections that a pod has opened itself are no use. Their data still wakes a frozen pod, which
-/// would otherwise miss it. Their bare acknowledgements do not, or TCP's keep-alive would keep each pod awake.
+/// Chain `to_pod`: the connections that a pod has opened itself do not count as activity. Their data still wakes a
+/// frozen pod, which would otherwise miss it. Their bare acknowledgements do not, or TCP's keep-alive would keep each
+/// pod awake.
 ///
 /// Chain `client`: only the start and the end of a TCP connection go there, so its data costs no further update.
 fn rules(name: &str) -> String {

@@ -1,5 +1,5 @@
-//! Decides which addresses this node holds. As in VRRP (RFC 9568), only a holder sends heartbeats, and another node
-//! takes an address when they stop. A node that comes back takes no address from a holder that is as good.
+//! Decides which virtual IPs this node owns. As in VRRP (RFC 9568), only an owner sends heartbeats, and another node
+//! takes over an address when they stop. A returning node does not preempt an equally suitable owner.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,26 +15,26 @@ pub const HEARTBEAT_INTERVAL_MS: u64 = 500;
 const OWNER_TIMEOUT_MS: u64 = 2_000;
 /// Each node waits up to this much longer, by its rank. So mostly only one of them takes an address.
 const SKEW_MS: u64 = 750;
-/// The number of times that a holder tells the neighbours about a new address.
+/// How many gratuitous ARP announcements an owner sends for a new address.
 const ANNOUNCEMENTS: u8 = 3;
-/// The time after which a holder tells them again. A neighbour may have missed all earlier announcements.
+/// How often an owner repeats the announcement. A neighbour may have missed all earlier ones.
 const ANNOUNCE_EVERY_MS: u64 = 10_000;
 
-/// How well a node knows the cluster's Services and routes.
+/// How up to date a node's view of the cluster's Services and routes is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// Its agent has had no API server for some time.
+    /// Its agent has been disconnected from the API servers for some time.
     Outdated,
-    /// Its agent has lost or found an API server a short time ago. If all API servers go or come, all nodes pass this
-    /// state together, and no address moves.
+    /// Its agent disconnected or reconnected recently. If all API servers go down or come back, all nodes pass through
+    /// this state together, and no address moves.
     Unsettled,
-    /// Its agent has had an API server for some time. Such a node takes the addresses of outdated ones.
+    /// Its agent has been connected for some time. Such a node takes over the addresses of outdated nodes.
     Current,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AddressState {
-    /// The node takes the address at this time, unless it hears a holder before.
+    /// The node takes over the address at this time, unless an owner's heartbeat arrives first.
     Waiting {
         until_ms: u64,
     },
@@ -87,7 +87,7 @@ impl Election {
         self.node
     }
 
-    /// Takes a heartbeat. Returns whether this node has lost an address.
+    /// Handles a heartbeat. Returns whether this node has lost an address.
     pub fn on_heartbeat(&mut self, beat: &Heartbeat, freshness: Freshness, now_ms: u64) -> bool {
         for &address in beat.held.iter().filter(|_| beat.node != self.node) {
             let Some((state, penalty)) = self.states.get_mut(&address) else { continue };
@@ -111,7 +111,7 @@ impl Election {
     }
 
     /// `candidates` has the addresses that this node could hold, and `present` those that its links have. In the first
-    /// round, these are the addresses of the former process, which go on without a pause.
+    /// round, these are the addresses of the former process, which are kept without interruption.
     pub fn decide(
         &mut self,
         candidates: &BTreeMap<Ipv4Addr, Penalty>,
@@ -153,7 +153,7 @@ mod tests {
     struct Node {
         election: Election,
         freshness: Freshness,
-        /// Nodes hear each other only on the same side.
+        /// The node's side of a network partition.
         side: u8,
         can_serve: bool,
         penalty: Penalty,

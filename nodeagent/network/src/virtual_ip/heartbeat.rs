@@ -1,8 +1,8 @@
-//! Signs and checks the packets of the holders.
+//! Signs and verifies the heartbeats that the owners of virtual IPs send.
 //!
 //! A packet has an HMAC-SHA256 of the rest (32 bytes), the number of the sender's process (8), a counter (8), the
-//! number of its node (8), flags (1), and 4 bytes for each address. Numbers are big-endian. The counter makes a
-//! recorded packet useless, also on machines without a clock.
+//! number of its node (8), flags (1), and 4 bytes for each address. Numbers are big-endian. The counter prevents replay
+//! attacks, even on machines without a clock.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,22 +11,22 @@ use std::net::Ipv4Addr;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::{digest, hmac};
 
-/// Room for 256 addresses of Services, and for those of the gateway and the API.
+/// Enough for 256 Service addresses, plus those of the gateway and the API.
 pub(super) const MAX_BYTES: usize = 1_200;
 /// The most senders whose counters a node keeps.
 const MAX_SENDERS: usize = 4_096;
 const OUTDATED: u8 = 1;
 
-/// The reasons against a node as the holder of an address. The node with the least holds it. In a packet, they are the
-/// flags above [`OUTDATED`], which earlier releases leave empty.
+/// How unsuitable a node is as the owner of an address. The node with the lowest penalty wins. In a packet, it occupies
+/// the flag bits above [`OUTDATED`], which earlier releases leave empty.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Penalty(u8);
 
 impl Penalty {
     pub(super) const WORST: Penalty = Penalty(u8::MAX >> 1);
 
-    /// By their weight: the ports that the node's gateway lacks, the Services at the address that the node cannot
-    /// serve, and an administrator's wish to spare the node.
+    /// In decreasing order of weight: the ports that the node's gateway lacks, the Services at the address that the
+    /// node cannot serve, and an administrator's preference to avoid the node.
     #[must_use]
     pub fn new(lacking_ports: usize, unserved: usize, is_avoided: bool) -> Penalty {
         let sum = lacking_ports.min(3) * 32 + unserved.min(15) * 2 + usize::from(is_avoided);
@@ -67,7 +67,7 @@ impl Signer {
         [hmac::sign(&self.key, &body).as_ref(), &body].concat()
     }
 
-    /// `None` for a packet that no node of this cluster has signed, or that has come before.
+    /// `None` for a packet that no node of this cluster has signed, or that is a replay.
     pub fn check(&mut self, packet: &[u8]) -> Option<Heartbeat> {
         let (signature, body) = packet.split_at_checked(digest::SHA256_OUTPUT_LEN)?;
         hmac::verify(&self.key, body, signature).ok()?;

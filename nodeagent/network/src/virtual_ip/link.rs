@@ -1,4 +1,5 @@
-//! Finds the link of a moving address, gives it the address for a few seconds, and tells the neighbours by ARP.
+//! Finds the network interface for a virtual IP, assigns the address with a lifetime of a few seconds, and announces it
+//! with gratuitous ARP.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,7 +109,7 @@ impl Links {
         Link { preference: (is_routed, link.has_carrier(netlink)), ..link }
     }
 
-    /// Whether another link has the address than the one that should.
+    /// Whether the address is assigned to the wrong link.
     pub(super) fn is_misplaced(&self, address: Ipv4Addr) -> bool {
         self.held.get(&address).zip(self.for_address(address)).is_some_and(|(held, link)| held.index != link.index)
     }

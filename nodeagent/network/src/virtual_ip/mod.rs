@@ -1,11 +1,11 @@
-//! Lets this node take part in the election of the holders of moving addresses. It needs neither the agent nor an API
-//! server. `docs/design/gateway.md` has the reasons.
+//! Elects the owners of virtual IPs (VIPs; "moving addresses" in the API), which fail over between nodes. The election
+//! needs neither the node agent nor an API server. See `docs/design/gateway.md` for the design.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `election.rs` | decides which addresses this node holds |
-//! | `heartbeat.rs` | signs and checks the packets of the holders |
-//! | `link.rs` | finds the link of an address, gives it the address, and tells the neighbours |
+//! | `election.rs` | decides which addresses this node owns |
+//! | `heartbeat.rs` | signs and verifies the owners' heartbeats |
+//! | `link.rs` | assigns an address to its network interface, and announces it with ARP |
 
 mod election;
 mod heartbeat;
@@ -27,7 +27,7 @@ use crate::netlink::Netlink;
 
 /// The UDP port of the heartbeats.
 pub const PORT: u16 = 7658;
-/// The most packets that one call reads, so that a flood cannot keep a holder from its own heartbeats.
+/// The maximum number of packets that one call reads, so that a flood cannot stop an owner from sending its heartbeats.
 const MAX_PACKETS_AT_ONCE: usize = 1_024;
 
 /// This node's part in the election.
@@ -73,11 +73,11 @@ impl VipElector {
         has_lost
     }
 
-    /// Takes, renews and gives up addresses, and sends a heartbeat. Call it every [`HEARTBEAT_INTERVAL_MS`], after [`VipElector::listen`].
-    /// `served` has the addresses whose connections this node could serve now.
+    /// Acquires, renews and releases addresses, and sends a heartbeat. Call it every [`HEARTBEAT_INTERVAL_MS`], after
+    /// [`VipElector::listen`]. `served` has the addresses whose connections this node could serve now.
     ///
     /// # Errors
-    /// When the machine's addresses cannot be read. The addresses that this node holds then run out.
+    /// When the machine's addresses cannot be read. The addresses that this node holds then expire.
     pub fn run_round(
         &mut self,
         served: &BTreeMap<Ipv4Addr, Penalty>,
@@ -95,7 +95,7 @@ impl VipElector {
         let mut decision = self.election.decide(&candidates, &links.held().collect(), now_ms);
         decision.announced.extend(decision.held.iter().filter(|address| links.is_misplaced(**address)));
         for address in links.held().filter(|address| !decision.held.contains(address) || links.is_misplaced(*address)) {
-            // An address that stays runs out by itself.
+            // An address that cannot be removed expires by itself.
             let _ = links.release(&mut self.netlink, address);
         }
 

@@ -1,12 +1,12 @@
-//! The node's WireGuard device: the kernel's, or that of the program `wireguard-go` if the kernel has none. Both go on
-//! while the agent is away.
+//! The node's WireGuard device: the kernel's, or `wireguard-go` if the kernel has no WireGuard. Both keep working while
+//! the node agent is down.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `link.rs` | names, finds and creates the device's link |
-//! | `kernel.rs` | reads and changes the kernel's device, over generic netlink |
-//! | `userspace.rs` | starts `wireguard-go`, and reads and changes its device, over its socket |
-//! | `uapi_answer.rs` | parses the answers of `wireguard-go` |
+//! | `link.rs` | names, finds and creates the device's network interface |
+//! | `kernel.rs` | reads and configures the kernel's device over generic netlink |
+//! | `userspace.rs` | starts `wireguard-go`, and reads and configures its device over the UAPI socket |
+//! | `uapi_answer.rs` | parses the responses of `wireguard-go` |
 
 mod kernel;
 mod link;
@@ -30,10 +30,10 @@ use crate::netlink::Netlink;
 use crate::requests::{ignore_errno, is_errno};
 use crate::{Cidr, links};
 
-/// The key of a peer that exists only within [`PeerChange::Disallow`]. Nobody has its secret half.
+/// The key of a temporary peer that exists only during [`PeerChange::Disallow`]. Nobody has its private key.
 const PLACEHOLDER_KEY: PublicKey = PublicKey(*b"minipod: ranges without an owner");
 
-/// The software that encrypts.
+/// The WireGuard implementation in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Implementation {
     /// The kernel's module `wireguard`.
@@ -43,7 +43,7 @@ pub enum Implementation {
 }
 
 impl Implementation {
-    /// The word in a node's status: `kernel` or `wireguard-go`.
+    /// The value in a node's status: `kernel` or `wireguard-go`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -59,7 +59,8 @@ pub(crate) struct PeerState {
     pub(crate) key: PublicKey,
     /// The address to which the device sends. Each authentic packet of the peer replaces it with its source.
     pub(crate) endpoint: Option<SocketAddr>,
-    /// The device sends packets for these ranges to the peer, and accepts packets from them only from the peer.
+    /// WireGuard's allowed IPs: the device sends packets for these ranges to the peer, and accepts packets from them
+    /// only from the peer.
     pub(crate) allowed: BTreeSet<Cidr>,
     /// 0: the device sends no regular keep-alives.
     pub(crate) keepalive_s: u16,
@@ -79,7 +80,7 @@ pub(crate) enum PeerChange {
         /// Further ranges for the peer. A range that another peer has moves to this one in one step.
         allow: Vec<Cidr>,
     },
-    /// Takes these ranges from the peers that have them. Their other ranges work without a gap.
+    /// Removes these ranges from the peers that have them, without interrupting their other ranges.
     Disallow(Vec<Cidr>),
     /// Removes the peer with its ranges, if the device has it.
     Remove(PublicKey),
@@ -251,7 +252,7 @@ impl Device {
 }
 
 /// Removes the device of the node with this bridge from this thread's namespace, if there is one. Its `wireguard-go`
-/// has ended when this function returns.
+/// has exited when this function returns.
 pub(crate) fn remove(bridge: &str) -> io::Result<()> {
     let netlink = &mut Netlink::open()?;
     for link in link::of_bridge(netlink, bridge)? {

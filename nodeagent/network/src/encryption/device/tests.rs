@@ -240,7 +240,7 @@ fn a_taken_port_is_named_and_used_when_it_is_free() {
         }
 
         drop(taken);
-        // A child of another test may have a copy of the socket until its program starts.
+        // Another test's child process may hold a copy of the socket until it calls exec.
         wait_until("the device takes the port", || Device::ensure(&key, PORT, BRIDGE).is_ok());
         UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).expect_err("the device has the port");
         Device::ensure(&key, PORT + 1, BRIDGE).expect("another port");

@@ -33,7 +33,7 @@ pub struct UapiPeer {
 /// answer has the secret key.
 pub fn parse_response(text: &str) -> io::Result<UapiResponse> {
     let mut response = UapiResponse::default();
-    // A last line without its end may be cut.
+    // A last line without a newline may be truncated.
     for (index, line) in text.split_inclusive('\n').map_while(|line| line.strip_suffix('\n')).enumerate() {
         let malformed = || io::Error::other(format!("line {} of the answer of wireguard-go is malformed", index + 1));
         match line.split_once('=').ok_or_else(malformed)? {

@@ -1,7 +1,8 @@
-//! Starts `wireguard-go`, and reads and changes its device over its socket (<https://www.wireguard.com/xplatform/>).
+//! Starts `wireguard-go`, and reads and configures its device over the UAPI socket
+//! (<https://www.wireguard.com/xplatform/>).
 //!
-//! The program makes itself a daemon, so it outlives the agent and is not its child. It ends when its link or its
-//! socket is deleted, and its link goes when it ends.
+//! The process daemonizes, so it outlives the node agent and is not its child. It exits when its link or its socket is
+//! deleted, and its link disappears when it exits.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -24,9 +25,9 @@ use crate::programs::find_program;
 pub(super) const PROGRAM: &str = "wireguard-go";
 /// The program has no option for another directory.
 pub(super) const SOCKET_DIR: &str = "/var/run/wireguard";
-/// The longest wait for the program. It only ends a hang.
+/// The timeout for `wireguard-go`. It only protects against a hang.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// A process hangs if it needs longer for an empty request, or for its end.
+/// A process counts as hung if an empty request or its exit takes longer than this.
 const HANG_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Starts the program in this thread's namespace, and waits until it answers.
@@ -38,12 +39,12 @@ pub(super) fn start(name: &str) -> io::Result<()> {
     };
 
     let control = UserspaceControl::of(name);
-    // The process of a link that somebody has just deleted would take the new socket with it.
+    // If the link was just deleted, its exiting process would remove the new socket.
     control.wait_for_exit();
     let mut command = Command::new(&program);
     command.arg(name).current_dir("/").process_group(0);
 
-    // With one of these variables, the daemon would keep the pipes of `output` open.
+    // With one of these environment variables, the daemon would keep the pipes of `output` open.
     command.env_remove("LOG_LEVEL").env_remove("WG_PROCESS_FOREGROUND");
     let failed = |error: io::Error| io::Error::new(error.kind(), format!("start {program}: {error}"));
     let output = command.output().map_err(failed)?;
@@ -57,8 +58,8 @@ pub(super) fn start(name: &str) -> io::Result<()> {
     control.get().map(drop).map_err(failed)
 }
 
-/// The processes for the device with this name in this thread's namespace. The socket's credentials cannot tell them,
-/// because they name the daemon's parent.
+/// The processes for the device with this name in this thread's namespace. The socket's credentials cannot identify
+/// them, because they refer to the daemon's parent.
 pub(super) fn processes_of(name: &str) -> Vec<Pid> {
     let Ok(netns) = fs::read_link("/proc/thread-self/ns/net") else { return Vec::new() };
     let arguments = format!("/{PROGRAM}\0{name}\0");
@@ -92,7 +93,7 @@ pub(super) fn nobody_listens(socket: &Path) -> bool {
     matches!(error, Some(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused))
 }
 
-/// The way to one process of `wireguard-go`.
+/// A client for the UAPI socket of one `wireguard-go` process.
 #[derive(Debug, Clone)]
 pub(super) struct UserspaceControl {
     name: String,
@@ -104,13 +105,13 @@ impl UserspaceControl {
         Self { name: name.to_owned(), socket: Path::new(SOCKET_DIR).join(format!("{name}.sock")) }
     }
 
-    /// Whether the process has ended or hangs.
+    /// Whether the process has exited or hangs.
     pub(super) fn is_unresponsive(&self) -> bool {
         let error = self.exchange("set=1\n\n", HANG_TIMEOUT).err().map(|error| error.kind());
         matches!(error, Some(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused | io::ErrorKind::WouldBlock))
     }
 
-    /// Waits until the process has ended, and kills it if it hangs. Call it after the link is deleted.
+    /// Waits until the process has exited, and kills it if it hangs. Call it after the link is deleted.
     pub(super) fn wait_for_exit(&self) {
         let Ok(mut stream) = self.connect(HANG_TIMEOUT) else { return };
         if !stream.read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {

@@ -1,4 +1,5 @@
-//! Chooses the address to which WireGuard sends a peer's packets, while the peer is not heard directly.
+//! Chooses the WireGuard endpoint of a peer by trying candidate addresses in turn, for as long as no packet arrives
+//! from the peer directly.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -7,7 +8,7 @@ use std::time::Duration;
 use crate::Cidr;
 use crate::encryption::peer::{MONITORING_RANGE, OwnNode, Peer};
 
-/// The time for each candidate. WireGuard repeats a handshake after 5 s and up to a third of a second.
+/// How long each candidate is tried. WireGuard retries a handshake after 5 s plus up to a third of a second of jitter.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The time that the present endpoint gets when a search begins.
 const FIRST_CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,7 +64,7 @@ impl LocalNetworks {
         self.is_outer(ip) && self.addresses.iter().any(|own| own.ip.is_ipv4() == ip.is_ipv4())
     }
 
-    /// Two homes may use the same private addresses, so a peer may even name this machine's own address.
+    /// Two home networks may use the same private addresses, so a peer may even advertise this machine's own address.
     fn has_neighbour(&self, ip: IpAddr) -> bool {
         self.addresses.iter().any(|own| own.is_neighbour_of(ip) && own.ip != ip)
     }

@@ -1,21 +1,23 @@
-//! Decides when a path gets an echo, and whether it works.
+//! Health checking for the WireGuard path to a peer: schedules ICMP echo probes, and decides whether the path works.
 
 use std::time::Duration;
 
 use super::PathState;
 
-/// The device has sent for this long and received nothing. A peer that works would have answered the data.
+/// A path is suspect when the device has been sending for this long without receiving anything. A working peer would
+/// have responded.
 const SUSPECT_AFTER: Duration = Duration::from_secs(3);
-/// After this silence two echoes are lost, and the agents look for another path.
+/// After this long without a reply, two echoes have been lost and the agents search for another path.
 const FAILOVER_AFTER: Duration = Duration::from_secs(2);
-/// This silence leaves time for two lost handshakes of WireGuard, which repeats one after 5 s.
+/// A path is broken after this long without a reply. It allows for two lost WireGuard handshakes, which are retried
+/// after 5 s.
 const BROKEN_AFTER: Duration = Duration::from_secs(13);
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 /// The pause between attempts while there are signs that the next attempt will succeed.
 const SHORT_BACKOFF: Duration = Duration::from_secs(5);
 
-/// The times of repeated attempts. Each pause is a quarter of the time since the first attempt. So an outage lasts at
-/// most a quarter longer than its cause, and a node that stays down costs little.
+/// A retry schedule. Each delay is a quarter of the time since the first attempt. So an outage lasts at most a quarter
+/// longer than its cause, and a node that stays down costs little.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Backoff {
     first: Duration,
@@ -97,7 +99,7 @@ impl PathHealth {
         self.echoes.next = self.echoes.next.min(now);
     }
 
-    /// Shortens a long pause between the echoes of a silent path.
+    /// Shortens a long back-off between the echoes on an unresponsive path.
     pub(super) fn shorten_backoff(&mut self) {
         if self.is_unanswered {
             self.echoes.shorten_backoff();

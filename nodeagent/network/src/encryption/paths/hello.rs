@@ -1,4 +1,5 @@
-//! The format of the hellos by which two agents agree on a path. Another node chooses these bytes.
+//! The wire format of *hellos*, the UDP messages with which two node agents negotiate a direct or relayed WireGuard
+//! path. The bytes come from another node and are untrusted. `peer.rs` explains link addresses.
 //!
 //! A hello has the kind of its message (1 byte), a ticket (4), the kind of its leg (1), a link address (4), and an
 //! endpoint: an IPv6 or IPv4-mapped address (16) and a port (2). Numbers are big-endian, and an unused field is 0.
@@ -13,14 +14,14 @@ pub(crate) struct Hello {
     pub(crate) leg: Leg,
 }
 
-/// The words between the leader of a pair and its follower. Each is about the path along which it comes.
+/// The messages between the leader of a pair and its follower. Each refers to the path on which it arrives.
 ///
 /// The number is a *ticket*. The follower accepts each ticket for one change, so a late `Use` cannot undo a later one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Message {
-    /// The follower's echoes get no answer.
+    /// The follower asks for another path, because its echoes get no reply.
     RequestPath,
-    /// The follower tries the direct way, which opens its NAT for the leader.
+    /// The follower tries the direct path, which opens its NAT for the leader.
     HolePunch,
     /// The leader asks whether the path works.
     Ping,

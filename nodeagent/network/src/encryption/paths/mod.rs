@@ -1,18 +1,19 @@
-//! Decides whether the packets for each peer go directly or through a relay. [`Paths`] gets the time, the device's
-//! counters, hellos and the answers to echoes, and gives [`Actions`]. It performs nothing itself.
+//! Decides whether WireGuard traffic for each peer goes directly or through a relay node. [`Paths`] is a state machine
+//! without I/O. Its inputs are the time, the device's counters, ICMP echo replies and *hellos* (negotiation messages
+//! from other node agents), and its output is [`Actions`]. Peers are identified by their link address (see `peer.rs`).
 //!
 //! WireGuard accepts a range only from the peer to which it sends that range. So a path works only if both ends have
-//! chosen it, and no end changes it alone. A path therefore stays as it is while one of the agents is away.
+//! chosen it, and neither end changes it alone. A path therefore stays as it is while one of the agents is down.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `table.rs` | compares the cluster's nodes with the device's peers |
-//! | `pair.rs` | agrees on a path with one peer |
+//! | `pair.rs` | negotiates the path to one peer |
 //! | `hello.rs` | the messages between the agents |
-//! | `health.rs` | decides when a path gets an echo, and whether it works |
-//! | `width.rs` | decides when a path gets large echoes |
-//! | `endpoints.rs` | chooses the address of a peer |
-//! | `simulation/` | WireGuard, NAT and a network in virtual time, for the tests |
+//! | `health.rs` | schedules echo probes, and decides whether a path works |
+//! | `mtu_prober.rs` | schedules MTU probes |
+//! | `endpoints.rs` | chooses the endpoint of a peer |
+//! | `simulation/` | simulates WireGuard, NAT and a network in virtual time, for the tests |
 
 mod endpoints;
 mod health;
@@ -40,9 +41,9 @@ use super::peer::{OwnNode, Peer, link_address, probe_address, range_sets};
 
 /// The shortest time between two ticks. Each tick visits all peers.
 const TICK: Duration = Duration::from_millis(500);
-/// The shortest time between two looks at the device's peers.
+/// The minimum interval between two polls of the device's peers.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two looks at the counters of an idle link.
+/// The polling interval for the counters of an idle link.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The most direct paths for which one tick begins a probe.
 const PROBES_AT_A_TIME: usize = 64;
@@ -69,7 +70,7 @@ pub(crate) struct PathReport {
     pub(crate) mtu: Option<u32>,
 }
 
-/// The facts about this node.
+/// The properties of this node that affect path selection.
 #[derive(Debug, Clone)]
 pub(crate) struct LocalNodeInfo {
     pub(crate) node: OwnNode,
@@ -101,7 +102,7 @@ struct Relay {
     key: PublicKey,
 }
 
-/// The facts that all pairs share.
+/// The state that all pairs share.
 #[derive(Debug, PartialEq, Eq)]
 struct PathContext {
     link_address: Ipv4Addr,
@@ -213,8 +214,9 @@ impl Paths {
         (!self.pairs.is_empty()).then_some(self.next_tick)
     }
 
-    /// Does the work that is due. `link_packets` is any sum of the link's counters. `look` reads the device's peers.
-    /// That is costly in a large cluster, so it is called only if the counters have moved or an endpoint must change.
+    /// Does the work that is due. `link_packets` is any sum of the link's counters. `read_peers` reads the device's
+    /// peers. That is costly in a large cluster, so it is called only if the counters have moved or an endpoint must
+    /// change.
     pub(crate) fn tick(
         &mut self,
         now: Duration,
@@ -236,7 +238,7 @@ impl Paths {
         for pair in self.pairs.values_mut() {
             if let Some(state) = states.get(&pair.peer.key) {
                 pair.observe(now, state);
-                // Only a fresh look shows that no packet has come from the present endpoint.
+                // Only a fresh poll proves that no packet has come from the current endpoint.
                 if is_turn(pair) {
                     let endpoint = pair.endpoints.turn(now, &pair.peer, &step.context.networks);
                     let change = PeerChange::Set { key: pair.peer.key, endpoint, keepalive_s: None, allow: Vec::new() };

@@ -1,4 +1,5 @@
-//! Decides when a path gets large echoes, and gives their results to the search for its MTU.
+//! Schedules MTU probes (large ICMP echoes) on the WireGuard path to a peer, and feeds the results into path MTU
+//! discovery.
 
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use crate::path_mtu::MtuSearch;
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time between the checks of a path that carries traffic.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
-/// The traffic that makes a check due, in full packets. The checks of both ends are less, so they do not cause each
-/// other.
+/// How much traffic makes a check due, in full-size packets. The checks of both ends stay below this, so they do not
+/// trigger each other.
 const TRAFFIC_PACKETS: u64 = 6;
 
 /// The MTU of one path.
@@ -42,7 +43,7 @@ impl MtuProber {
         self.round.as_ref().map(|(end, _)| *end)
     }
 
-    /// Puts the result in doubt, because the path or the device's MTU has changed.
+    /// Marks the result as unconfirmed, because the path or the device's MTU has changed.
     pub(super) fn renew(&mut self, full: u32) {
         (self.search, self.round) = (MtuSearch::new(full, self.mtu()), None);
     }
@@ -83,7 +84,7 @@ impl MtuProber {
         let Some((_, answered)) = self.round.take_if(|(end, _)| now >= *end) else { return Vec::new() };
         self.search.record(&answered);
         self.is_measured |= answered.is_empty() || !self.search.is_undecided();
-        // A silent peer gets no more large echoes until it answers a small one.
+        // An unresponsive peer gets no more large echoes until it answers a small one.
         if answered.is_empty() { Vec::new() } else { self.continue_search(now) }
     }
 

@@ -1,7 +1,8 @@
-//! This node's end of the path to one peer: it probes the path, and agrees with the other end on a better one.
+//! This node's end of the WireGuard path to one peer. It probes the path with ICMP echoes, and negotiates a better one
+//! with the messages in `hello.rs`.
 //!
-//! The node with the lower link address is the *leader*. It pings along the paths, and sends `Use` along the best path
-//! that has answered. The *follower* changes at `Use`, and the leader at the answer `Using`.
+//! The node with the lower link address (see `peer.rs`) is the *leader*. It pings along the candidate paths, and sends
+//! `Use` along the best one that replied. The *follower* switches on `Use`, and the leader on the reply `Using`.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -17,11 +18,12 @@ use crate::encryption::device::{PeerChange, PeerState};
 use crate::encryption::peer::{Peer, link_address, probe_address};
 use crate::path_mtu::SMALL_BYTES;
 
-/// The time between the echoes on an idle direct path, for each round of peers. So an idle node sends no more in a
-/// large cluster. The device's counters show the failure of a busy path sooner.
+/// The echo interval on an idle direct path. It is multiplied by the number of peer batches, so an idle node sends no
+/// more in a large cluster. The device's counters reveal the failure of a busy path sooner.
 const ECHO_DIRECT: Duration = Duration::from_secs(120);
 const ECHO_RELAYED: Duration = Duration::from_secs(5);
-/// A relay that has restarted cannot call a node behind NAT, and that node's device makes a new session only for data.
+/// A restarted relay cannot contact a node behind NAT, and that node's device starts a new session only when it has
+/// data to send.
 const ECHO_TO_RELAY_FROM_NAT: Duration = Duration::from_secs(10);
 /// The longest pause between the echoes on a broken path. A node that returns sends echoes itself.
 const MAX_BACKOFF_BROKEN: Duration = Duration::from_secs(120);
@@ -33,10 +35,10 @@ const MAX_BACKOFF_RELAYED: Duration = Duration::from_secs(300);
 const COLLECT_WINDOW: Duration = Duration::from_secs(1);
 /// The leader repeats `Use` for this long.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The echoes that follow an agreement on a silent path, one in each tick. The first may come before the other end has
-/// changed.
+/// How many echoes follow an agreement on an unresponsive path, one per tick. The first may arrive before the other end
+/// has switched.
 const TRIAL_ECHOES: u8 = 4;
-/// A relay learns a new address of a home from the next keep-alive.
+/// A relay learns the new public address of a node behind NAT from the next keep-alive.
 const KEEPALIVE_TO_RELAY_S: u16 = 10;
 /// Routers forget an idle UDP connection after 30 s or more.
 const KEEPALIVE_S: u16 = 25;
@@ -58,7 +60,7 @@ enum Negotiation {
     Proposing { offer: Offer, until: Duration },
 }
 
-/// The time, the facts and the output of one call.
+/// The time, the shared state and the output of one call.
 pub(super) struct Step<'a> {
     pub(super) now: Duration,
     pub(super) context: &'a PathContext,
@@ -81,7 +83,7 @@ pub(super) struct Pair {
     trial_echoes: u8,
     /// The leader's attempts to make a relayed path direct.
     upgrades: Backoff,
-    /// Help comes along all paths at once. The leader ignores further calls until this time.
+    /// `RequestPath` arrives on all paths at once. The leader ignores repeats until this time.
     ignore_path_requests_until: Duration,
     /// The ticket that the follower accepts.
     ticket: u32,
@@ -136,7 +138,7 @@ impl Pair {
         }
     }
 
-    /// Takes the peer's new description and the new surroundings.
+    /// Applies the peer's new description and the new shared state.
     pub(super) fn update(&mut self, peer: &Peer, step: &Step<'_>) {
         let Step { now, context, .. } = *step;
         if self.peer != *peer {
@@ -171,7 +173,7 @@ impl Pair {
         self.upgrades.shorten_backoff();
     }
 
-    /// Takes a look at the device.
+    /// Records the peer's state as polled from the device.
     pub(super) fn observe(&mut self, now: Duration, state: &PeerState) {
         let (received_before, sent_before) = std::mem::replace(&mut self.counters, (state.rx_bytes, state.tx_bytes));
         let has_received = state.rx_bytes > received_before;
@@ -307,8 +309,8 @@ impl Pair {
         }
     }
 
-    /// Orders the relays: the present one, and then the others by name. If the present one was agreed in vain, the next
-    /// by name comes first, so that each gets its turn.
+    /// Ranks the relays: the current one, then the others by name. If the current one was agreed on but carries no
+    /// traffic, the next by name comes first, so that each is tried in turn.
     fn rank<'a>(&self, via: Via, step: &Step<'a>) -> (bool, Option<&'a String>) {
         let [name, present] = [via, self.via].map(|via| step.context.relay(via).map(|relay| &relay.name));
         (if self.is_agreed_but_unanswered { name <= present } else { name != present }, name)
@@ -319,10 +321,10 @@ impl Pair {
         self.send(offer.via, Message::Use(offer.ticket), step);
     }
 
-    /// Takes the path that both ends have agreed on.
+    /// Switches to the path that both ends have agreed on.
     fn agree(&mut self, via: Via, step: &mut Step<'_>) {
         if (self.via, via) == (Via::Direct, Via::Direct) {
-            // The hellos have taken the way of the pods' packets. So the path works, also if the peer ignores echoes.
+            // The hellos took the same route as pod traffic. So the path works, even if the peer ignores echoes.
             self.record_reply(step);
             let sizes = self.mtu_prober.continue_search(step.now);
             return self.send_echoes(sizes, step);
@@ -366,7 +368,7 @@ impl Pair {
         }
     }
 
-    /// Calls the other end along all paths.
+    /// Contacts the other end on all candidate paths.
     fn search_all_paths(&mut self, step: &mut Step<'_>) {
         let message = if self.is_leader { Message::Ping } else { Message::RequestPath };
         self.try_direct(message, step);

@@ -1,4 +1,4 @@
-//! Compares the cluster's nodes with the peers that the device has.
+//! Compares the cluster's nodes with the WireGuard device's peers, and computes the changes to apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -10,7 +10,7 @@ use crate::encryption::device::{PeerChange, PeerState};
 use crate::encryption::key::PublicKey;
 use crate::encryption::peer::{OwnNode, Peer, link_address, probe_address};
 
-/// The peers of the device, for quick questions.
+/// The device's peers, indexed for lookups.
 pub(super) struct DevicePeers<'a> {
     by_key: BTreeMap<PublicKey, &'a PeerState>,
     owners: BTreeMap<Cidr, PublicKey>,
@@ -42,8 +42,9 @@ impl<'a> DevicePeers<'a> {
         relay.map_or(Via::Direct, |(link_address, _)| Via::Relay(*link_address))
     }
 
-    /// For each peer, whether it may be in the device. Of the nodes with one key or one link address, only that node
-    /// may which the device has already. So a newcomer neither gets the packets of another node nor cuts it off.
+    /// For each peer, whether it may be added to the device. Among nodes that share a key or a link address, only the
+    /// one that the device already has is admitted. So a new node can neither receive another node's packets nor cut it
+    /// off.
     pub(super) fn admits(&self, own: &OwnNode, peers: &[Peer]) -> Vec<bool> {
         let mut keys = BTreeMap::<_, u32>::new();
         let mut addresses = BTreeMap::<_, u32>::new();

@@ -1,4 +1,5 @@
-//! Tests of the boundary: other programs change routes and rules, and neighbours send packets for the cluster.
+//! Tests that cluster traffic stays on minipod's interfaces when other software changes routes and rules, and when LAN
+//! neighbours send packets to cluster addresses.
 
 use super::secrecy::{assert_dropped, connections, send_everywhere};
 use super::*;

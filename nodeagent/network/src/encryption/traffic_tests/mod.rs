@@ -1,4 +1,5 @@
-//! Tests of whole nodes with real devices. This file has the nodes, their connections and the capture of the wire.
+//! Encryption tests with whole nodes and real WireGuard devices. This file has the fixtures: nodes, connections and a
+//! packet capture.
 
 mod boundary;
 mod paths;
@@ -23,7 +24,7 @@ use super::{NodeKey, Peer, Stage, VIEW_FILE};
 use crate::tests::{BRIDGE, netns, wait_until};
 use crate::{Cidr, NetConfig, Netns, Network, OtherNode, Reachability, ServiceExclusions, ServiceRules};
 
-/// Only ends a hang.
+/// Only protects against a hang.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MARKER: &[u8] = b"a secret of a pod";
 /// The port at which each backend listens.
@@ -37,8 +38,8 @@ fn inside<T: Send>(netns: &Netns, work: impl FnOnce() -> T + Send) -> T {
     netns.run(work).expect("enter the namespace")
 }
 
-/// Repeats a call that a signal interrupts, such as that for the end of another test's child. The kernel does not
-/// repeat a call on a socket with a timeout.
+/// Retries a call that is interrupted by a signal, such as SIGCHLD from another test's child. The kernel does not
+/// restart calls on a socket with a timeout.
 fn uninterrupted<T, E: Into<io::Error>>(mut call: impl FnMut() -> Result<T, E>) -> io::Result<T> {
     loop {
         match call().map_err(Into::<io::Error>::into) {
@@ -92,7 +93,7 @@ impl Node {
         address
     }
 
-    /// Does what an API server does: it names the stage and the other nodes of `all`.
+    /// Acts as the API server: sends the node the stage and the other nodes in `all`.
     fn try_push_nodes(&self, stage: Stage, all: &[&Node]) -> Result<(), String> {
         let mut peers: Vec<Peer> = all.iter().map(|node| node.peer.clone()).filter(|peer| *peer != self.peer).collect();
         let other = |peer: &Peer| OtherNode { name: peer.name.clone(), pod_cidr: peer.pod_cidr, address: peer.address };
@@ -187,7 +188,7 @@ impl Connection {
         // A child process that another thread starts just now has a copy of the socket, so closing it is not enough.
         socket::shutdown(listener.as_raw_fd(), socket::Shutdown::Both).expect("the port is free again");
 
-        // A closed socket must send nothing more, because a test's boot would not end it.
+        // A closed socket must send nothing more, because it would survive a simulated reboot.
         for end in [&client, &server] {
             rustix::net::sockopt::set_socket_linger(end, Some(Duration::ZERO)).expect("an option");
         }
@@ -255,7 +256,7 @@ impl Capture {
     }
 
     /// The headers of the packets since the last call that have [`MARKER`] or an address of the cluster's own ranges. A
-    /// last packet from `sender` proves that the capture has room and has seen the earlier ones.
+    /// last packet from `sender` proves that the capture buffer has not overflowed and has seen the earlier ones.
     fn leaks(&self, sender: &Node) -> Vec<String> {
         let end = format!("the end {}", fastrand::u64(..));
         send(&sender.machine.netns, Ipv4Addr::UNSPECIFIED, Ipv4Addr::new(198, 18, 1, 1), end.as_bytes());

@@ -14,7 +14,7 @@ use crate::encryption::{NodeKey, Stage};
 use crate::path_mtu::SMALL_BYTES;
 use crate::tests::{BRIDGE, wait_until};
 
-/// The promised time until traffic is back after a relay has ended or a home has got a new address.
+/// The guaranteed recovery time after a relay has stopped or a node behind NAT has got a new address.
 const RECOVERY: Duration = Duration::from_secs(30);
 
 fn relay(internet: &mut Internet, number: u8) -> Node {
@@ -23,7 +23,7 @@ fn relay(internet: &mut Internet, number: u8) -> Node {
     node
 }
 
-/// A node whose public address only a relay can tell.
+/// A node in a home network, whose public address only a relay can observe.
 fn home(internet: &mut Internet, number: u8, uplink: Uplink) -> Node {
     let mut node = Node::new(internet, number, uplink);
     let address = node.machine.address;

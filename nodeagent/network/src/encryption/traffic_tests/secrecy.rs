@@ -175,8 +175,8 @@ fn packets_for_a_virtual_ip_are_encrypted_for_its_owner() {
     capture.assert_clean(&a, "without a holder and without nftables");
 }
 
-/// Asserts that the packets of `forge` do not reach the socket. The packet of `control` follows them on the same
-/// way, and must be the first that arrives.
+/// Asserts that the packets of `forge` do not reach the socket. The packet of `control` follows them on the same route,
+/// and must be the first that arrives.
 #[track_caller]
 pub(super) fn assert_dropped(socket: &UdpSocket, forge: impl Fn(), control: impl Fn()) {
     forge();
@@ -210,14 +210,14 @@ fn plain_and_forged_packets_reach_no_pod() {
     assert!(!ip(&a.machine.netns, "link").contains(&format!("{BRIDGE}-t")), "the tunnel is gone");
     assert_dropped(&socket, || forge(b"forged"), || send(&client, stranger, a.address(), b"control"));
 
-    // Node c has no rules of its own in the way, and sends in the name of the pod of b.
+    // Node c has no firewall rules to stop it, and spoofs the address of b's pod.
     Connection::open(&c.pod, a.pod_ip, &a.pod).round_trip(MARKER, "a pod of c");
     nft(&c.machine.netns, "flush ruleset\n");
     ip(&c.machine.netns, &format!("addr add {}/32 dev lo", b.pod_ip));
     let forge = || send(&c.machine.netns, b.pod_ip, a.pod_ip, b"forged");
     assert_dropped(&socket, forge, || send(&c.pod, ANY, a.pod_ip, b"control"));
 
-    // The machine of b is a client of the hostPort like any other, and gets its answer on the way that it came.
+    // The machine of b is an ordinary client of the hostPort, and gets its reply on the route that the request took.
     let asker = b.machine.run(|| UdpSocket::bind((ANY, 0))).expect("bind");
     asker.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let capture = Capture::start(&internet);

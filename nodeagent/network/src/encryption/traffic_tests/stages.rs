@@ -144,7 +144,7 @@ fn two_agents_of_one_machine_reach_each_other_and_keep_their_own_rules() {
     let second = a.machine.run(|| Network::open(config)).expect("a network");
     let pod = netns();
 
-    // The test removes the second device before it judges, because wireguard-go would outlive a failure.
+    // The test removes the second device before its assertions, because wireguard-go would outlive a failure.
     let outcome = thread::scope(|scope| {
         let talk = || {
             let pod_ip = second.attach("other-pod", &pod, &[]).expect("a pod").ip;

@@ -162,7 +162,7 @@ impl Cluster {
         self.start_agent(node);
     }
 
-    /// Gives the router of a home a new address. The API server does not know it.
+    /// Gives a node's NAT router a new public address, which the API server does not know.
     pub(super) fn renumber(&mut self, node: usize) {
         self.nodes[node].public_addresses = vec![Ipv4Addr::new(198, 19, node as u8, self.random.u8(..)).into()];
         self.nodes[node].connections.clear();

@@ -173,7 +173,7 @@ fn no_end_changes_a_failed_path_alone() {
         let mut cluster = settled(1, &[Public; 3], &[0]);
         cluster.nodes[away].agent = None;
         cluster.blocked.insert((1, 2));
-        // The node 1 still hears the node 2, so only its regular echo shows the failure.
+        // Node 1 still receives from node 2, so only its periodic echo reveals the failure.
         cluster.run(140);
         assert_eq!([cluster.relay(1, 2), cluster.relay(2, 1)], [None, None]);
         assert_eq!(cluster.path(3 - away, away), Some((PathState::Broken, None)));
@@ -238,7 +238,7 @@ fn a_direct_path_works_although_its_machines_ignore_echoes() {
     assert!(is_best(&cluster) && sent < 600, "{sent} packets");
 }
 
-/// Random events happen on a network that loses and reorders packets. Then all is mended at once.
+/// Random events happen on a network that loses and reorders packets. Then all failures are repaired at once.
 #[test]
 fn both_ends_agree_after_any_events() {
     for seed in 0..20 {

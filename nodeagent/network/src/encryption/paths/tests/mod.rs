@@ -50,7 +50,7 @@ fn link(number: u16) -> Ipv4Addr {
     link_address(peer(number).pod_cidr)
 }
 
-/// The node with the number 5. It follows the nodes below it.
+/// Node number 5. It is the follower of the nodes with lower numbers.
 struct Agent {
     paths: Paths,
     device: SimulatedDevice,
