@@ -18,9 +18,9 @@ use crate::image::pull::{Address, DEFAULT_CERTS_DIR, Registries};
 use crate::kubelet_dirs::View;
 use crate::logs::retained::RetentionLimits;
 use crate::node::pressure::eviction;
-use crate::node::pressure::thresholds::{Graces, Limits, thresholds};
-use crate::security::sysctls::Pattern;
-use crate::security::users::Span;
+use crate::node::pressure::thresholds::{EvictionLimits, GracePeriods, thresholds};
+use crate::security::sysctls::SysctlPattern;
+use crate::security::users::IdPool;
 
 const DEFAULT_RUN_DIR: &str = "/run/minipod";
 
@@ -141,7 +141,7 @@ pub struct Config {
     pub device_plugin_timeout_ms: u64,
     /// Kernel parameters that pods may set in addition to the safe ones, such as net.core.somaxconn,kernel.msg*.
     #[arg(long, value_delimiter = ',')]
-    pub allowed_unsafe_sysctls: Vec<Pattern>,
+    pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
     /// Maximum number of processes and threads in one pod [default: the node's maximum].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub pod_pids_limit: Option<u64>,
@@ -158,19 +158,19 @@ pub struct Config {
     /// User and group ids of this machine for pods with hostUsers: false, as FIRST-LAST. Each pod gets 65536 of them.
     /// Agents on the same machine need different ranges.
     #[arg(long, default_value_t)]
-    pub pod_user_ids: Span,
+    pub pod_user_ids: IdPool,
     /// When the agent evicts pods at once, such as memory.available<100Mi,nodefs.available<10%. The signals are
     /// memory.available, nodefs.available, nodefs.inodesFree, imagefs.available, imagefs.inodesFree and pid.available.
     /// Empty: never.
     #[arg(long, default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%")]
-    pub eviction_hard: Limits,
+    pub eviction_hard: EvictionLimits,
     /// When the agent evicts pods after a delay and with a grace period. Same format as --eviction-hard; the delays are
     /// in --eviction-soft-grace-period.
     #[arg(long, default_value = "")]
-    pub eviction_soft: Limits,
+    pub eviction_soft: EvictionLimits,
     /// How long each soft threshold has to be crossed before the agent evicts a pod, such as memory.available=1m30s.
     #[arg(long, default_value = "")]
-    pub eviction_soft_grace_period: Graces,
+    pub eviction_soft_grace_period: GracePeriods,
     /// Longest grace period of a pod that is evicted because of a soft threshold, in seconds.
     #[arg(long, default_value_t = 0)]
     pub eviction_max_pod_grace_period: u64,
@@ -277,7 +277,7 @@ impl Config {
 
     /// The kubeconfig file with the node's login.
     #[must_use]
-    pub fn login_path(&self) -> PathBuf {
+    pub fn kubeconfig_path(&self) -> PathBuf {
         self.kubeconfig.clone().unwrap_or_else(|| self.data_dir.join("node.conf"))
     }
 
@@ -329,7 +329,7 @@ impl Config {
 
     /// The limits for the logs of gone pods.
     #[must_use]
-    pub fn kept_limits(&self) -> RetentionLimits {
+    pub fn log_retention_limits(&self) -> RetentionLimits {
         RetentionLimits {
             seconds: self.kept_logs_time_ms.div_ceil(1000).cast_signed(),
             bytes: self.kept_logs_max_bytes,
@@ -386,7 +386,7 @@ impl Config {
 
     /// The resources of `--allocatable` by name.
     #[must_use]
-    pub fn stated_allocatable(&self) -> BTreeMap<String, Quantity> {
+    pub fn configured_allocatable(&self) -> BTreeMap<String, Quantity> {
         self.allocatable.iter().cloned().collect()
     }
 }
@@ -449,7 +449,7 @@ mod tests {
     fn flags_are_read_and_checked() {
         let config =
             parse(&["--allocatable", "cpu=2,memory=1.25Gi,pods=110", "--taint", "a=b:NoSchedule"]).expect("fine");
-        assert_eq!(config.stated_allocatable()["memory"].value_ceil(), 5 << 28);
+        assert_eq!(config.configured_allocatable()["memory"].value_ceil(), 5 << 28);
         assert_eq!((config.container_log_max_bytes, config.container_log_max_files), (10 << 20, 5));
         assert_eq!((config.taints[0].key.as_str(), config.taints[0].value.as_str()), ("a", "b"));
         assert_eq!((config.wireguard_port, config.path_mtu, config.behind_nat), (7657, None, false));

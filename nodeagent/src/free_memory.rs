@@ -8,23 +8,23 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use minipod_component_base::memory::release_unused;
 
-/// The number of calls of [`ask_all_threads`].
-static ASKED: AtomicU32 = AtomicU32::new(0);
+/// The number of calls of [`request_release`].
+static REQUESTED: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
-    /// The value of [`ASKED`] at this thread's last release.
+    /// The value of [`REQUESTED`] at this thread's last release.
     static DONE: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Releases the memory of this thread now, and that of the runtime's threads when they next become idle.
-pub fn ask_all_threads() {
-    ASKED.fetch_add(1, Ordering::Relaxed);
-    release_if_asked();
+pub fn request_release() {
+    REQUESTED.fetch_add(1, Ordering::Relaxed);
+    release_if_requested();
 }
 
 /// The runtime calls this in each thread that becomes idle.
-pub fn release_if_asked() {
-    let asked = ASKED.load(Ordering::Relaxed);
+pub fn release_if_requested() {
+    let asked = REQUESTED.load(Ordering::Relaxed);
     if DONE.replace(asked) != asked {
         release_unused();
     }

@@ -24,10 +24,10 @@ use crate::image::gc;
 use crate::manifest::{Uid, grace_ms};
 use crate::metrics::DISK_LIMIT_SIGNAL;
 use crate::node::machine::{FileSystem, memory, tasks};
-use crate::node::pressure::disk_limits::{self, DiskUse};
+use crate::node::pressure::disk_limits::{self, PodDiskUsage};
 use crate::node::pressure::disk_usage::{Usage, measure};
 use crate::node::pressure::eviction::{
-    self, CrossedThreshold, Eviction, PendingEvictions, PodUse, SignalValue, ThresholdHistory, Use,
+    self, CrossedThreshold, Eviction, PendingEvictions, PodUsage, ResourceUsage, SignalValue, ThresholdHistory,
 };
 use crate::node::pressure::thresholds::Signal;
 use crate::pod::host::PodHost;
@@ -117,7 +117,7 @@ impl Housekeeper {
         let pods = self.pods.evictable();
         let mut evicted = false;
         for (uid, pod) in pods.iter().filter(|(_, pod)| disk_limits::is_limited(pod)) {
-            if let Some(message) = disk_limits::judge(pod, &self.disk_use(uid, pod)) {
+            if let Some(message) = disk_limits::eviction_reason(pod, &self.disk_use(uid, pod)) {
                 self.evict(&Eviction { uid: uid.clone(), message, grace_ms: 0 }, DISK_LIMIT_SIGNAL);
                 evicted = true;
             }
@@ -184,9 +184,9 @@ impl Housekeeper {
     }
 
     /// The pod's use of the node's resources. Disk use is slow to measure, so it is 0 unless `with_disk` is set.
-    fn pod_use(&self, uid: &Uid, pod: &Pod, with_disk: bool) -> PodUse {
+    fn pod_use(&self, uid: &Uid, pod: &Pod, with_disk: bool) -> PodUsage {
         let group = self.cgroups.as_ref().map(|cgroups| cgroups.pod(self.host.cgroup_root(), &uid.0));
-        let disk = if with_disk { self.disk_use(uid, pod) } else { DiskUse::default() };
+        let disk = if with_disk { self.disk_use(uid, pod) } else { PodDiskUsage::default() };
         let runs = self.host.states.get(uid).map(|state| state.runs).unwrap_or_default();
         let used = CgroupHandle::working_set_bytes;
         let container_use = |container: &Container| {
@@ -205,7 +205,7 @@ impl Housekeeper {
 
         let spec = pod.spec();
         let requests: Resources = pod_requests(spec).unwrap_or_default();
-        PodUse {
+        PodUsage {
             name: pod.key(),
             priority: spec.priority.unwrap_or(0),
             grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
@@ -218,7 +218,7 @@ impl Housekeeper {
     }
 
     /// Measures the pod's disk use.
-    fn disk_use(&self, uid: &Uid, pod: &Pod) -> DiskUse {
+    fn disk_use(&self, uid: &Uid, pod: &Pod) -> PodDiskUsage {
         let paths = self.host.paths.pod(uid);
         let logs = self.host.paths.logs_of(pod, uid);
         let mut all = Usage::default();
@@ -236,12 +236,12 @@ impl Housekeeper {
         let on_disk = spec.volumes.iter().filter(|volume| disk_limits::is_disk(volume));
         let volumes =
             on_disk.map(|volume| (volume.name.clone(), add_to_total(measure(&paths.volume(&volume.name))))).collect();
-        DiskUse { containers, volumes, inodes: all.inodes }
+        PodDiskUsage { containers, volumes, inodes: all.inodes }
     }
 }
 
-fn use_of(used: u64, requested: i64) -> Use {
-    Use { used, requested: u64::try_from(requested).unwrap_or(0) }
+fn use_of(used: u64, requested: i64) -> ResourceUsage {
+    ResourceUsage { used, requested: u64::try_from(requested).unwrap_or(0) }
 }
 
 /// The current value of every signal. A signal that cannot be measured is left out.

@@ -5,7 +5,7 @@
 //! has its own below `DATA-DIR/var`, and hostPath volumes lead there.
 
 mod log_links;
-mod log_place;
+mod log_location;
 #[cfg(test)]
 mod tests;
 
@@ -30,7 +30,7 @@ const LOG_DIR: &str = "/var/log";
 const POD_LOGS: &str = "/var/log/pods";
 const CONTAINER_LOGS: &str = "/var/log/containers";
 /// Entries of [`KUBELET_DIR`] that only a kubelet makes.
-const SIGNS_OF_KUBELET: [&str; 3] = ["cpu_manager_state", "config.yaml", "pki"];
+const KUBELET_MARKER_FILES: [&str; 3] = ["cpu_manager_state", "config.yaml", "pki"];
 
 /// The values of `--kubelet-dirs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -51,8 +51,8 @@ pub struct KubeletDirs(Arc<Shared>);
 struct Shared {
     /// The directory that stands for `/`. `None`: the node uses the machine's directories.
     root: Option<PathBuf>,
-    /// See [`Paths::kubelet_mount_note`].
-    mount_note: PathBuf,
+    /// See [`Paths::kubelet_mount_marker`].
+    mount_marker: PathBuf,
     preparing: Mutex<()>,
     is_prepared: watch::Sender<bool>,
 }
@@ -69,7 +69,7 @@ impl KubeletDirs {
             View::Own => true,
         };
         let root = own_var.parent().filter(|_| is_own).map(Path::to_owned);
-        Self(Arc::new(Shared { root, mount_note: paths.kubelet_mount_note(), ..Shared::default() }))
+        Self(Arc::new(Shared { root, mount_marker: paths.kubelet_mount_marker(), ..Shared::default() }))
     }
 
     /// The real place of a path that a manifest or a plugin names.
@@ -106,7 +106,7 @@ impl KubeletDirs {
     /// When a directory or a mount cannot be made.
     pub fn open(&self, paths: &Paths) -> Result<(), FileError> {
         let plugins = if self.kubelet().exists() { self.prepare() } else { Ok(()) };
-        log_place::establish(paths, &self.pod_logs())?;
+        log_location::establish(paths, &self.pod_logs())?;
         self.link_all_logs()?;
         plugins
     }
@@ -154,7 +154,7 @@ impl KubeletDirs {
             return Ok(());
         }
         if !is_mount_point(dir) {
-            File::create(&self.0.mount_note)?;
+            File::create(&self.0.mount_marker)?;
             mount(Some(dir), dir, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
         }
         Ok(mount(None::<&str>, dir, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)?)
@@ -164,10 +164,10 @@ impl KubeletDirs {
     #[must_use]
     pub fn mount_roots(&self, paths: &Paths) -> Vec<PathBuf> {
         let mut roots = Vec::from(PLUGIN_DIRS.map(|name| self.kubelet().join(name)));
-        if self.0.root.is_some() || self.0.mount_note.exists() {
+        if self.0.root.is_some() || self.0.mount_marker.exists() {
             roots.push(self.kubelet());
         }
-        if log_place::is_same(&paths.logs(), &self.pod_logs()) && !paths.logs().is_symlink() {
+        if log_location::is_same(&paths.logs(), &self.pod_logs()) && !paths.logs().is_symlink() {
             roots.push(self.pod_logs());
         }
         roots
@@ -191,8 +191,8 @@ fn below(root: &Path, path: impl AsRef<Path>) -> PathBuf {
 /// Whether a kubelet has used the directories below `root`. Some kubelets keep only their logs in the usual place.
 fn has_kubelet(root: &Path, own_logs: &Path) -> bool {
     let logs = below(root, POD_LOGS);
-    let has_other_logs = entries(&logs).next().is_some() && !log_place::is_same(own_logs, &logs);
-    has_other_logs || SIGNS_OF_KUBELET.iter().any(|name| below(root, KUBELET_DIR).join(name).exists())
+    let has_other_logs = entries(&logs).next().is_some() && !log_location::is_same(own_logs, &logs);
+    has_other_logs || KUBELET_MARKER_FILES.iter().any(|name| below(root, KUBELET_DIR).join(name).exists())
 }
 
 /// The names in a directory. A missing directory has none.

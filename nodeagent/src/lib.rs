@@ -70,7 +70,7 @@ pub mod node;
 pub mod pages;
 pub mod paths;
 pub mod pod;
-pub mod pod_facts;
+pub mod pod_context;
 pub mod program;
 mod reset;
 pub mod security;

@@ -128,7 +128,7 @@ impl Paths {
 
     /// An empty file which says that the mount on the kubelet's directory is the agent's, and not the administrator's.
     #[must_use]
-    pub fn kubelet_mount_note(&self) -> PathBuf {
+    pub fn kubelet_mount_marker(&self) -> PathBuf {
         self.run.join("kubelet-mount")
     }
 
@@ -207,14 +207,14 @@ impl Paths {
     /// Everything that the agent makes in its run directory.
     #[must_use]
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
-        let of_residents = [self.dns_lock(), self.gateway(), self.moving_addresses()];
-        let others = [self.pods_run(), self.sources(), self.kubelet_mount_note(), self.run.join("agent.lock")];
-        of_residents.into_iter().chain(others).chain([self.warnings()]).collect()
+        let daemon_paths = [self.dns_lock(), self.gateway(), self.moving_addresses()];
+        let others = [self.pods_run(), self.sources(), self.kubelet_mount_marker(), self.run.join("agent.lock")];
+        daemon_paths.into_iter().chain(others).chain([self.warnings()]).collect()
     }
 
     /// The files with the node's credentials.
     #[must_use]
-    pub fn login_files(&self) -> [PathBuf; 3] {
+    pub fn credential_files(&self) -> [PathBuf; 3] {
         ["node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name))
     }
 
@@ -235,7 +235,7 @@ impl Paths {
 
         // The images' layers, and the files of the pod network and of the node's login.
         all.extend(["layers", "ipam", "ports"].map(|name| self.data.join(name)));
-        all.extend(self.login_files());
+        all.extend(self.credential_files());
         all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
         all
     }
@@ -257,15 +257,15 @@ impl Paths {
         let name = pod.name();
         // The uid alone identifies the pod. The names are there for people, and the pod's name is cut to the space that
         // is left.
-        let room = MAX_NAME_BYTES.saturating_sub(namespace.len() + uid.0.len() + "__".len());
-        let name: String = plain(name).chars().take(room).collect();
-        self.logs().join(format!("{}_{name}_{uid}", plain(namespace)))
+        let max_len = MAX_NAME_BYTES.saturating_sub(namespace.len() + uid.0.len() + "__".len());
+        let name: String = sanitize(name).chars().take(max_len).collect();
+        self.logs().join(format!("{}_{name}_{uid}", sanitize(namespace)))
     }
 
     /// The directory with the logs of a container.
     #[must_use]
     pub fn log_dir(&self, pod: &Pod, uid: &Uid, container: &str) -> PathBuf {
-        self.logs_of(pod, uid).join(plain(container))
+        self.logs_of(pod, uid).join(sanitize(container))
     }
 
     /// The log of one attempt of a container.
@@ -279,7 +279,7 @@ impl PodPaths {
     /// A volume's directory.
     #[must_use]
     pub fn volume(&self, name: &str) -> PathBuf {
-        self.data.join("volumes").join(plain(name))
+        self.data.join("volumes").join(sanitize(name))
     }
 
     /// The shared memory of the pod's containers, if an older agent created the pod. That agent mounted a tmpfs here.
@@ -290,7 +290,7 @@ impl PodPaths {
 
     /// A file that exists when the pod's volumes are ready for uploads of their first content.
     #[must_use]
-    pub fn takes_uploads(&self) -> PathBuf {
+    pub fn upload_ready_marker(&self) -> PathBuf {
         self.run.join("takes-uploads")
     }
 
@@ -321,12 +321,12 @@ impl PodPaths {
     /// The directory that contains all attempts (runs) of a container.
     #[must_use]
     pub fn attempts(&self, container: &str) -> PathBuf {
-        self.roots().join(plain(container))
+        self.roots().join(sanitize(container))
     }
 
     /// The directory with the `files` of a helper. The name of each file is its position among them.
     #[must_use]
-    pub fn helper_files(&self, container: &str) -> PathBuf {
+    pub fn sidecar_files(&self, container: &str) -> PathBuf {
         self.attempts(container).join("files")
     }
 
@@ -352,7 +352,7 @@ pub fn path_text(path: &Path) -> String {
 
 /// Turns a name into a single path component. The API server has already validated the name. This only makes sure that
 /// a bug elsewhere does not give access to other directories.
-fn plain(name: &str) -> String {
+fn sanitize(name: &str) -> String {
     match name {
         "" | "." | ".." => "_".to_owned(),
         name => name.replace(['/', '\0'], "_"),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::agent::Agent;
 use crate::api::dialer::Dialer;
 use crate::config::Config;
-use crate::node::{dns, gateway, moving_addresses};
+use crate::node::{dns, gateway, virtual_ips};
 use crate::paths::Paths;
 use crate::pod::failpoints;
 use crate::{report, reset};
@@ -36,15 +36,15 @@ pub fn command() -> clap::Command {
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     match words.get(1).and_then(|first| first.to_str()) {
-        Some(dns::FLAG) => return end(dns::serve(&words[2..])),
-        Some(gateway::process::FLAG) => return end(gateway::process::serve(&words[2..])),
-        Some(moving_addresses::process::FLAG) => return end(moving_addresses::process::serve(&words[2..])),
+        Some(dns::FLAG) => return to_exit_code(dns::serve(&words[2..])),
+        Some(gateway::process::FLAG) => return to_exit_code(gateway::process::serve(&words[2..])),
+        Some(virtual_ips::process::FLAG) => return to_exit_code(virtual_ips::process::serve(&words[2..])),
         _ => {}
     }
 
     let (config, has_servers) = Config::read(words);
     if let Some(extent) = config.reset {
-        return end(reset::run(&config, extent));
+        return to_exit_code(reset::run(&config, extent));
     }
 
     let _failpoints = failpoints::arm();
@@ -52,7 +52,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_keep_alive(Duration::from_secs(2))
-        .on_thread_park(crate::free_memory::release_if_asked)
+        .on_thread_park(crate::free_memory::release_if_requested)
         .enable_all()
         .build();
     let outcome = match runtime {
@@ -63,10 +63,10 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
         }
         Err(error) => Err(format!("start the runtime: {error}")),
     };
-    end(outcome)
+    to_exit_code(outcome)
 }
 
-fn end(outcome: Result<(), String>) -> ExitCode {
+fn to_exit_code(outcome: Result<(), String>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
@@ -95,7 +95,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         if let Some(mark) = &mark {
             mark.wait(&starts, || starts.exists()).await;
         }
-        log_in(&config).await
+        load_credentials(&config).await
     };
     let login = tokio::select! {
         // An agent that can log in at once must get SIGPWR later, when it can stop its pods.
@@ -161,11 +161,11 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.retry_machine_preparation(&config) => {}
         // Never returns.
-        () = agent.host.network.keep_repaired() => {}
+        () = agent.host.network.run_repairs() => {}
         // Never returns.
-        () = agent.host.network.keep_probing() => {}
+        () = agent.host.network.run_node_probes() => {}
         // Never returns.
-        () = agent.host.network.keep_following_paths() => {}
+        () = agent.host.network.run_path_updates() => {}
         // Never returns.
         () = agent.host.services.keep(|refused| agent.host.node.note(|node| node.refused_ports = refused)) => {}
         // Never returns.
@@ -196,9 +196,9 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
 
 /// Loads the node's credentials for the API servers. With a new token in `--join`, the node first joins the cluster to
 /// get them.
-async fn log_in(config: &Config) -> Result<Option<DaemonLogin>, String> {
+async fn load_credentials(config: &Config) -> Result<Option<DaemonLogin>, String> {
     let hostname = nix::unistd::gethostname().map_err(|error| format!("read the host name: {error}"))?;
-    let path = config.login_path();
+    let path = config.kubeconfig_path();
     let name = config.node_name(&hostname.to_string_lossy());
     let token = config.join.as_ref().map(|token| at_servers(token, Some(&config.server)));
     DaemonLogin::open(&path, token.as_ref(), &name).await.map_err(|error| report::chain(&error))

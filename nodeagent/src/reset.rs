@@ -13,14 +13,14 @@ use minipod_podshim::process::Pidfd;
 use crate::agent::lock_dir;
 use crate::config::{Config, ResetExtent};
 use crate::kubelet_dirs::{KubeletDirs, PLUGIN_DIRS};
-use crate::node::{daemon, gateway, moving_addresses};
+use crate::node::{daemon, gateway, virtual_ips};
 use crate::paths::Paths;
 use crate::pod::shim::find::running_supervisors;
 use crate::volumes::removal::{remove_tree, unmount_below};
 use crate::{apparmor, net, report};
 
 /// The `--data-mark` of the systemd unit. A reset from a shell lacks the unit's variables.
-const INSTALLED_MARK: &str = "/etc/minipod/nodeagent.data";
+const INSTALLED_DATA_MARKER: &str = "/etc/minipod/nodeagent.data";
 
 /// Every agent leaves this file in its run directory.
 const LOCK_FILE: &str = "agent.lock";
@@ -42,7 +42,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     kill_pods(&paths, &config.cgroup_root)?;
     daemon::stop(&paths.dns_lock())?;
     gateway::kill(&paths)?;
-    moving_addresses::kill(&paths)?;
+    virtual_ips::kill(&paths)?;
     net::remove_from_machine(&config.bridge)?;
     apparmor::unload_default();
     unmount_below(&paths.pods_data())?;
@@ -58,7 +58,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     if extent == ResetExtent::All {
         remove_data_dir(&kubelet_dirs, &paths)?;
         // The next agent would otherwise wait for the removed files.
-        let mark = DataMarker(config.data_mark.clone().unwrap_or_else(|| INSTALLED_MARK.into()));
+        let mark = DataMarker(config.data_mark.clone().unwrap_or_else(|| INSTALLED_DATA_MARKER.into()));
         if mark.missing() == Some(paths.starts()) {
             fs::remove_file(&mark.0).map_err(file_error("remove", &mark.0))?;
         }
@@ -85,7 +85,7 @@ pub(crate) fn remove_data_dir(kubelet_dirs: &KubeletDirs, paths: &Paths) -> Outc
     if !is_used {
         eprintln!("minipod-nodeagent: no agent has run in {}, so its directories stay", paths.data().display());
         // A join writes the node's credentials before the agent's first start.
-        return remove(paths.data(), &paths.login_files());
+        return remove(paths.data(), &paths.credential_files());
     }
 
     remove_kubelet_dirs(kubelet_dirs, paths)?;

@@ -31,7 +31,7 @@ fn rootfs(version: &str) -> (Vec<u8>, ImageBlob) {
 }
 
 /// Sends a request with its data. Returns the agent's frames, and the code of their end.
-async fn ask(node: &Node, request: Request, data: &[u8]) -> (Vec<Frame>, Code) {
+async fn send_request(node: &Node, request: Request, data: &[u8]) -> (Vec<Frame>, Code) {
     let mut tunnel = node.api.open("", request).await;
     let mut frames = Vec::new();
     for piece in data.chunks(100_000) {
@@ -47,7 +47,7 @@ async fn ask(node: &Node, request: Request, data: &[u8]) -> (Vec<Frame>, Code) {
 }
 
 async fn answer(node: &Node, work: ImageWork) -> ImageWorkResponse {
-    let (frames, code) = ask(node, work.to_request(), &[]).await;
+    let (frames, code) = send_request(node, work.to_request(), &[]).await;
     frames.into_iter().find_map(ImageWorkResponse::in_frame).unwrap_or_else(|| panic!("{code:?}\n{}", node.agent_log()))
 }
 
@@ -58,7 +58,7 @@ async fn upload(node: &Node, (bytes, blob): &(Vec<u8>, ImageBlob), load: u64) ->
         matches!(&missing, ImageWorkResponse::Missing { blobs, room_bytes: 1.. } if blobs.len() == 1),
         "{missing:?}"
     );
-    assert_eq!(ask(node, ImageWork::Receive(vec![blob.clone()]).to_request(), bytes).await.1, Code::Ok);
+    assert_eq!(send_request(node, ImageWork::Receive(vec![blob.clone()]).to_request(), bytes).await.1, Code::Ok);
     let files = vec![ArchiveFile { path: String::new(), blob: blob.clone() }];
     let work = ImageWork::Describe { files, name: NAME.into(), entrypoint: vec!["/busybox".into()] };
     let ImageWorkResponse::Described(mut images) = answer(node, work).await else { panic!("another answer") };
@@ -85,26 +85,31 @@ fn blob_file(node: &Node, blob: &ImageBlob) -> std::path::PathBuf {
 }
 
 #[test]
-fn a_keeper_holds_its_blobs_until_the_cluster_removes_them() {
+fn a_replica_holder_keeps_its_blobs_until_the_cluster_removes_them() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let archive = rootfs("first\n");
         let (bytes, blob) = &archive;
         let send = ImageWork::Send(vec![blob.clone()]).to_request();
-        assert_eq!(ask(&node, send.clone(), &[]).await, (vec![], Code::NotFound));
-        let wrong = ask(&node, ImageWork::Receive(vec![blob.clone()]).to_request(), &vec![0; bytes.len()]).await;
+        assert_eq!(send_request(&node, send.clone(), &[]).await, (vec![], Code::NotFound));
+        let wrong =
+            send_request(&node, ImageWork::Receive(vec![blob.clone()]).to_request(), &vec![0; bytes.len()]).await;
         assert_eq!(wrong.1, Code::InvalidArgument);
         let huge = ImageBlob { bytes: 1 << 60, ..blob.clone() };
-        assert_eq!(ask(&node, ImageWork::Receive(vec![huge]).to_request(), &[]).await.1, Code::ResourceExhausted);
+        assert_eq!(
+            send_request(&node, ImageWork::Receive(vec![huge]).to_request(), &[]).await.1,
+            Code::ResourceExhausted
+        );
 
         let version = upload(&node, &archive, 1).await;
         put_table(&node, "node-a", &[&version]).await;
-        let (frames, _) = ask(&node, ImageWork::Provide { image: NAME.into(), version }.to_request(), &[]).await;
+        let (frames, _) =
+            send_request(&node, ImageWork::Provide { image: NAME.into(), version }.to_request(), &[]).await;
         assert!(matches!(&frames[..], [Frame::ImageLoaded(loaded)] if loaded.images[0].names == [NAME]), "{frames:?}");
         let prune = Request::ImagePrune(ImagePruneRequest { all: true, ..Default::default() });
-        let (frames, _) = ask(&node, prune, &[]).await;
+        let (frames, _) = send_request(&node, prune, &[]).await;
         assert!(matches!(&frames[..], [Frame::Images(removed)] if removed.images.len() == 3), "{frames:?}");
-        let (frames, code) = ask(&node, send, &[]).await;
+        let (frames, code) = send_request(&node, send, &[]).await;
         let data = |frame| if let Frame::Data(piece) = frame { piece.to_vec() } else { Vec::new() };
         assert!(code == Code::Ok && frames.into_iter().flat_map(data).eq(bytes.iter().copied()), "{code:?}");
 
@@ -120,7 +125,7 @@ fn a_keeper_holds_its_blobs_until_the_cluster_removes_them() {
 }
 
 #[test]
-fn a_pod_waits_for_a_keeper_and_gets_the_version_that_it_names() {
+fn a_pod_waits_for_a_replica_holder_and_gets_the_requested_version() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let archives = [rootfs("first\n"), rootfs("second\n")];
@@ -146,7 +151,7 @@ fn a_pod_waits_for_a_keeper_and_gets_the_version_that_it_names() {
         node.wait_log("uid-new", "app", "second").await;
         node.wait_log("uid-old", "app", "first").await;
         node.wait_event("uid-old", "Pulled").await;
-        assert!(node.api.told("uid-old", "Pulled")[0].contains("from the cluster"));
+        assert!(node.api.event_messages("uid-old", "Pulled")[0].contains("from the cluster"));
         assert!(entries(&node.data_dir().join("images/blobs")).is_empty(), "only a keeper has blobs");
     });
 }

@@ -73,7 +73,7 @@ async fn die_at(node: &mut Node, name: &str, uid: &str, deletion: bool) -> bool 
 }
 
 pub async fn wait_until_it_dies_or(node: &mut Node, done: impl Fn(&Node) -> bool) -> bool {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         if node.has_died() {
             return true;
@@ -264,7 +264,7 @@ fn an_agent_that_dies_at_a_resize_resizes_and_restarts_nothing() {
             assert!(wait_until_it_dies_or(&mut node, |_| false).await);
 
             node.start(&[]);
-            let done = |status: &PodStatus| in_force(status, "app") == wanted;
+            let done = |status: &PodStatus| applied_resources(status, "app") == wanted;
             let status = node.wait(&uid, &format!("resized after {name}"), done).await;
             assert_eq!((container(&status, "app").restart_count, node.pid(&uid, "app")), (0, before));
 

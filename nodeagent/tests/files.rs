@@ -64,7 +64,7 @@ fn containers_see_their_pods_names_aliases_and_resolvers() {
 }
 
 #[test]
-fn last_words_are_the_files_or_the_logs() {
+fn termination_messages_come_from_the_file_or_the_log() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let many = "n=0; while [ $n -lt 200 ]; do echo line $n; n=$((n+1)); done; exit 3";
@@ -237,7 +237,7 @@ fn volumes_of_values_by_the_dozen_are_all_there() {
 }
 
 #[test]
-fn slips_in_manifests_are_told_by_name() {
+fn manifest_mistakes_are_reported_by_name() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let map = ConfigMap {
@@ -289,7 +289,7 @@ fn slips_in_manifests_are_told_by_name() {
             ),
         ] {
             node.wait_event(uid, reason).await;
-            let reported = node.api.told(uid, reason).join("; ");
+            let reported = node.api.event_messages(uid, reason).join("; ");
             assert!(reported.contains(part), "{reported}");
         }
         remove(&node, &["uid-slip", "uid-tiny", "uid-small"].map(str::to_owned)).await;
@@ -326,7 +326,7 @@ fn a_directory_of_the_node_outlives_its_pods() {
 }
 
 #[test]
-fn the_agent_says_whom_pods_ask_for_names() {
+fn the_agent_reports_the_nameservers_of_pods() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         let file = tempfile::NamedTempFile::new().expect("a file");

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use minipod_proto::v1::PodStatus;
 use prost::Message as _;
 
-use crate::support::liar::{Answer, Liar, MANIFEST, config_of, digest, layer, manifest_of};
+use crate::support::fake_registry::{FakeRegistry, MANIFEST, Reply, config_of, digest, layer, manifest_of};
 use crate::support::{Node, container, ended, on_a_node, pod, scripts, terminated, waiting_reason};
 
 /// Maximum size of a pod's status. The agent must shorten the texts in it that come from the image's config.
 const MAX_STATUS_BYTES: usize = 32 << 10;
 
 /// Adds an image to a registry's answers. `more` holds additional fields of the image's config.
-fn add(answers: &mut BTreeMap<String, Answer>, name: &str, more: &str) {
+fn add(replies: &mut BTreeMap<String, Reply>, name: &str, more: &str) {
     let layer = layer(b"nothing to run");
     let config = config_of(&[&layer], more);
     let manifest = manifest_of(&config, config.len() as u64, &[(digest(&layer), layer.len() as u64)]);
@@ -21,7 +21,7 @@ fn add(answers: &mut BTreeMap<String, Answer>, name: &str, more: &str) {
         (format!("blobs/{}", digest(&config)), config),
         ("manifests/1".to_owned(), manifest),
     ] {
-        answers.insert(format!("/v2/{name}/{path}"), Answer::Body(MANIFEST, blob));
+        replies.insert(format!("/v2/{name}/{path}"), Reply::Body(MANIFEST, blob));
     }
 }
 
@@ -40,12 +40,12 @@ fn an_image_whose_config_is_endless_costs_its_own_pod_alone() {
             ("labels", format!(r#","Labels":{{"a":"{}"}}"#, text("l"))),
         ];
 
-        let mut answers = BTreeMap::new();
+        let mut replies = BTreeMap::new();
         for (name, more) in &images {
-            add(&mut answers, &format!("x/{name}"), more);
+            add(&mut replies, &format!("x/{name}"), more);
         }
 
-        let registry = Liar::start(answers);
+        let registry = FakeRegistry::start(replies);
         let mut node = Node::new().await;
         node.flags.push(format!("--registry-http={}", registry.host));
         node.start(&[]);

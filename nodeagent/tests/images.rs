@@ -15,7 +15,7 @@ use minipod_proto::v1::{
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::liar::{Answer, Liar};
+use crate::support::fake_registry::{FakeRegistry, Reply};
 use crate::support::port::free_port;
 use crate::support::registry::Registry;
 use crate::support::*;
@@ -49,7 +49,7 @@ async fn wait_images(node: &Node, want: &[&str]) {
         if present == want {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "{present:?} are there, want {want:?}\n{}", node.agent_log());
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{present:?} are there, want {want:?}\n{}", node.agent_log());
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
 }
@@ -64,7 +64,7 @@ fn layers(node: &Node) -> Vec<PathBuf> {
 async fn wait_layers(node: &Node, at_most: usize) {
     let began = std::time::Instant::now();
     while layers(node).len() > at_most {
-        assert!(began.elapsed() < PATIENCE, "want {at_most} layers: {:?}\n{}", layers(node), node.agent_log());
+        assert!(began.elapsed() < WAIT_TIMEOUT, "want {at_most} layers: {:?}\n{}", layers(node), node.agent_log());
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
 }
@@ -114,8 +114,10 @@ fn a_loaded_image_stays_while_a_workload_may_name_it() {
         assert_eq!(names(&node).await, [BUSYBOX, TOOLBOX]);
 
         node.api.name_images(Some(&[TOOLBOX]));
-        let event =
-            node.api.wait_for("an event", || node.api.told("", "ImageRemoved").pop(), || node.agent_log()).await;
+        let event = node
+            .api
+            .wait_for("an event", || node.api.event_messages("", "ImageRemoved").pop(), || node.agent_log())
+            .await;
         assert!(event.contains(BUSYBOX) && event.contains("image load"), "{event}");
         assert_eq!(names(&node).await, [TOOLBOX]);
 
@@ -273,11 +275,11 @@ fn a_volume_shows_an_image_and_keeps_it() {
 }
 
 /// A registry with an image of 4 MiB. It sends half a MiB per second.
-fn slow_image() -> Liar {
-    let (mut answers, _, layer) = liar::image(&vec![7; 4 << 20]);
-    let slow = Answer::Slowly(layer.clone(), 8, std::time::Duration::from_secs(1));
-    answers.insert(format!("/v2/a/b/blobs/{}", liar::digest(&layer)), slow);
-    Liar::start(answers)
+fn slow_image() -> FakeRegistry {
+    let (mut replies, _, layer) = fake_registry::image(&vec![7; 4 << 20]);
+    let slow = Reply::Slowly(layer.clone(), 8, std::time::Duration::from_secs(1));
+    replies.insert(format!("/v2/a/b/blobs/{}", fake_registry::digest(&layer)), slow);
+    FakeRegistry::start(replies)
 }
 
 fn pull_request(image: String, secret: &[(&str, &str)]) -> Request {
@@ -288,10 +290,10 @@ fn pull_request(image: String, secret: &[(&str, &str)]) -> Request {
 #[test]
 fn a_pull_that_takes_its_time_says_how_far_it_is() {
     on_a_node(|| async {
-        let liar = slow_image();
-        let image = format!("{}/a/b:1", liar.host);
+        let fake_registry = slow_image();
+        let image = format!("{}/a/b:1", fake_registry.host);
         let mut node = Node::new().await;
-        node.flags.push(format!("--registry-http={}", liar.host));
+        node.flags.push(format!("--registry-http={}", fake_registry.host));
         node.start(&[]);
         let mut slow = scripts("uid-slow", "Never", 0, &[("a:app", "true")]);
         let app = &mut slow.spec_mut().containers[0];
@@ -307,7 +309,7 @@ fn a_pull_that_takes_its_time_says_how_far_it_is() {
         node.api.put(scripts("uid-beside", "Always", 0, &[("a:app", "sleep 1000")])).await;
         node.wait_running("uid-beside").await;
         node.api.wait_for("the next spare", || (spares() > before).then_some(()), || node.agent_log()).await;
-        assert!(node.api.told("uid-slow", "Pulled").is_empty(), "the pull is under way");
+        assert!(node.api.event_messages("uid-slow", "Pulled").is_empty(), "the pull is under way");
 
         let mut progress_reports = Vec::new();
         let mut present = Vec::new();
@@ -329,7 +331,7 @@ fn a_pull_that_takes_its_time_says_how_far_it_is() {
         assert!(progress_reports.is_sorted(), "{progress_reports:?}");
 
         node.wait_event("uid-slow", "Pulled").await;
-        let reported = node.api.told("uid-slow", "Pulling");
+        let reported = node.api.event_messages("uid-slow", "Pulling");
         assert_eq!(reported[0], format!("Pulling image \"{image}\""));
         let percent =
             reported[1].split_once(" of 4.0 MiB are here (").and_then(|(_, rest)| rest.split('%').next()?.parse().ok());
@@ -347,11 +349,11 @@ fn a_pull_that_takes_its_time_says_how_far_it_is() {
 #[test]
 fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
     on_a_node(|| async {
-        let liar = slow_image();
+        let fake_registry = slow_image();
         let registry = Registry::closed();
         registry.push_as(&images()[0], "team/busybox:1", &["--dest-creds=user:word"]);
         let mut node = Node::new().await;
-        node.flags.extend([&liar.host, &registry.host].map(|host| format!("--registry-http={host}")));
+        node.flags.extend([&fake_registry.host, &registry.host].map(|host| format!("--registry-http={host}")));
         node.start(&[]);
         node.api.wait_for("a session", || (node.api.sessions() > 0).then_some(()), || node.agent_log()).await;
         let private_image = format!("{}/team/busybox:1", registry.host);
@@ -360,7 +362,7 @@ fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
         };
         for (image, secret, code, part) in [
             ("Upper/Case".to_owned(), vec![], tonic::Code::InvalidArgument, "Upper/Case"),
-            (format!("{}/a/none:1", liar.host), vec![], tonic::Code::NotFound, "has no image"),
+            (format!("{}/a/none:1", fake_registry.host), vec![], tonic::Code::NotFound, "has no image"),
             (private_image.clone(), vec![], tonic::Code::PermissionDenied, "wants credentials"),
             (
                 private_image.clone(),
@@ -414,7 +416,7 @@ fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
         }
 
         let before = layers(&node).len();
-        let mut tunnel = node.api.open("", pull_request(format!("{}/a/b:1", liar.host), &[])).await;
+        let mut tunnel = node.api.open("", pull_request(format!("{}/a/b:1", fake_registry.host), &[])).await;
         loop {
             match tunnel.next().await {
                 Some(Frame::Pulling(progress)) if progress.bytes > 0 => break,
@@ -425,7 +427,7 @@ fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
         assert!(layers(&node).len() > before, "it is at work");
         drop(tunnel);
         wait_layers(&node, before).await;
-        assert!(!names(&node).await.iter().any(|name| name.starts_with(&liar.host)));
+        assert!(!names(&node).await.iter().any(|name| name.starts_with(&fake_registry.host)));
     });
 }
 
@@ -472,10 +474,11 @@ fn a_volume_waits_for_its_image_and_says_so_no_longer_than_that() {
 
         // The image is there now. The pod still waits, but only for the config map, so the reason must change.
         node.wait(uid, "the map is missing", waits("ContainerCreating")).await;
-        let missing =
-            || node.api.told(uid, "FailedMount").iter().any(|reported| reported.contains("late")).then_some(());
+        let missing = || {
+            node.api.event_messages(uid, "FailedMount").iter().any(|reported| reported.contains("late")).then_some(())
+        };
         node.api.wait_for("the missing map as an event", missing, || node.agent_log()).await;
-        assert!(node.api.told(uid, "Pulled").iter().any(|reported| reported.contains(&address.to_string())));
+        assert!(node.api.event_messages(uid, "Pulled").iter().any(|reported| reported.contains(&address.to_string())));
 
         node.api.put_source("late", config_map("late")).await;
         node.wait_log(uid, "app", "all here").await;

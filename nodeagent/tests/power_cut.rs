@@ -13,7 +13,7 @@ use std::time::Duration;
 use minipod_proto::v1::{Pod, PodStatus};
 use sha2::{Digest as _, Sha256};
 
-use crate::support::liar::{Answer, Liar, image};
+use crate::support::fake_registry::{FakeRegistry, Reply, image};
 use crate::support::*;
 
 /// `xtask/src/vm/machine.rs` waits for this line.
@@ -72,13 +72,13 @@ fn reader(uid: &str, host: &str, boot: u32) -> Pod {
 }
 
 /// A registry with the images of these boots.
-fn registry(boots: impl Iterator<Item = u32>) -> Liar {
-    let answers = boots.flat_map(|boot| {
-        let (answers, _, _) = image(&content(boot));
-        let named = move |(path, answer): (String, Answer)| (path.replace("/a/b/", &format!("/a/b{boot}/")), answer);
-        answers.into_iter().map(named)
+fn registry(boots: impl Iterator<Item = u32>) -> FakeRegistry {
+    let replies = boots.flat_map(|boot| {
+        let (replies, _, _) = image(&content(boot));
+        let named = move |(path, answer): (String, Reply)| (path.replace("/a/b/", &format!("/a/b{boot}/")), answer);
+        replies.into_iter().map(named)
     });
-    Liar::start(answers.collect())
+    FakeRegistry::start(replies.collect())
 }
 
 #[test]
@@ -101,11 +101,11 @@ fn a_node_comes_back_from_power_cuts() {
         std::fs::create_dir_all(&run).expect("made");
         let mut node = Node::on(STATE_DIR.into(), run, "minipod-power".into()).await;
         println!("boot {boot}");
-        let liar = registry(0..=boot);
-        node.flags.push(format!("--registry-http={}", liar.host));
+        let fake_registry = registry(0..=boot);
+        node.flags.push(format!("--registry-http={}", fake_registry.host));
 
         if boot > 0 {
-            check_after_boot(&mut node, &liar, boot).await;
+            check_after_boot(&mut node, &fake_registry, boot).await;
         } else {
             for pod in pods().into_values() {
                 node.api.put(pod).await;
@@ -116,7 +116,7 @@ fn a_node_comes_back_from_power_cuts() {
         if boot == CUTS {
             return end(&node).await;
         }
-        run_until_cut(&node, &liar, boot).await;
+        run_until_cut(&node, &fake_registry, boot).await;
     });
 }
 
@@ -127,7 +127,7 @@ fn saved_statuses() -> BTreeMap<String, PodStatus> {
 }
 
 /// Waits until the pods run, starts a pull and asks for the power cut.
-async fn run_until_cut(node: &Node, liar: &Liar, boot: u32) {
+async fn run_until_cut(node: &Node, fake_registry: &FakeRegistry, boot: u32) {
     for uid in ["uid-always", "uid-failing", "uid-users"] {
         node.wait_running(uid).await;
     }
@@ -149,14 +149,14 @@ async fn run_until_cut(node: &Node, liar: &Liar, boot: u32) {
     write_durably("api.json", &serde_json::to_vec(&saved_statuses).expect("JSON"));
 
     // The pull and the running pods continue until the power fails.
-    node.api.put(reader(&format!("uid-reader-{boot}"), &liar.host, boot)).await;
+    node.api.put(reader(&format!("uid-reader-{boot}"), &fake_registry.host, boot)).await;
     println!("{CUT}");
     tokio::time::sleep(Duration::from_secs(120)).await;
     panic!("the power is still on");
 }
 
 /// Checks the pods after a boot. The API server knows only the saved statuses.
-async fn check_after_boot(node: &mut Node, liar: &Liar, boot: u32) {
+async fn check_after_boot(node: &mut Node, fake_registry: &FakeRegistry, boot: u32) {
     let saved_statuses = saved_statuses();
     for (uid, mut pod) in pods() {
         pod.status = saved_statuses.get(uid).cloned();
@@ -218,7 +218,7 @@ async fn check_after_boot(node: &mut Node, liar: &Liar, boot: u32) {
     }
     for earlier_boot in 0..boot {
         let uid = format!("uid-read-{boot}-{earlier_boot}");
-        node.api.put(reader(&uid, &liar.host, earlier_boot)).await;
+        node.api.put(reader(&uid, &fake_registry.host, earlier_boot)).await;
         let log = node.wait_log(&uid, "app", "end\n").await;
         let sum: String = Sha256::digest(content(earlier_boot)).iter().map(|byte| format!("{byte:02x}")).collect();
         assert!(log.starts_with(&sum), "boot {earlier_boot}: {log}");

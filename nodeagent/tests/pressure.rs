@@ -105,7 +105,7 @@ fn who_takes_too_much_disk_is_evicted_and_nobody_else() {
 }
 
 #[test]
-fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
+fn memory_pressure_evicts_pods_above_their_requests() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let with_request = |uid: &str, memory: &str, priority: i32| {
@@ -174,7 +174,7 @@ fn a_shortage_of_memory_is_in_the_reports_after_the_registration() {
 }
 
 #[test]
-fn a_node_that_is_short_takes_only_who_it_must_and_keeps_whom_it_has() {
+fn a_node_under_pressure_restricts_admission_and_keeps_its_pods() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let sleeper = |uid: &str| scripts(uid, "Always", 0, &[("a:app", "sleep 1000")]);

@@ -57,7 +57,7 @@ async fn remove(node: &Node, uids: &[&str]) {
 const RUN_UNTIL_TERM: &str = "trap 'exit 0' TERM; touch /v/up; while :; do sleep 0.05; done";
 
 #[test]
-fn liveness_restarts_and_readiness_tells() {
+fn liveness_restarts_and_readiness_is_reported() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let configure = |pod: &mut Pod| {

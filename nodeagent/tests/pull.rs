@@ -15,9 +15,11 @@ use minipod_proto::v1::{ImagePruneRequest, ObjectMeta, PodStatus, Secret, server
 use tokio::net::TcpSocket;
 
 use crate::support;
-use crate::support::PATIENCE;
+use crate::support::WAIT_TIMEOUT;
 use crate::support::certificates::{certificates, self_signed};
-use crate::support::liar::{Answer, INDEX, Liar, MANIFEST, config_of, digest, image, layer, manifest_of};
+use crate::support::fake_registry::{
+    FakeRegistry, INDEX, MANIFEST, Reply, config_of, digest, image, layer, manifest_of,
+};
 use crate::support::registry::Registry;
 use crate::support::{Node, container, ended, on_a_node, pod, terminated};
 
@@ -173,19 +175,19 @@ async fn mirrors_are_asked_first_and_the_registry_hears_what_they_said() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_mirror_serves_several_registries() {
     let ((_one, one), (_other, other)) = (unused_address(), unused_address());
-    let mut answers = BTreeMap::new();
+    let mut replies = BTreeMap::new();
     let mut layers = Vec::new();
     for registry in [&one, &other] {
         let (of_this, _, layer) = image(registry.as_bytes());
         layers.push(digest(&layer));
         let by_query =
-            |(path, answer): (String, Answer)| (format!("{path}?ns={}", registry.replace(':', "%3A")), answer);
-        answers.extend(of_this.into_iter().map(by_query));
+            |(path, answer): (String, Reply)| (format!("{path}?ns={}", registry.replace(':', "%3A")), answer);
+        replies.extend(of_this.into_iter().map(by_query));
     }
 
-    let liar = Liar::start(answers);
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let mirror = Address::parse(&format!("http://{}", liar.host)).expect("an address");
+    let mirror = Address::parse(&format!("http://{}", fake_registry.host)).expect("an address");
     let mirrors = [&one, &other].map(|registry| (registry.clone(), vec![mirror.clone()])).into();
     let puller = Puller::new(store(dir.path()), Registries { mirrors, ..Registries::default() });
     for (registry, layer) in [&one, &other].into_iter().zip(layers) {
@@ -279,14 +281,14 @@ async fn a_registry_may_have_signed_its_certificate_itself() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_on_this_machine_needs_no_tls() {
-    let (answers, _, _) = image(b"hello");
-    let liar = Liar::start(answers);
-    let port = liar.host.rsplit(':').next().expect("a port");
+    let (replies, _, _) = image(b"hello");
+    let fake_registry = FakeRegistry::start(replies);
+    let port = fake_registry.host.rsplit(':').next().expect("a port");
     let dir = tempfile::tempdir().expect("a directory");
     let puller = Puller::new(store(dir.path()), Registries::default());
     pull(&puller, &format!("127.0.0.1:{port}/a/b:1")).await.expect("pulled");
     // One request each for manifest, config and layer, and one attempt to use TLS.
-    assert_eq!(liar.requests(), 4);
+    assert_eq!(fake_registry.requests(), 4);
 }
 
 /// This test has one thread. With several, hyper can lose a request that is queued in the very moment in which the
@@ -358,15 +360,15 @@ fn a_pod_waits_until_its_registry_is_trusted() {
 
 // ----------------------------------------------------------------------------------- wrong answers of registries
 
-async fn pull_from(answers: BTreeMap<String, Answer>, reference: &str) -> (Result<ImageRecord, PullError>, usize) {
-    let liar = Liar::start(answers);
+async fn pull_from(replies: BTreeMap<String, Reply>, reference: &str) -> (Result<ImageRecord, PullError>, usize) {
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, puller) = short_timeout_puller(dir.path(), &liar.host);
-    let outcome = pull(&puller, &reference.replace("HOST", &liar.host)).await;
+    let (store, puller) = short_timeout_puller(dir.path(), &fake_registry.host);
+    let outcome = pull(&puller, &reference.replace("HOST", &fake_registry.host)).await;
     // The puller keeps partly fetched blobs for the next attempt. Dropping the puller removes them.
     drop(puller);
     assert_no_leftovers(dir.path(), &store);
-    (outcome, liar.requests())
+    (outcome, fake_registry.requests())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -379,19 +381,19 @@ async fn what_a_registry_gets_wrong_is_told_and_leaves_nothing() {
     let other = layer(b"other");
     let longer = [layer_bytes.clone(), vec![0; 512]].concat();
     let lies = [
-        ("other content", Answer::Body("x/y", other), "but the content is"),
-        ("more than promised", Answer::Body("x/y", longer), "longer"),
-        ("cut short", Answer::WrongLength(layer_bytes[..100].to_vec(), layer_bytes.len()), "fetch sha256"),
-        ("hangs", Answer::Hangs(layer_bytes.clone()), "fetch sha256"),
+        ("other content", Reply::Body("x/y", other), "but the content is"),
+        ("more than promised", Reply::Body("x/y", longer), "longer"),
+        ("cut short", Reply::WrongLength(layer_bytes[..100].to_vec(), layer_bytes.len()), "fetch sha256"),
+        ("hangs", Reply::Hangs(layer_bytes.clone()), "fetch sha256"),
         (
             "a page of a proxy",
-            Answer::Status("500 Internal Server Error", b"<html>\r\n<h1>500</h1>".to_vec()),
+            Reply::Status("500 Internal Server Error", b"<html>\r\n<h1>500</h1>".to_vec()),
             "it answers 500 Internal Server Error",
         ),
     ];
     for (what, lie, expected) in lies {
-        let answers = good.clone().into_iter().chain([(blob.clone(), lie)]).collect();
-        let (outcome, _) = pull_from(answers, "HOST/a/b:1").await;
+        let replies = good.clone().into_iter().chain([(blob.clone(), lie)]).collect();
+        let (outcome, _) = pull_from(replies, "HOST/a/b:1").await;
         let error = outcome.expect_err(what);
         let text = minipod_nodeagent::report::chain(&error);
         assert!(text.contains(expected) && !text.contains("html"), "{what}: {text}");
@@ -415,27 +417,27 @@ async fn what_a_registry_gets_wrong_is_told_and_leaves_nothing() {
         (chart.into_bytes(), "is an artifact of type application/vnd.cncf.helm.config.v1+json, not an image"),
         (of_types("x/image", "application/vnd.oci.image.layer.v1.tar+gzip+encrypted"), " is encrypted"),
     ] {
-        let mut answers = good.clone();
-        answers.insert(format!("/v2/a/b/blobs/{}", digest(b"{}")), Answer::Body("x/y", b"{}".to_vec()));
-        answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Body(MANIFEST, manifest));
-        assert!(answers.contains_key(&config_at));
-        let (outcome, _) = pull_from(answers, "HOST/a/b:1").await;
+        let mut replies = good.clone();
+        replies.insert(format!("/v2/a/b/blobs/{}", digest(b"{}")), Reply::Body("x/y", b"{}".to_vec()));
+        replies.insert("/v2/a/b/manifests/1".to_owned(), Reply::Body(MANIFEST, manifest));
+        assert!(replies.contains_key(&config_at));
+        let (outcome, _) = pull_from(replies, "HOST/a/b:1").await;
         let text = minipod_nodeagent::report::chain(&outcome.expect_err(expected));
         assert!(text.contains(expected), "{text}");
     }
 
     let pinned = format!("HOST/a/b@{}", digest(&manifest));
     let (_, other_manifest, _) = image(b"something else");
-    let mut answers = good.clone();
-    answers.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Body(MANIFEST, other_manifest));
-    let (outcome, _) = pull_from(answers, &pinned).await;
+    let mut replies = good.clone();
+    replies.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Reply::Body(MANIFEST, other_manifest));
+    let (outcome, _) = pull_from(replies, &pinned).await;
     let text = minipod_nodeagent::report::chain(&outcome.expect_err("not what was pinned"));
     assert!(text.contains("but the content is"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_index_gives_this_machines_image_and_its_own_digest() {
-    let (mut answers, manifest, _) = image(b"ours");
+    let (mut replies, manifest, _) = image(b"ours");
     let arch = if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" };
     let index = |arch: &str| {
         format!(
@@ -447,19 +449,19 @@ async fn an_index_gives_this_machines_image_and_its_own_digest() {
         .into_bytes()
     };
     let ours = index(arch);
-    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Body(INDEX, ours.clone()));
-    let (outcome, _) = pull_from(answers.clone(), "HOST/a/b:1").await;
+    replies.insert("/v2/a/b/manifests/1".to_owned(), Reply::Body(INDEX, ours.clone()));
+    let (outcome, _) = pull_from(replies.clone(), "HOST/a/b:1").await;
     assert_eq!(outcome.expect("pulled").manifest_digest, Some(digest(&ours)));
 
-    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Body(INDEX, index("riscv64")));
-    let (outcome, _) = pull_from(answers, "HOST/a/b:1").await;
+    replies.insert("/v2/a/b/manifests/1".to_owned(), Reply::Body(INDEX, index("riscv64")));
+    let (outcome, _) = pull_from(replies, "HOST/a/b:1").await;
     let text = minipod_nodeagent::report::chain(&outcome.expect_err("not for this machine"));
     assert!(text.contains("no image for linux/"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_is_known_by_all_digests_that_it_came_by() {
-    let (mut answers, manifest, _) = image(b"ours");
+    let (mut replies, manifest, _) = image(b"ours");
     let arch = if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" };
     let of_platform = digest(&manifest);
     let index = format!(
@@ -469,12 +471,12 @@ async fn an_image_is_known_by_all_digests_that_it_came_by() {
 
     // The same image with a different manifest under another tag.
     let other = [manifest.as_slice(), b"\n"].concat();
-    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Body(INDEX, index.clone().into_bytes()));
-    answers.insert("/v2/a/b/manifests/2".to_owned(), Answer::Body(MANIFEST, other.clone()));
-    let liar = Liar::start(answers);
+    replies.insert("/v2/a/b/manifests/1".to_owned(), Reply::Body(INDEX, index.clone().into_bytes()));
+    replies.insert("/v2/a/b/manifests/2".to_owned(), Reply::Body(MANIFEST, other.clone()));
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, puller) = puller(dir.path(), &liar.host);
-    let image_name = |name: &str| format!("{}/a/b{name}", liar.host);
+    let (store, puller) = puller(dir.path(), &fake_registry.host);
+    let image_name = |name: &str| format!("{}/a/b{name}", fake_registry.host);
     let by_digest =
         [digest(index.as_bytes()), of_platform, digest(&other)].map(|digest| image_name(&format!("@{digest}")));
     let mut pulled = Vec::new();
@@ -513,25 +515,25 @@ async fn an_image_is_known_by_all_digests_that_it_came_by() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_that_is_the_only_one_may_be_for_another_machine() {
-    let (mut answers, _, layer) = image(b"foreign");
+    let (mut replies, _, layer) = image(b"foreign");
     let ours = if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" };
     let config = String::from_utf8(config_of(&[&layer], "")).expect("text").replace(ours, "s390x").into_bytes();
     let manifest = manifest_of(&config, config.len() as u64, &[(digest(&layer), layer.len() as u64)]);
     let index = |platform: &str| {
         let entry = format!(r#"{{"mediaType":"{MANIFEST}","digest":"{}","size":1{platform}}}"#, digest(&manifest));
-        Answer::Body(INDEX, format!(r#"{{"mediaType":"{INDEX}","manifests":[{entry}]}}"#).into_bytes())
+        Reply::Body(INDEX, format!(r#"{{"mediaType":"{INDEX}","manifests":[{entry}]}}"#).into_bytes())
     };
 
-    answers.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Body(MANIFEST, manifest.clone()));
-    answers.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Body("x/y", config));
+    replies.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Reply::Body(MANIFEST, manifest.clone()));
+    replies.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Reply::Body("x/y", config));
     let index_for_this_platform = index(&format!(r#","platform":{{"os":"linux","architecture":"{ours}"}}"#));
     for (answer, is_accepted) in [
-        (Answer::Body(MANIFEST, manifest.clone()), true),
+        (Reply::Body(MANIFEST, manifest.clone()), true),
         (index_for_this_platform, true),
         (index(r#","platform":null"#), false),
     ] {
-        answers.insert("/v2/a/b/manifests/1".to_owned(), answer);
-        let (outcome, _) = pull_from(answers.clone(), "HOST/a/b:1").await;
+        replies.insert("/v2/a/b/manifests/1".to_owned(), answer);
+        let (outcome, _) = pull_from(replies.clone(), "HOST/a/b:1").await;
         if is_accepted {
             let warning = outcome.expect("pulled").platform_warning().expect("it is for another one");
             assert!(warning.contains("for linux/s390x") && warning.ends_with(ours), "{warning}");
@@ -544,29 +546,29 @@ async fn an_image_that_is_the_only_one_may_be_for_another_machine() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_layer_that_credentials_brought_is_for_them_alone() {
-    let (mut answers, manifest, private) = image(b"secret");
-    let closed = |manifest| Answer::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
-    answers.insert("/v2/a/b/manifests/1".to_owned(), closed(manifest));
+    let (mut replies, manifest, private) = image(b"secret");
+    let closed = |manifest| Reply::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
+    replies.insert("/v2/a/b/manifests/1".to_owned(), closed(manifest));
 
     // Adds an image whose config names the private layer, but whose manifest gives `blob` as the layer.
     let mut add = |repository: &str, blob: &[u8], has_blob: bool| {
         let config = config_of(&[&private], &format!(r#","User":"{}""#, blob.len()));
         let manifest = manifest_of(&config, config.len() as u64, &[(digest(blob), blob.len() as u64)]);
-        answers.insert(format!("/v2/{repository}/manifests/1"), Answer::Body(MANIFEST, manifest));
-        answers.insert(format!("/v2/{repository}/blobs/{}", digest(&config)), Answer::Body("x/y", config));
+        replies.insert(format!("/v2/{repository}/manifests/1"), Reply::Body(MANIFEST, manifest));
+        replies.insert(format!("/v2/{repository}/blobs/{}", digest(&config)), Reply::Body("x/y", config));
         if has_blob {
-            answers.insert(format!("/v2/{repository}/blobs/{}", digest(blob)), Answer::Body("x/y", blob.to_vec()));
+            replies.insert(format!("/v2/{repository}/blobs/{}", digest(blob)), Reply::Body("x/y", blob.to_vec()));
         }
     };
     add("forged/c", &layer(b"anything"), true);
     add("lacks/c", &private, false);
     add("has/c", &private, true);
 
-    let liar = Liar::start(answers);
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, puller) = puller(dir.path(), &liar.host);
-    let image_name = |repository: &str| format!("{}/{repository}:1", liar.host);
-    let text = format!(r#"{{"auths": {{"{}": {{"auth": "dXNlcjp3b3Jk"}}}}}}"#, liar.host);
+    let (store, puller) = puller(dir.path(), &fake_registry.host);
+    let image_name = |repository: &str| format!("{}/{repository}:1", fake_registry.host);
+    let text = format!(r#"{{"auths": {{"{}": {{"auth": "dXNlcjp3b3Jk"}}}}}}"#, fake_registry.host);
     let keys = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
     let progress = Progress::default();
     puller.pull(&image_name("a/b"), &keys, &progress).await.expect("open");
@@ -589,22 +591,23 @@ async fn a_layer_that_credentials_brought_is_for_them_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
-    let (mut answers, _, shared) = image(b"shared");
+    let (mut replies, _, shared) = image(b"shared");
     let own = layer(&vec![7; 1 << 20]);
     let config = config_of(&[&shared, &own], "");
     let layers = [&shared, &own].map(|layer| (digest(layer), layer.len() as u64));
     let manifest = manifest_of(&config, config.len() as u64, &layers);
-    answers.insert("/v2/a/b/manifests/2".to_owned(), Answer::Body(MANIFEST, manifest));
-    answers.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Body("x/y", config));
+    replies.insert("/v2/a/b/manifests/2".to_owned(), Reply::Body(MANIFEST, manifest));
+    replies.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Reply::Body("x/y", config));
 
     let own_at = format!("/v2/a/b/blobs/{}", digest(&own));
-    let slow = Answer::Slowly(own.clone(), 4, Duration::from_millis(200));
-    for (answer, is_pulled) in [(slow, true), (Answer::Hangs(own), false)] {
-        let liar = Liar::start(answers.clone().into_iter().chain([(own_at.clone(), answer)]).collect());
+    let slow = Reply::Slowly(own.clone(), 4, Duration::from_millis(200));
+    for (answer, is_pulled) in [(slow, true), (Reply::Hangs(own), false)] {
+        let fake_registry =
+            FakeRegistry::start(replies.clone().into_iter().chain([(own_at.clone(), answer)]).collect());
         let dir = tempfile::tempdir().expect("a directory");
         let new_puller = if is_pulled { puller } else { short_timeout_puller };
-        let (store, puller) = new_puller(dir.path(), &liar.host);
-        let [first, second] = ["1", "2"].map(|tag| format!("{}/a/b:{tag}", liar.host));
+        let (store, puller) = new_puller(dir.path(), &fake_registry.host);
+        let [first, second] = ["1", "2"].map(|tag| format!("{}/a/b:{tag}", fake_registry.host));
         pull(&puller, &first).await.expect("pulled");
 
         let progress = Progress::default();
@@ -613,7 +616,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
             let began = Instant::now();
             // When the first bytes arrive, the pull has already decided which layers to fetch.
             while progress.now().bytes == 0 {
-                assert!(began.elapsed() < PATIENCE, "it does not begin");
+                assert!(began.elapsed() < WAIT_TIMEOUT, "it does not begin");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             store.remove(&first, &Default::default()).expect("nobody uses it");
@@ -625,7 +628,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
         // If the failed pull was the last user of a layer, the store removes the layer in the background.
         let began = Instant::now();
         while std::fs::read_dir(dir.path().join("layers")).expect("readable").count() > 2 * usize::from(is_pulled) {
-            assert!(began.elapsed() < PATIENCE, "a layer stays that nobody needs");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "a layer stays that nobody needs");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         assert_no_leftovers(dir.path(), &store);
@@ -633,7 +636,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
 }
 
 /// The registry answers for the image in an archive, as the repository `a/b`, and the image's manifest.
-fn answers_of(archive: &Path) -> (BTreeMap<String, Answer>, Vec<u8>) {
+fn replies_for(archive: &Path) -> (BTreeMap<String, Reply>, Vec<u8>) {
     let mut files = BTreeMap::new();
     let mut packed = tar::Archive::new(std::fs::File::open(archive).expect("open"));
     for entry in packed.entries().expect("a tar") {
@@ -649,7 +652,7 @@ fn answers_of(archive: &Path) -> (BTreeMap<String, Answer>, Vec<u8>) {
     let manifest = files[&format!("blobs/{}", digest.replace(':', "/"))].clone();
     let blobs = files.into_iter().filter_map(|(name, bytes)| {
         let hex = name.strip_prefix("blobs/sha256/")?;
-        Some((format!("/v2/a/b/blobs/sha256:{hex}"), Answer::Body("x/y", bytes)))
+        Some((format!("/v2/a/b/blobs/sha256:{hex}"), Reply::Body("x/y", bytes)))
     });
     (blobs.collect(), manifest)
 }
@@ -657,24 +660,24 @@ fn answers_of(archive: &Path) -> (BTreeMap<String, Answer>, Vec<u8>) {
 #[test]
 fn an_image_that_goes_while_its_registry_is_asked_comes_again() {
     on_a_node(|| async {
-        let (mut answers, manifest) = answers_of(&archive("busybox"));
+        let (mut replies, manifest) = replies_for(&archive("busybox"));
         // The slow answer gives the test time to remove the image before the registry confirms it.
-        let slow = Answer::Slowly(manifest, 8, Duration::from_secs(1));
-        answers.insert("/v2/a/b/manifests/1".to_owned(), slow);
-        let liar = Liar::start(answers);
+        let slow = Reply::Slowly(manifest, 8, Duration::from_secs(1));
+        replies.insert("/v2/a/b/manifests/1".to_owned(), slow);
+        let fake_registry = FakeRegistry::start(replies);
         let uid = "uid-again";
-        let image = format!("{}/a/b:1", liar.host);
+        let image = format!("{}/a/b:1", fake_registry.host);
         let mut node = Node::new().await;
         let named = LoadOptions { name: Some(image.clone()), ..LoadOptions::default() };
         store(&node.data_dir()).load(&archive("busybox"), &named).expect("load");
-        node.flags.push(format!("--registry-http={}", liar.host));
+        node.flags.push(format!("--registry-http={}", fake_registry.host));
         node.start(&[]);
 
         let mut pod = support::scripts(uid, "Never", 0, &[("a:app", "true")]);
         let app = &mut pod.spec_mut().containers[0];
         (app.image, app.image_pull_policy) = (image.clone(), "Always".to_owned());
         node.api.put(pod).await;
-        let requests = || (liar.requests() > 0).then_some(());
+        let requests = || (fake_registry.requests() > 0).then_some(());
         node.api.wait_for("a question to the registry", requests, || node.agent_log()).await;
 
         let prune = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true });
@@ -697,23 +700,23 @@ fn an_image_that_goes_while_its_registry_is_asked_comes_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn credentials_open_what_is_closed_without_them() {
-    let (mut answers, manifest, _) = image(b"secret");
+async fn credentials_give_access_to_private_images() {
+    let (mut replies, manifest, _) = image(b"secret");
     // `dXNlcjp3b3Jk` is the Base64 form of `user:word`.
-    answers.insert(
+    replies.insert(
         "/v2/a/b/manifests/1".to_owned(),
-        Answer::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest),
+        Reply::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest),
     );
-    let liar = Liar::start(answers);
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, puller) = puller(dir.path(), &liar.host);
-    let reference = format!("{}/a/b:1", liar.host);
+    let (store, puller) = puller(dir.path(), &fake_registry.host);
+    let reference = format!("{}/a/b:1", fake_registry.host);
     let error = pull(&puller, &reference).await.expect_err("closed");
     assert!(matches!(error, PullError::Unauthorized { .. }), "{error:?}");
 
-    let text = format!(r#"{{"auths": {{"http://{}/v1/": {{"auth": "dXNlcjp3b3Jk"}}}}}}"#, liar.host);
+    let text = format!(r#"{{"auths": {{"http://{}/v1/": {{"auth": "dXNlcjp3b3Jk"}}}}}}"#, fake_registry.host);
     let credentials = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
-    let repository = format!("{}/a/b", liar.host);
+    let repository = format!("{}/a/b", fake_registry.host);
     let own = Credentials { user: "user".into(), password: "word".into() };
     assert_eq!(credentials.for_repository(&repository), [&own]);
     assert!(!format!("{credentials:?}").contains("word"), "passwords are not for logs");
@@ -732,11 +735,11 @@ async fn credentials_open_what_is_closed_without_them() {
     let error = puller.confirm(&reference, &no_credentials, &record, true).await.expect_err("closed");
     assert!(matches!(error, PullError::Unauthorized { .. }), "{error:?}");
     let pinned = format!("{repository}@{}", record.manifest_digest.clone().expect("of a registry"));
-    let requests = liar.requests();
+    let requests = fake_registry.requests();
     assert!(puller.confirm(&pinned, &no_credentials, &record, false).await.expect("it cannot change"));
-    assert!(liar.requests() == requests && !allows(&no_credentials));
+    assert!(fake_registry.requests() == requests && !allows(&no_credentials));
     assert!(puller.confirm(&pinned, &no_credentials, &record, true).await.expect("by its digest it is open"));
-    assert!(liar.requests() > requests && allows(&no_credentials));
+    assert!(fake_registry.requests() > requests && allows(&no_credentials));
     for bad in ["", "7", r#"{"auths": {"x": {"username": "u"}}}"#, r#"{"auths": {"x": {"auth": "%%"}}}"#] {
         assert!(Registries::docker_config(bad.as_bytes()).is_err(), "{bad}");
     }
@@ -745,19 +748,19 @@ async fn credentials_open_what_is_closed_without_them() {
     let read = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
     assert!(read.for_repository("docker.io/a").is_empty() && read.for_repository("x/a") == [&own]);
     // In that case, the error must name the program that has the credentials.
-    let text = format!(r#"{{"auths": {{"{}": {{}}}}, "credsStore": "pass"}}"#, liar.host);
+    let text = format!(r#"{{"auths": {{"{}": {{}}}}, "credsStore": "pass"}}"#, fake_registry.host);
     let helper_config = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
     let error = puller.pull(&reference, &helper_config, &Progress::default()).await.expect_err("closed").to_string();
     assert!(error.contains("leaves the login for it to docker-credential-pass"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_identity_token_is_exchanged_for_one_that_opens() {
-    let (mut answers, manifest, _) = image(b"secret");
+async fn an_identity_token_is_exchanged_for_an_access_token() {
+    let (mut replies, manifest, _) = image(b"secret");
     let challenge = "Bearer realm=\"http://HOST/token\",service=\"its & name\"";
-    answers.insert(
+    replies.insert(
         "/v2/a/b/manifests/1".to_owned(),
-        Answer::Secret("Bearer short".to_owned(), challenge.to_owned(), manifest),
+        Reply::Secret("Bearer short".to_owned(), challenge.to_owned(), manifest),
     );
 
     let parts = &[
@@ -767,29 +770,30 @@ async fn an_identity_token_is_exchanged_for_one_that_opens() {
         "scope=repository%3Aa%2Fb%3Apull",
         "client_id=",
     ];
-    answers.insert("/token".to_owned(), Answer::Form(parts, br#"{"access_token": "short"}"#.to_vec()));
+    replies.insert("/token".to_owned(), Reply::Form(parts, br#"{"access_token": "short"}"#.to_vec()));
 
-    let liar = Liar::start(answers);
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let (_, puller) = puller(dir.path(), &liar.host);
+    let (_, puller) = puller(dir.path(), &fake_registry.host);
 
     // `az acr login` writes this format.
     let auth = "MDAwMDAwMDAtMDAwMC0wMDAwLTAwMDAtMDAwMDAwMDAwMDAwOg==";
-    let text = format!(r#"{{"auths": {{"{}": {{"auth": "{auth}", "identitytoken": "long+one"}}}}}}"#, liar.host);
+    let text =
+        format!(r#"{{"auths": {{"{}": {{"auth": "{auth}", "identitytoken": "long+one"}}}}}}"#, fake_registry.host);
     let keys = Registries::docker_config(text.as_bytes()).expect("readable");
-    puller.pull(&format!("{}/a/b:1", liar.host), &keys, &Progress::default()).await.expect("the token opens");
+    puller.pull(&format!("{}/a/b:1", fake_registry.host), &keys, &Progress::default()).await.expect("the token opens");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_several_credentials_for_a_registry_the_one_that_opens_is_found_and_remembered() {
-    let (mut answers, manifest, _) = image(b"secret");
-    let closed = Answer::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
-    answers.insert("/v2/a/b/manifests/1".to_owned(), closed);
-    let liar = Liar::start(answers);
+    let (mut replies, manifest, _) = image(b"secret");
+    let closed = Reply::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
+    replies.insert("/v2/a/b/manifests/1".to_owned(), closed);
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, puller) = puller(dir.path(), &liar.host);
-    let host = &liar.host;
-    let reference = format!("{}/a/b:1", liar.host);
+    let (store, puller) = puller(dir.path(), &fake_registry.host);
+    let host = &fake_registry.host;
+    let reference = format!("{}/a/b:1", fake_registry.host);
     let keys = |entries: &[(&str, &str)]| {
         let entries: Vec<String> = entries
             .iter()
@@ -824,26 +828,27 @@ async fn of_several_credentials_for_a_registry_the_one_that_opens_is_found_and_r
 
 #[tokio::test(flavor = "multi_thread")]
 async fn credentials_of_the_node_may_change() {
-    let (mut answers, manifest, _) = image(b"secret");
-    let closed = Answer::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
-    answers.insert("/v2/a/b/manifests/1".to_owned(), closed);
-    let liar = Liar::start(answers);
+    let (mut replies, manifest, _) = image(b"secret");
+    let closed = Reply::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
+    replies.insert("/v2/a/b/manifests/1".to_owned(), closed);
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("config.json");
     let write = |word: &str| {
-        let text = format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "{word}"}}}}}}"#, liar.host);
+        let text =
+            format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "{word}"}}}}}}"#, fake_registry.host);
         std::fs::write(&file, text).expect("written");
     };
     write("old");
 
     let registries = Registries {
-        plain_http: vec![liar.host.clone()],
+        plain_http: vec![fake_registry.host.clone()],
         credentials: Registries::read_credentials(&file).expect("readable"),
         credentials_file: Some(file.clone()),
         ..Registries::default()
     };
     let puller = Puller::new(store(dir.path()), registries);
-    let reference = format!("{}/a/b:1", liar.host);
+    let reference = format!("{}/a/b:1", fake_registry.host);
     let error = pull(&puller, &reference).await.expect_err("that one is over");
     assert!(matches!(error, PullError::Unauthorized { .. }), "{error:?}");
 
@@ -960,23 +965,23 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
     let url_path = |kind: &str, digest: &dyn std::fmt::Display| format!("/v2/a/b/{kind}/{digest}");
     let tag = "/v2/a/b/manifests/1".to_owned();
     let layer_at = url_path("blobs", &digest(&layer_bytes));
-    let bearer = || Answer::Unauthorized("Bearer realm=\"http://HOST/token\",service=\"x\"".to_owned());
+    let bearer = || Reply::Unauthorized("Bearer realm=\"http://HOST/token\",service=\"x\"".to_owned());
     let manifest_with = |sizes: (u64, u64), count: usize| {
-        Answer::Body(MANIFEST, manifest_of(&config, sizes.0, &vec![(digest(&layer_bytes), sizes.1); count]))
+        Reply::Body(MANIFEST, manifest_of(&config, sizes.0, &vec![(digest(&layer_bytes), sizes.1); count]))
     };
 
     let small = (config.len() as u64, layer_bytes.len() as u64);
-    let token = ("/token".to_owned(), Answer::Body("application/json", br#"{"token": "x"}"#.to_vec()));
+    let token = ("/token".to_owned(), Reply::Body("application/json", br#"{"token": "x"}"#.to_vec()));
 
     // For each case: a description, the changed answers, the expected error and the maximum number of requests.
-    type Lies = Vec<(String, Answer)>;
-    let cases: Vec<(&str, Lies, &str, usize)> = vec![
-        ("endless manifest", vec![(tag.clone(), Answer::Endless("200 OK"))], "more than 4194304 bytes", 1),
-        ("dripping manifest", vec![(tag.clone(), Answer::Drips(manifest.clone()))], "not complete after 4 s", 1),
-        ("endless error", vec![(tag.clone(), Answer::Endless("500 Oops"))], "answers 500", 1),
-        ("endless config", vec![(url_path("blobs", &digest(&config)), Answer::Endless("200 OK"))], "longer", 2),
-        ("endless layer", vec![(layer_at.clone(), Answer::Endless("200 OK"))], "longer", 3),
-        ("dripping layer", vec![(layer_at.clone(), Answer::Drips(layer_bytes.clone()))], "not complete after 4 s", 3),
+    type Overrides = Vec<(String, Reply)>;
+    let cases: Vec<(&str, Overrides, &str, usize)> = vec![
+        ("endless manifest", vec![(tag.clone(), Reply::Endless("200 OK"))], "more than 4194304 bytes", 1),
+        ("dripping manifest", vec![(tag.clone(), Reply::Drips(manifest.clone()))], "not complete after 4 s", 1),
+        ("endless error", vec![(tag.clone(), Reply::Endless("500 Oops"))], "answers 500", 1),
+        ("endless config", vec![(url_path("blobs", &digest(&config)), Reply::Endless("200 OK"))], "longer", 2),
+        ("endless layer", vec![(layer_at.clone(), Reply::Endless("200 OK"))], "longer", 3),
+        ("dripping layer", vec![(layer_at.clone(), Reply::Drips(layer_bytes.clone()))], "not complete after 4 s", 3),
         ("a config of any size", vec![(tag.clone(), manifest_with((u64::MAX, small.1), 1))], "limit of 4194304", 1),
         (
             "a layer of any size",
@@ -988,19 +993,19 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
         ("never enough tokens", vec![(tag.clone(), bearer()), token], "credentials", 3),
         (
             "an endless token",
-            vec![(tag.clone(), bearer()), ("/token".to_owned(), Answer::Endless("200 OK"))],
+            vec![(tag.clone(), bearer()), ("/token".to_owned(), Reply::Endless("200 OK"))],
             "more than 1048576 bytes",
             2,
         ),
         ("no token", vec![(tag.clone(), bearer())], "has no such image, or wants credentials", 2),
         (
             "no tokens today",
-            vec![(tag.clone(), bearer()), ("/token".to_owned(), Answer::Endless("503 Oops"))],
+            vec![(tag.clone(), bearer()), ("/token".to_owned(), Reply::Endless("503 Oops"))],
             "answers 503",
             12,
         ),
-        ("a ring", vec![(tag.clone(), Answer::Redirect("http://HOST/v2/a/b/manifests/1".into()))], "too often", 11),
-        ("nowhere", vec![(tag.clone(), Answer::Redirect("http://[".into()))], "no URL", 1),
+        ("a ring", vec![(tag.clone(), Reply::Redirect("http://HOST/v2/a/b/manifests/1".into()))], "too often", 11),
+        ("nowhere", vec![(tag.clone(), Reply::Redirect("http://[".into()))], "no URL", 1),
     ];
 
     let before = peak_bytes();
@@ -1022,16 +1027,16 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
 async fn a_registry_sends_nobody_to_what_only_this_machine_can_reach() {
     let (good, _, layer_bytes) = image(b"hello");
     let layer_at = format!("/v2/a/b/blobs/{}", digest(&layer_bytes));
-    let victim = Liar::start([("/secret".to_owned(), Answer::Body("x/y", layer_bytes.clone()))].into());
+    let victim = FakeRegistry::start([("/secret".to_owned(), Reply::Body("x/y", layer_bytes.clone()))].into());
     let port = victim.host.split_once(':').expect("with a port").1.to_owned();
     // Listen on the same port of the IPv6 loopback address too.
     let ipv6_socket = std::net::TcpListener::bind(format!("[::1]:{port}")).expect("free");
     ipv6_socket.set_nonblocking(true).expect("set");
     for place in ["http://127.0.0.1", "https://127.0.0.1", "http://localhost", "https://localhost", "https://[::1]"] {
         let place = format!("{place}:{port}/secret");
-        let wants = Answer::Unauthorized(format!("Bearer realm=\"{place}\""));
+        let wants = Reply::Unauthorized(format!("Bearer realm=\"{place}\""));
         for (url_path, lie) in
-            [(layer_at.clone(), Answer::Redirect(place.clone())), ("/v2/a/b/manifests/1".to_owned(), wants)]
+            [(layer_at.clone(), Reply::Redirect(place.clone())), ("/v2/a/b/manifests/1".to_owned(), wants)]
         {
             let (outcome, _) =
                 pull_from(good.clone().into_iter().chain([(url_path, lie)]).collect(), "HOST/a/b:1").await;
@@ -1043,76 +1048,76 @@ async fn a_registry_sends_nobody_to_what_only_this_machine_can_reach() {
     assert!(ipv6_socket.accept().is_err(), "somebody was there");
 
     // If the operator has listed the address as a registry, the client must follow the redirect.
-    let liar = Liar::start(
-        good.into_iter().chain([(layer_at, Answer::Redirect(format!("http://{}/secret", victim.host)))]).collect(),
+    let fake_registry = FakeRegistry::start(
+        good.into_iter().chain([(layer_at, Reply::Redirect(format!("http://{}/secret", victim.host)))]).collect(),
     );
     let dir = tempfile::tempdir().expect("a directory");
-    let plain_http = vec![liar.host.clone(), victim.host.clone()];
+    let plain_http = vec![fake_registry.host.clone(), victim.host.clone()];
     let puller = Puller::new(store(dir.path()), Registries { plain_http, ..Registries::default() });
-    pull(&puller, &format!("{}/a/b:1", liar.host)).await.expect("it is where it was sent to");
+    pull(&puller, &format!("{}/a/b:1", fake_registry.host)).await.expect("it is where it was sent to");
     assert_eq!(victim.requests(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_a_registry_sends_us_on_to_gets_no_credentials() {
-    let stranger = Liar::start(
+async fn a_redirect_target_gets_no_credentials() {
+    let stranger = FakeRegistry::start(
         [
-            ("/x".to_owned(), Answer::Unauthorized("Bearer realm=\"http://HOST/token\"".to_owned())),
-            ("/token".to_owned(), Answer::Body("application/json", br#"{"token": "x"}"#.to_vec())),
+            ("/x".to_owned(), Reply::Unauthorized("Bearer realm=\"http://HOST/token\"".to_owned())),
+            ("/token".to_owned(), Reply::Body("application/json", br#"{"token": "x"}"#.to_vec())),
         ]
         .into(),
     );
-    let sends = Answer::Redirect(format!("http://{}/x", stranger.host));
-    let liar = Liar::start([("/v2/a/b/manifests/1".to_owned(), sends)].into());
+    let sends = Reply::Redirect(format!("http://{}/x", stranger.host));
+    let fake_registry = FakeRegistry::start([("/v2/a/b/manifests/1".to_owned(), sends)].into());
     let dir = tempfile::tempdir().expect("a directory");
-    let plain_http = vec![liar.host.clone(), stranger.host.clone()];
+    let plain_http = vec![fake_registry.host.clone(), stranger.host.clone()];
     let puller = Puller::new(store(dir.path()), Registries { plain_http, ..Registries::default() });
-    let text = format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "word"}}}}}}"#, liar.host);
+    let text = format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "word"}}}}}}"#, fake_registry.host);
     let keys = Registries::docker_config(text.as_bytes()).expect("readable");
-    let refused = puller.pull(&format!("{}/a/b:1", liar.host), &keys, &Progress::default()).await;
+    let refused = puller.pull(&format!("{}/a/b:1", fake_registry.host), &keys, &Progress::default()).await;
     assert!(matches!(refused, Err(PullError::Unauthorized { .. })), "{refused:?}");
 
     // The client must stop after the other server's first answer, which asks for a token. A request for a token would
     // contain the password.
-    assert_eq!((liar.requests(), stranger.requests()), (1, 1));
+    assert_eq!((fake_registry.requests(), stranger.requests()), (1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_that_only_gives_manifests_is_asked_for_them() {
-    let (mut answers, manifest, _) = image(b"ours");
-    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::GetOnly(manifest.clone()));
-    let liar = Liar::start(answers);
+    let (mut replies, manifest, _) = image(b"ours");
+    replies.insert("/v2/a/b/manifests/1".to_owned(), Reply::GetOnly(manifest.clone()));
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let (_, puller) = puller(dir.path(), &liar.host);
-    let found = puller.digest(&format!("{}/a/b:1", liar.host), &Keyring::default()).await.expect("it has it");
+    let (_, puller) = puller(dir.path(), &fake_registry.host);
+    let found = puller.digest(&format!("{}/a/b:1", fake_registry.host), &Keyring::default()).await.expect("it has it");
     assert_eq!(found, digest(&manifest));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_blob_can_be_had_by_is_not_told() {
-    let (mut answers, _, layer) = image(b"hello");
+async fn errors_do_not_reveal_blob_access_secrets() {
+    let (mut replies, _, layer) = image(b"hello");
     let (_dead, dead) = unused_address();
-    let signed = Answer::Redirect(format!("http://{dead}/blob?signature=secret"));
-    answers.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), signed);
-    let liar = Liar::start(answers);
+    let signed = Reply::Redirect(format!("http://{dead}/blob?signature=secret"));
+    replies.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), signed);
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let plain_http = vec![liar.host.clone(), dead.clone()];
+    let plain_http = vec![fake_registry.host.clone(), dead.clone()];
     let puller = Puller::new(store(dir.path()), Registries { plain_http, ..Registries::default() });
-    let error = pull(&puller, &format!("{}/a/b:1", liar.host)).await.expect_err("nobody is there");
+    let error = pull(&puller, &format!("{}/a/b:1", fake_registry.host)).await.expect_err("nobody is there");
     let text = minipod_nodeagent::report::chain(&error);
     assert!(text.contains(&format!("{dead}/blob")) && !text.contains("secret"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_layer_that_another_pull_fetches_counts_as_well() {
-    let (mut answers, _, layer) = image(&vec![7; 1 << 20]);
+    let (mut replies, _, layer) = image(&vec![7; 1 << 20]);
     let size = layer.len() as u64;
-    let slow = Answer::Slowly(layer.clone(), 4, Duration::from_millis(200));
-    answers.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), slow);
-    let liar = Liar::start(answers);
+    let slow = Reply::Slowly(layer.clone(), 4, Duration::from_millis(200));
+    replies.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), slow);
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let (_, puller) = puller(dir.path(), &liar.host);
-    let reference = format!("{}/a/b:1", liar.host);
+    let (_, puller) = puller(dir.path(), &fake_registry.host);
+    let reference = format!("{}/a/b:1", fake_registry.host);
     let one = Progress::default();
     let two = Progress::default();
     let none = Keyring::default();
@@ -1125,7 +1130,7 @@ async fn a_layer_that_another_pull_fetches_counts_as_well() {
                 if now.iter().all(|now| now.of_bytes > 0 && now.bytes > 0) {
                     return now;
                 }
-                assert!(began.elapsed() < PATIENCE, "{now:?}");
+                assert!(began.elapsed() < WAIT_TIMEOUT, "{now:?}");
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         }
@@ -1136,29 +1141,29 @@ async fn a_layer_that_another_pull_fetches_counts_as_well() {
     assert_eq!([one.now().bytes, two.now().bytes], [size, size]);
 
     // Two requests for manifests, two for configs, one for the layer.
-    assert_eq!(liar.requests(), 5);
+    assert_eq!(fake_registry.requests(), 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_layer_that_breaks_off_goes_on_where_it_was() {
-    let (mut answers, _, layer) = image(&vec![7; 1 << 20]);
-    answers.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), Answer::BreaksOff(layer.clone(), 300_000));
-    let liar = Liar::start(answers);
+    let (mut replies, _, layer) = image(&vec![7; 1 << 20]);
+    replies.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), Reply::BreaksOff(layer.clone(), 300_000));
+    let fake_registry = FakeRegistry::start(replies);
     let dir = tempfile::tempdir().expect("a directory");
-    let (_, puller) = puller(dir.path(), &liar.host);
+    let (_, puller) = puller(dir.path(), &fake_registry.host);
     let progress = Progress::default();
-    puller.pull(&format!("{}/a/b:1", liar.host), &Keyring::default(), &progress).await.expect("pulled");
+    puller.pull(&format!("{}/a/b:1", fake_registry.host), &Keyring::default(), &progress).await.expect("pulled");
     assert_eq!(progress.now().bytes, layer.len() as u64, "nothing counts twice");
 
     // One request for the manifest, one for the config, and four for parts of the layer.
-    assert_eq!(liar.requests(), 6);
+    assert_eq!(fake_registry.requests(), 6);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_layer_that_ends_untidily_after_its_last_byte_is_complete() {
-    let (mut answers, _, layer) = image(b"hello");
-    answers.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), Answer::NoFinalChunk(layer));
-    let (outcome, requests) = pull_from(answers, "HOST/a/b:1").await;
+    let (mut replies, _, layer) = image(b"hello");
+    replies.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), Reply::NoFinalChunk(layer));
+    let (outcome, requests) = pull_from(replies, "HOST/a/b:1").await;
     outcome.expect("all of it is here");
     assert_eq!(requests, 3);
 }
@@ -1166,18 +1171,18 @@ async fn a_layer_that_ends_untidily_after_its_last_byte_is_complete() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_that_fails_for_a_moment_is_asked_again() {
     let (good, _, _) = image(b"hello");
-    let busy = || Answer::Status("429 Too Many Requests\r\nRetry-After: 0", b"slow down".to_vec());
-    let down = || Answer::Status("503 Service Unavailable", b"<html>".to_vec());
-    let in_turn = |answer: Answer| Answer::Sequence(Arc::default(), vec![busy(), down(), Answer::HangsUp, answer]);
-    let answers = good.clone().into_iter().map(|(path, answer)| (path, in_turn(answer))).collect();
-    let (outcome, requests) = pull_from(answers, "HOST/a/b:1").await;
+    let busy = || Reply::Status("429 Too Many Requests\r\nRetry-After: 0", b"slow down".to_vec());
+    let down = || Reply::Status("503 Service Unavailable", b"<html>".to_vec());
+    let in_turn = |answer: Reply| Reply::Sequence(Arc::default(), vec![busy(), down(), Reply::HangsUp, answer]);
+    let replies = good.clone().into_iter().map(|(path, answer)| (path, in_turn(answer))).collect();
+    let (outcome, requests) = pull_from(replies, "HOST/a/b:1").await;
     outcome.expect("it has it in the end");
     assert_eq!(requests, 12);
 
     // If a registry asks for a long pause, the pull fails at once. The pod's next attempt comes later.
-    let away = Answer::Status("503 Service Unavailable\r\nRetry-After: 3600", Vec::new());
-    let answers = good.into_keys().map(|path| (path, away.clone())).collect();
-    let (outcome, requests) = pull_from(answers, "HOST/a/b:1").await;
+    let away = Reply::Status("503 Service Unavailable\r\nRetry-After: 3600", Vec::new());
+    let replies = good.into_keys().map(|path| (path, away.clone())).collect();
+    let (outcome, requests) = pull_from(replies, "HOST/a/b:1").await;
     let text = minipod_nodeagent::report::chain(&outcome.expect_err("away"));
     assert!(text.ends_with("503 Service Unavailable (it wants to be asked again in 3600 s)"), "{text}");
     assert_eq!(requests, 1);
@@ -1193,32 +1198,32 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
     let manifest = manifest_of(&config, config.len() as u64, &layers);
     let blob = |bytes: &[u8]| format!("/v2/a/b/blobs/{}", digest(bytes));
     let (may_answer, of_small, of_large): (Arc<AtomicBool>, Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
-    let broken = Answer::Status("500 Internal Server Error", Vec::new());
+    let broken = Reply::Status("500 Internal Server Error", Vec::new());
 
     // The last answer breaks off after 600,000 bytes. So the pull succeeds only if it asks for the rest of the layer
     // and not for all of it.
     let parts = vec![
-        Answer::BreaksOff(large.clone(), CUT),
-        Answer::When(may_answer.clone(), Box::new(broken)),
-        Answer::BreaksOff(large.clone(), CUT),
+        Reply::BreaksOff(large.clone(), CUT),
+        Reply::When(may_answer.clone(), Box::new(broken)),
+        Reply::BreaksOff(large.clone(), CUT),
     ];
-    let liar = Liar::start(BTreeMap::from([
-        ("/v2/a/b/manifests/1".to_owned(), Answer::Body(MANIFEST, manifest)),
-        (blob(&small), Answer::Sequence(of_small.clone(), vec![Answer::Body("x/y", small.clone())])),
-        (blob(&large), Answer::Sequence(of_large.clone(), parts)),
-        (blob(&config), Answer::Body("x/y", config)),
+    let fake_registry = FakeRegistry::start(BTreeMap::from([
+        ("/v2/a/b/manifests/1".to_owned(), Reply::Body(MANIFEST, manifest)),
+        (blob(&small), Reply::Sequence(of_small.clone(), vec![Reply::Body("x/y", small.clone())])),
+        (blob(&large), Reply::Sequence(of_large.clone(), parts)),
+        (blob(&config), Reply::Body("x/y", config)),
     ]));
 
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, puller) = puller(dir.path(), &liar.host);
-    let reference = format!("{}/a/b:1", liar.host);
+    let (store, puller) = puller(dir.path(), &fake_registry.host);
+    let reference = format!("{}/a/b:1", fake_registry.host);
     let progress = Progress::default();
     let no_credentials = Keyring::default();
     let all = (small.len() + large.len()) as u64;
     let (first, ()) = tokio::join!(puller.pull(&reference, &no_credentials, &progress), async {
         let began = Instant::now();
         while progress.now().bytes < (small.len() + CUT) as u64 {
-            assert!(began.elapsed() < PATIENCE, "{:?}", progress.now());
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{:?}", progress.now());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         may_answer.store(true, Ordering::Relaxed);
@@ -1236,9 +1241,9 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
 async fn a_registry_that_takes_its_time_holds_up_no_other() {
     let (good, _, layer_bytes) = image(b"hello");
     let mut slow = good.clone();
-    slow.insert(format!("/v2/a/b/blobs/{}", digest(&layer_bytes)), Answer::Hangs(layer_bytes));
-    let slow = Liar::start(slow);
-    let honest = Liar::start(good);
+    slow.insert(format!("/v2/a/b/blobs/{}", digest(&layer_bytes)), Reply::Hangs(layer_bytes));
+    let slow = FakeRegistry::start(slow);
+    let honest = FakeRegistry::start(good);
     let dir = tempfile::tempdir().expect("a directory");
     let plain_http = vec![slow.host.clone(), honest.host.clone()];
     let idle_timeout = Duration::from_secs(60);
@@ -1253,7 +1258,7 @@ async fn a_registry_that_takes_its_time_holds_up_no_other() {
     // Wait for the requests for the manifest, the config and the layer, which never arrives completely.
     let began = Instant::now();
     while slow.requests() < 3 {
-        assert!(began.elapsed() < PATIENCE && !stuck.is_finished(), "it does not get to the layer");
+        assert!(began.elapsed() < WAIT_TIMEOUT && !stuck.is_finished(), "it does not get to the layer");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 

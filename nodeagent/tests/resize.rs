@@ -28,7 +28,8 @@ fn limits_change_in_place_and_back() {
         let bigger = resized(&pod, requirements("500m", "128Mi"));
         node.api.put(bigger.clone()).await;
         let wanted = requirements("500m", "128Mi");
-        node.wait(uid, "more", |status| in_force(status, "app") == wanted && in_progress(status).is_none()).await;
+        node.wait(uid, "more", |status| applied_resources(status, "app") == wanted && in_progress(status).is_none())
+            .await;
         assert_eq!(limits_of(pid), (50_000, 128 << 20));
         assert_eq!(node.processes(uid), before, "nothing was started again");
         for reason in ["ResizeStarted", "ResizeCompleted"] {
@@ -43,7 +44,8 @@ fn limits_change_in_place_and_back() {
         node.api.wait_for("a second session", sessions, || node.agent_log()).await;
         node.api.put(smaller.clone()).await;
         let wanted = requirements("100m", "32Mi");
-        node.wait(uid, "less", |status| in_force(status, "app") == wanted && in_progress(status).is_none()).await;
+        node.wait(uid, "less", |status| applied_resources(status, "app") == wanted && in_progress(status).is_none())
+            .await;
         assert_eq!(limits_of(pid), (10_000, 32 << 20));
         assert_eq!(node.processes(uid), before);
         node.api.delete(uid, 1).await;
@@ -114,11 +116,15 @@ fn a_limit_below_what_is_in_use_waits_and_kills_nothing() {
         let (_, message) = in_progress(&status).expect("told");
         assert!(message.contains("pod memory limit (20971520) below current usage"), "{message}");
         assert_eq!(limits_of(pid), (100_000, 96 << 20), "all of it or nothing");
-        assert_eq!((in_force(&status, "app"), node.processes(uid)), (requirements("1", "96Mi"), before.clone()));
+        assert_eq!(
+            (applied_resources(&status, "app"), node.processes(uid)),
+            (requirements("1", "96Mi"), before.clone())
+        );
 
         std::fs::write(node.data_dir().join("pods").join(uid).join("volumes/v/go"), b"").expect("tell it");
         let wanted = requirements("2", "20Mi");
-        node.wait(uid, "less", |status| in_force(status, "app") == wanted && in_progress(status).is_none()).await;
+        node.wait(uid, "less", |status| applied_resources(status, "app") == wanted && in_progress(status).is_none())
+            .await;
         assert_eq!((limits_of(pid), node.processes(uid)), ((200_000, 20 << 20), before));
 
         node.api.delete(uid, 1).await;
@@ -161,7 +167,8 @@ fn what_runs_keeps_its_oom_score_and_what_starts_gets_the_new_one() {
 
         node.api.put(resized(&pod, burstable(4))).await;
         let wanted = burstable(4);
-        node.wait(uid, "more", |status| in_force(status, "app") == wanted && in_progress(status).is_none()).await;
+        node.wait(uid, "more", |status| applied_resources(status, "app") == wanted && in_progress(status).is_none())
+            .await;
         assert_eq!(node.pid(uid, "app"), pid);
         assert!((900..=901).contains(&oom_score_adj(pid)), "{}", oom_score_adj(pid));
 
@@ -204,7 +211,7 @@ fn a_container_that_wants_a_restart_for_it_gets_one() {
         let faster = resized(&pod, requirements("200m", "32Mi"));
         node.api.put(faster.clone()).await;
         let wanted = requirements("200m", "32Mi");
-        node.wait(uid, "more CPU", |status| in_force(status, "app") == wanted).await;
+        node.wait(uid, "more CPU", |status| applied_resources(status, "app") == wanted).await;
         assert_eq!((limits_of(pid), node.processes(uid)), ((20_000, 32 << 20), before.clone()));
 
         node.api.put(resized(&faster, requirements("200m", "64Mi"))).await;
@@ -212,7 +219,7 @@ fn a_container_that_wants_a_restart_for_it_gets_one() {
         let status = node
             .wait(uid, "more memory, after a restart", |status| {
                 let app = container(status, "app");
-                app.restart_count == 1 && running(app).is_some() && in_force(status, "app") == wanted
+                app.restart_count == 1 && running(app).is_some() && applied_resources(status, "app") == wanted
             })
             .await;
         assert_eq!(last(container(&status, "app")).map(|end| end.exit_code), Some(0));

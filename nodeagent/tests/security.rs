@@ -64,7 +64,7 @@ fn system_calls_are_filtered_as_the_manifest_says() {
 }
 
 #[test]
-fn a_privileged_container_is_as_mighty_as_its_node() {
+fn a_privileged_container_has_all_privileges_of_the_node() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let host = tempfile::tempdir().expect("tempdir");

@@ -131,7 +131,7 @@ fn programs_run_on_terminals() {
 }
 
 #[test]
-fn users_take_part_in_a_containers_streams() {
+fn users_attach_to_a_container() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-attach";
@@ -516,7 +516,7 @@ fn a_connection_ends_with_its_user_although_the_program_neither_reads_nor_writes
 /// The program reads the start of a long request, answers and closes the connection, like a web server that answers
 /// with status 413. The kernel then resets the connection, but the client must still get the answer.
 #[test]
-fn what_a_program_says_before_it_hangs_up_is_heard() {
+fn a_response_arrives_despite_a_connection_reset() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-curt";
@@ -558,7 +558,7 @@ fn what_a_program_says_before_it_hangs_up_is_heard() {
 }
 
 #[test]
-fn who_follows_a_log_too_slowly_is_told_how_much_was_missed() {
+fn a_slow_log_follower_learns_how_much_it_missed() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         node.flags.extend(["--container-log-max-size=128Ki", "--container-log-max-files=2"].map(str::to_owned));
@@ -597,7 +597,7 @@ fn who_follows_a_log_too_slowly_is_told_how_much_was_missed() {
 }
 
 #[test]
-fn a_load_test_and_a_wall_of_logs_keep_nobody_out() {
+fn many_port_and_log_streams_do_not_block_other_requests() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-crowd";

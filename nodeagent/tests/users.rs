@@ -275,7 +275,7 @@ async fn send_keys(tunnel: &support::fake_api::Tunnel, keys: &str) {
 /// Attach, exec, debug containers and resizes must work for pods with their own user ids. There, the node's root
 /// creates the terminals in the pod's devpts, and a debug container joins the namespaces of another container.
 #[test]
-fn a_user_takes_part_in_debugs_and_resizes_a_pod_with_users_of_its_own() {
+fn attach_debug_and_resize_work_with_a_user_namespace() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-tended";
@@ -343,7 +343,7 @@ fn a_user_takes_part_in_debugs_and_resizes_a_pod_with_users_of_its_own() {
         // Limits can change while all these containers run.
         node.api.put(resized(&pod, requirements("200m", "96Mi"))).await;
         let wanted = requirements("200m", "96Mi");
-        node.wait(uid, "more", |status| in_force(status, "app") == wanted).await;
+        node.wait(uid, "more", |status| applied_resources(status, "app") == wanted).await;
         let still: Vec<_> = node.processes(uid).into_iter().filter(|(name, ..)| !name.starts_with("debug")).collect();
         assert_eq!(still, before, "nothing was started again");
         assert_eq!(limits_of(node.pid(uid, "app")), (20_000, 96 << 20));

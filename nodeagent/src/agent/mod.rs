@@ -50,18 +50,18 @@ use crate::manifest::Uid;
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable;
 use crate::node::dns::DnsProcess;
-use crate::node::encryption::OwnPeer;
+use crate::node::encryption::LocalPeer;
 use crate::node::gateway::{Launcher, NodeGateway};
 use crate::node::local::{LocalNode, NodeSettings, StatusInputs};
 use crate::node::machine::Machine;
-use crate::node::moving_addresses::NodeAddresses;
 use crate::node::network::NodeNetwork;
 use crate::node::policies::NodePolicies;
-use crate::node::problems::Part;
+use crate::node::problems::Subsystem;
 use crate::node::requirements;
 use crate::node::services::NodeServices;
 use crate::node::sleep::NodeSleep;
-use crate::pages::Pages;
+use crate::node::virtual_ips::NodeVirtualIps;
+use crate::pages::KubeletPages;
 use crate::paths::Paths;
 use crate::pod::execute::make_mount_points;
 use crate::pod::host::{PodHost, PodSettings};
@@ -77,7 +77,7 @@ use crate::seccomp::Profiles;
 use crate::security::Security;
 use crate::security::users::{UserRanges, UsersError};
 use crate::streams::{StreamLimits, Streams};
-use crate::warnings::WarningFinder;
+use crate::warnings::WarningMonitor;
 use minipod_fs::{FileError, file_error};
 
 /// The reason why the agent cannot start.
@@ -108,9 +108,9 @@ pub struct Agent {
     /// The process that serves Ingresses.
     pub gateway: Arc<NodeGateway>,
     /// The node's part in the addresses that move between the nodes.
-    addresses: Arc<NodeAddresses>,
+    addresses: Arc<NodeVirtualIps>,
     /// Finds the faults that only this node can see.
-    pub warnings: Arc<WarningFinder>,
+    pub warnings: Arc<WarningMonitor>,
     /// The node's pods.
     pods: Arc<Pods>,
     /// The parts that the pods' workers use.
@@ -140,10 +140,7 @@ impl Agent {
     /// # Errors
     /// See [`AgentError`].
     pub fn new(config: &Config, dialer: Dialer) -> Result<Self, AgentError> {
-        let run_dir = config.run_dir.to_string_lossy().into_owned();
-        if run_dir.len() > MAX_RUN_DIR_BYTES {
-            return Err(AgentError::RunDir(run_dir, MAX_RUN_DIR_BYTES));
-        }
+        check_run_dir(config)?;
         let paths = Paths::new(&config.run_dir, &config.data_dir);
         create_dirs(&paths)?;
         let lock = lock_dir(&config.run_dir)?;
@@ -154,7 +151,7 @@ impl Agent {
         let puller = Puller::new(store.clone(), config.registries().map_err(AgentError::Settings)?);
         let housekeeping = housekeeping_settings(config).map_err(AgentError::Settings)?;
 
-        let machine = Machine::read(&config.data_dir, config.stated_allocatable());
+        let machine = Machine::read(&config.data_dir, config.configured_allocatable());
         let name = config.node_name(&machine.hostname);
         let leases = Arc::new(Leases::except(crate::pod::recover::without_deadline(&paths)));
         let settings = node_settings(config, leases.features());
@@ -170,7 +167,8 @@ impl Agent {
         sleep.set_groups(policies.named_groups());
         let launcher = Launcher::new(&paths, config.cgroup_root.clone(), policies.clone());
         let gateway = Arc::new(NodeGateway::load(network.clone(), &paths, launcher));
-        let addresses = Arc::new(NodeAddresses::new(name.clone(), paths.clone(), services.clone()));
+        let addresses = Arc::new(NodeVirtualIps::new(name.clone(), paths.clone(), services.clone()));
+
         let cluster = Arc::new(Membership::load(paths.cluster()));
         let outbox = Arc::<Outbox>::default();
         let inputs = StatusInputs {
@@ -204,7 +202,7 @@ impl Agent {
             sleep,
             settings: pod_settings(config),
             devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
-            kept_logs: RetainedLogs::new(paths.kept_logs(), config.kept_limits()),
+            kept_logs: RetainedLogs::new(paths.kept_logs(), config.log_retention_limits()),
             kubelet_dirs,
             paths: paths.clone(),
             node: node.clone(),
@@ -229,28 +227,11 @@ impl Agent {
         });
         let pods =
             Arc::new_cyclic(|pods| Pods::new(Box::new(WorkerSpawner { host: host.clone(), pods: pods.clone() })));
-        let streams = Arc::new(Streams {
-            limits: StreamLimits::default(),
-            host: host.clone(),
-            pages: Arc::new(Pages::new(host.clone(), config.login_path())),
-            dialer: dialer.clone(),
-            cluster: cluster.clone(),
-            claim_data: Arc::new(ClaimData::new(node.name.clone(), paths.clone(), states, host.freezer.clone())),
-        });
-        let sessions = Sessions {
-            servers: config.server.clone(),
-            known,
-            tokens: host.tokens.clone(),
-            dialer,
-            node: node.name.clone(),
-            boot_id: node.machine.info.boot_id.clone(),
-            leases,
-            outbox,
-            sources,
-            routes: KnownRoutes::default(),
-            cluster,
-        };
-        let warnings = WarningFinder::load(host.clone(), config.login_path(), housekeeping.eviction.thresholds.clone());
+        let streams = streams(config, &host, &dialer, &cluster);
+        let sessions = sessions(config, &host, known, dialer, cluster);
+        let warnings =
+            WarningMonitor::load(host.clone(), config.kubeconfig_path(), housekeeping.eviction.thresholds.clone());
+
         Ok(Self {
             gateway,
             warnings: Arc::new(warnings),
@@ -276,17 +257,17 @@ impl Agent {
     /// something is not ready.
     pub fn prepare_machine(&self, config: &Config) {
         let problems = &self.host.network.problems;
-        problems.note(Part::Kernel, requirements::check_kernel(&self.host.node.machine.info.kernel_version));
+        problems.note(Subsystem::Kernel, requirements::check_kernel(&self.host.node.machine.info.kernel_version));
         let cgroups = requirements::check_cgroups(&config.cgroup_root);
         if cgroups.is_ok() {
             self.enforce_allocatable(config);
         }
-        problems.note(Part::Cgroups, cgroups);
+        problems.note(Subsystem::Cgroups, cgroups);
     }
 
     /// Repeats [`Self::prepare_machine`] while the machine lacks something. Never returns.
     pub async fn retry_machine_preparation(&self, config: &Config) {
-        while [Part::Kernel, Part::Cgroups].into_iter().any(|part| self.host.network.problems.fails(part)) {
+        while [Subsystem::Kernel, Subsystem::Cgroups].into_iter().any(|part| self.host.network.problems.fails(part)) {
             tokio::time::sleep(CHECK_MACHINE_EVERY).await;
             self.prepare_machine(config);
         }
@@ -390,6 +371,53 @@ fn recover_claims(paths: &Paths, config: &Config) -> Freezer {
     freezer
 }
 
+fn check_run_dir(config: &Config) -> Result<(), AgentError> {
+    let run_dir = config.run_dir.to_string_lossy().into_owned();
+    if run_dir.len() > MAX_RUN_DIR_BYTES {
+        return Err(AgentError::RunDir(run_dir, MAX_RUN_DIR_BYTES));
+    }
+
+    Ok(())
+}
+
+fn streams(config: &Config, host: &Arc<PodHost>, dialer: &Dialer, cluster: &Arc<Membership>) -> Arc<Streams> {
+    Arc::new(Streams {
+        limits: StreamLimits::default(),
+        host: host.clone(),
+        pages: Arc::new(KubeletPages::new(host.clone(), config.kubeconfig_path())),
+        dialer: dialer.clone(),
+        cluster: cluster.clone(),
+        claim_data: Arc::new(ClaimData::new(
+            host.node.name.clone(),
+            host.paths.clone(),
+            host.states.clone(),
+            host.freezer.clone(),
+        )),
+    })
+}
+
+fn sessions(
+    config: &Config,
+    host: &PodHost,
+    known: KnownServers,
+    dialer: Dialer,
+    cluster: Arc<Membership>,
+) -> Sessions {
+    Sessions {
+        servers: config.server.clone(),
+        known,
+        tokens: host.tokens.clone(),
+        dialer,
+        node: host.node.name.clone(),
+        boot_id: host.node.machine.info.boot_id.clone(),
+        leases: host.leases.clone(),
+        outbox: host.outbox.clone(),
+        sources: host.sources.clone(),
+        routes: KnownRoutes::default(),
+        cluster,
+    }
+}
+
 fn create_dirs(paths: &Paths) -> Result<(), FileError> {
     for path in [paths.pods_run(), paths.pods_data(), paths.claims()] {
         std::fs::create_dir_all(&path).map_err(file_error("create", &path))?;
@@ -485,8 +513,8 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
         taints: config.taints.clone(),
         features,
         data_dir: config.data_dir.clone(),
-        stated_ip: config.node_ip,
-        peer: OwnPeer { port: config.wireguard_port, is_behind_nat: config.behind_nat, ..OwnPeer::default() },
+        configured_ip: config.node_ip,
+        peer: LocalPeer { port: config.wireguard_port, is_behind_nat: config.behind_nat, ..LocalPeer::default() },
         kubelet_port: config.kubelet_port.kubelet_listen.map(|address| address.port()),
         servers: config.server.clone(),
     }

@@ -18,9 +18,9 @@ use tokio::task::spawn_blocking;
 use super::Agent;
 use crate::api::routes::{other_node, peer};
 use crate::api::session::SessionHandler;
-use crate::manifest::helpers::use_run_names;
+use crate::manifest::sidecars::use_versioned_names;
 use crate::net::encryption::Stage;
-use crate::node::network::{OtherNodes, Ranges};
+use crate::node::network::{OtherNodes, PodCidrs};
 use crate::pod::log_retention::add_missing_checkpoints;
 use crate::pod::recover::{has_pods, remove_strays};
 use crate::volumes::projection::is_projection;
@@ -28,7 +28,7 @@ use crate::volumes::projection::is_projection;
 impl SessionHandler for Agent {
     fn registration(&self, server: Option<&str>) -> RegisterRequest {
         self.host.node.refresh_ip(server);
-        self.warnings.check_login_again();
+        self.warnings.recheck_certificate();
         let saved = self.host.network.saved_ranges().map(|ranges| ranges.node.to_string()).unwrap_or_default();
 
         // The request names the cluster that the node's pods came from. A node without pods may join any cluster, so
@@ -53,7 +53,7 @@ impl SessionHandler for Agent {
             self.use_servers(server, servers).await;
         }
 
-        let ranges = Ranges::parse(&response.pod_cidr, &response.cluster_cidr).map_err(|error| error.to_string())?;
+        let ranges = PodCidrs::parse(&response.pod_cidr, &response.cluster_cidr).map_err(|error| error.to_string())?;
         self.host.network.use_ranges(ranges).await?;
 
         // A new node learns only now that it encrypts. It must give up a VPN's address before it gets pods.
@@ -165,7 +165,7 @@ impl SessionHandler for Agent {
         // Work on pods leaves freed memory in the allocator. After such work the agent returns that memory to the
         // kernel, at most once for each refresh of the node's status.
         if self.host.node.refresh_status() && self.host.steps.take_has_worked() {
-            crate::free_memory::ask_all_threads();
+            crate::free_memory::request_release();
         }
         self.update_metrics();
     }
@@ -180,8 +180,8 @@ impl Agent {
     async fn apply_snapshot(&self, mut pods: Vec<Pod>) {
         self.host.sources.settle();
         self.host.policies.save().await;
-        self.host.policies.mark_snapshot_received(&pods);
-        pods.iter_mut().for_each(use_run_names);
+        self.host.policies.note_snapshot(&pods);
+        pods.iter_mut().for_each(use_versioned_names);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;
         if self.host.states.mark_snapshot_received() {
@@ -199,7 +199,7 @@ impl Agent {
         let uid = pod.uid().to_owned();
         self.host.policies.save().await;
         self.host.policies.note_pod(&pod);
-        use_run_names(&mut pod);
+        use_versioned_names(&mut pod);
         let has_projection = pod.spec().ordinary_volumes().any(is_projection);
 
         // A change usually concerns only the pod's status, which this agent has reported itself. Then there is nothing

@@ -13,7 +13,10 @@ impl Agent {
     /// Never returns.
     pub async fn run_sleep_manager(&self) {
         let sleep = &self.host.sleep;
-        tokio::join!(sleep.keep_pods(), sleep.keep_asking(|request, client| self.send_wake(request, client)));
+        tokio::join!(
+            sleep.run_idle_detection(),
+            sleep.run_wake_requests(|request, client| self.send_wake(request, client))
+        );
     }
 
     fn send_wake(&self, mut request: WakeRequest, client: Ipv4Addr) {

@@ -5,7 +5,7 @@ use minipod_proto::v1::{Container, EventReport, Pod};
 
 use crate::image::pull::Fetched;
 use crate::manifest::Uid;
-use crate::manifest::helpers::public_name;
+use crate::manifest::sidecars::public_name;
 
 /// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,20 +17,20 @@ use minipod_proto::v1::Time;
 use minipod_tree_copy::SyncPoint;
 use tonic::Status;
 
-use super::link::{Link, Output, failed, report};
+use super::channel::{OperationChannel, Output, failed, report};
+use super::copies::{ClaimCopies, rename_new};
 use super::pause::ClaimPause;
-use super::places::{Places, rename_new};
 use crate::freezer::Freezer;
 use crate::volumes::backup_snapshot::BackupSnapshot;
-use crate::volumes::disk::Disk;
+use crate::volumes::disk::BtrfsDisk;
 use crate::volumes::{claims, quota};
 
 const PAUSE_ADVICE: &str = "while the changed files are copied: raise spec.maxPauseSeconds, or use a class with a \
                             standby copy, whose backups need no pause";
 
 /// One backup of claims that belong together.
-pub(super) struct Job<'a> {
-    pub places: &'a Places,
+pub(super) struct BackupJob<'a> {
+    pub claim_copies: &'a ClaimCopies,
     pub freezer: &'a Freezer,
     pub node: &'a str,
     /// The backup's name.
@@ -39,19 +39,19 @@ pub(super) struct Job<'a> {
 }
 
 /// A claim before the instant.
-enum Prepared {
+enum PreparedVolume {
     Directory(Box<PreCopy>),
-    Disk(Disk),
+    Disk(BtrfsDisk),
 }
 
 /// A claim as of the instant.
-enum Captured {
+enum CapturedVolume {
     Directory(Box<minipod_backup::VolumeCapture>),
     Disk(SyncPoint, BackupSnapshot),
 }
 
 /// A later attempt does not help if the cause lies in the claim's own files.
-fn not_saved(error: minipod_backup::Error) -> Status {
+fn backup_error_status(error: minipod_backup::Error) -> Status {
     if error.is_about_volume() { Status::failed_precondition(crate::report::chain(&error)) } else { failed(error) }
 }
 
@@ -60,11 +60,12 @@ fn open(input: Reader, output: Output, password: &Password) -> Result<Repository
     opened.ok_or_else(|| Status::not_found("the destination has no repository for this namespace"))
 }
 
-impl Job<'_> {
-    pub fn save(&self, sources: &[BackupSource], password: &Password, link: Link) -> Result<(), Status> {
-        let Link { input, output, progress, stop, .. } = link;
+impl BackupJob<'_> {
+    pub fn save(&self, sources: &[BackupSource], password: &Password, link: OperationChannel) -> Result<(), Status> {
+        let OperationChannel { input, output, progress, stop, .. } = link;
         let repository = open(input, output.clone(), password)?;
-        let dirs = sources.iter().map(|source| self.places.existing(&source.claim)).collect::<Result<Vec<_>, _>>()?;
+        let dirs =
+            sources.iter().map(|source| self.claim_copies.existing(&source.claim)).collect::<Result<Vec<_>, _>>()?;
         let mut prepared = Vec::new();
         for (source, dir) in sources.iter().zip(&dirs) {
             prepared.push(self.prepare(&repository, source, dir, &progress, &stop)?);
@@ -74,13 +75,13 @@ impl Job<'_> {
         let mut snapshots = Vec::new();
         for (source, captured) in sources.iter().zip(captured) {
             let saved = match captured {
-                Captured::Directory(instant) => repository.save_capture(*instant, progress.clone()),
-                Captured::Disk(sync, snapshot) => {
+                CapturedVolume::Directory(instant) => repository.save_capture(*instant, progress.clone()),
+                CapturedVolume::Disk(sync, snapshot) => {
                     let tree = self.tree(source, snapshot.path(), sync, &stop);
                     repository.save_quiesced(&tree, source.parent.as_deref(), progress.clone())
                 }
             };
-            let SavedVolume { snapshot, bytes, files, disk_bytes, .. } = saved.map_err(not_saved)?;
+            let SavedVolume { snapshot, bytes, files, disk_bytes, .. } = saved.map_err(backup_error_status)?;
             snapshots.push(SavedClaim { snapshot, bytes, files, disk_bytes: Some(disk_bytes) });
         }
 
@@ -94,7 +95,7 @@ impl Job<'_> {
             claim,
             backup: self.name.clone(),
             host: self.node.to_owned(),
-            scratch: self.places.claims(),
+            scratch: self.claim_copies.claims(),
             sync,
             exclude: source.exclude.clone(),
             stop: stop.clone(),
@@ -108,54 +109,72 @@ impl Job<'_> {
         dir: &Path,
         progress: &Arc<AtomicU64>,
         stop: &Arc<AtomicBool>,
-    ) -> Result<Prepared, Status> {
-        let Some(disk) = Disk::of_directory(dir) else {
+    ) -> Result<PreparedVolume, Status> {
+        let Some(disk) = BtrfsDisk::of_directory(dir) else {
             let tree = self.tree(source, dir.to_owned(), SyncPoint::make(dir).map_err(failed)?, stop);
-            let draft =
-                repository.save_pre_copy(&tree, source.parent.as_deref(), progress.clone()).map_err(not_saved)?;
-            return Ok(Prepared::Directory(Box::new(draft)));
+            let draft = repository
+                .save_pre_copy(&tree, source.parent.as_deref(), progress.clone())
+                .map_err(backup_error_status)?;
+            return Ok(PreparedVolume::Directory(Box::new(draft)));
         };
         BackupSnapshot::sweep(&disk);
-        Ok(Prepared::Disk(disk))
+        Ok(PreparedVolume::Disk(disk))
     }
 
     /// Captures all claims as of one instant. Returns its time too.
-    fn capture(&self, prepared: Vec<Prepared>, dirs: &[PathBuf]) -> Result<(i64, Vec<Captured>), Status> {
-        if let [Prepared::Disk(_)] = prepared[..] {
+    fn capture(&self, prepared: Vec<PreparedVolume>, dirs: &[PathBuf]) -> Result<(i64, Vec<CapturedVolume>), Status> {
+        if let [PreparedVolume::Disk(_)] = prepared[..] {
             return capture_all(prepared, dirs, Instant::now() + self.max_pause);
         }
-        let pause =
-            ClaimPause { places: self.places, freezer: self.freezer, limit: self.max_pause, advice: PAUSE_ADVICE };
+        let pause = ClaimPause {
+            claim_copies: self.claim_copies,
+            freezer: self.freezer,
+            limit: self.max_pause,
+            advice: PAUSE_ADVICE,
+        };
         let paths: Vec<&Path> = dirs.iter().map(PathBuf::as_path).collect();
         pause.run(&paths, |deadline| capture_all(prepared, dirs, deadline))
     }
 }
 
-fn capture_all(prepared: Vec<Prepared>, dirs: &[PathBuf], deadline: Instant) -> Result<(i64, Vec<Captured>), Status> {
+fn capture_all(
+    prepared: Vec<PreparedVolume>,
+    dirs: &[PathBuf],
+    deadline: Instant,
+) -> Result<(i64, Vec<CapturedVolume>), Status> {
     let time_ms = Time::from(minipod_clock::now()).unix_ms();
     let mut captured = Vec::new();
     for (prepared, dir) in prepared.into_iter().zip(dirs) {
         captured.push(match prepared {
-            Prepared::Directory(draft) => Captured::Directory(Box::new(draft.capture(deadline).map_err(not_saved)?)),
-            Prepared::Disk(disk) => Captured::Disk(SyncPoint::now(), BackupSnapshot::make(disk, dir).map_err(failed)?),
+            PreparedVolume::Directory(draft) => {
+                CapturedVolume::Directory(Box::new(draft.capture(deadline).map_err(backup_error_status)?))
+            }
+            PreparedVolume::Disk(disk) => {
+                CapturedVolume::Disk(SyncPoint::now(), BackupSnapshot::make(disk, dir).map_err(failed)?)
+            }
         });
     }
     Ok((time_ms, captured))
 }
 
 /// The place of a claim in a backup.
-pub(super) struct Origin {
+pub(super) struct RestoreSource {
     pub snapshot: String,
     /// The name of the claim that was saved.
     pub source: String,
     pub password: Password,
 }
 
-pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Link) -> Result<(), Status> {
-    let Link { input, output, mut orders, progress, .. } = link;
+pub(super) fn restore(
+    claim_copies: &ClaimCopies,
+    claim: &CopyName,
+    from: &RestoreSource,
+    link: OperationChannel,
+) -> Result<(), Status> {
+    let OperationChannel { input, output, mut orders, progress, .. } = link;
     let repository = open(input, output.clone(), &from.password)?;
-    let partial = places.partial(claim)?;
-    let disk = places.partial_disk(claim)?;
+    let partial = claim_copies.partial(claim)?;
+    let disk = claim_copies.partial_disk(claim)?;
     let discard = || claims::discard(&partial).and_then(|()| disk.delete()).map_err(failed);
     discard()?;
 
@@ -176,10 +195,10 @@ pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Li
 
     report(&output, &Report::Passed { sent_bytes: 0 })?;
     let next = claim.at(orders.seal().map_err(failed)?);
-    let dir = places.directory(&next)?;
+    let dir = claim_copies.directory(&next)?;
     let sealed = match claim.disk_bytes {
         Some(size) => {
-            let own = places.standby_disk(&next)?;
+            let own = claim_copies.standby_disk(&next)?;
             let named = disk.rename(&own).and_then(|()| quota::enforce(&own, &own.top.join(claims::LIVE), size));
             named.and_then(|()| own.link(claims::LIVE, &dir))
         }
@@ -189,7 +208,7 @@ pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Li
     report(&output, &Report::Sealed { path: dir.to_string_lossy().into_owned() })
 }
 
-pub(super) fn serve_directory(path: &Path, link: Link) -> Result<(), Status> {
+pub(super) fn serve_directory(path: &Path, link: OperationChannel) -> Result<(), Status> {
     if !path.is_absolute() || !path.is_dir() {
         let advice = "create it, or mount its disk";
         return Err(Status::failed_precondition(format!("the directory {} does not exist: {advice}", path.display())));

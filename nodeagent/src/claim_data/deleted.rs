@@ -35,15 +35,15 @@ mod tests {
     use tonic::Status;
 
     use super::*;
-    use crate::claim_data::{ClaimData, link};
+    use crate::claim_data::{ClaimData, channel};
     use crate::freezer::Freezer;
     use crate::paths::Paths;
-    use crate::volumes::disk::Disk;
+    use crate::volumes::disk::BtrfsDisk;
 
     /// Performs a request whose API server has already disconnected.
     fn perform(data: &ClaimData, work: Work) -> Result<(), Status> {
         let (frames, _) = tokio::sync::mpsc::channel(1);
-        let (_, link) = link::pair(frames);
+        let (_, link) = channel::pair(frames);
 
         data.perform(work, link)
     }
@@ -65,9 +65,9 @@ mod tests {
         }
         perform(&data, Work::Receive { claim: claim("deleted") }).expect_err("refused");
 
-        let disks = Disk::all(&paths.claims());
-        disks.iter().try_for_each(Disk::delete).expect("deleted");
-        assert_eq!(disks, [Disk::at(&paths.claims(), "existing")]);
+        let disks = BtrfsDisk::all(&paths.claims());
+        disks.iter().try_for_each(BtrfsDisk::delete).expect("deleted");
+        assert_eq!(disks, [BtrfsDisk::at(&paths.claims(), "existing")]);
     }
 
     #[test]

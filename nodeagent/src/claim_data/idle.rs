@@ -8,11 +8,11 @@ use minipod_component_base::lock;
 use minipod_proto::claim_work::{CopyName, StandbyState};
 use tonic::Status;
 
-use super::link::failed;
-use super::places::Places;
+use super::channel::failed;
+use super::copies::ClaimCopies;
 use super::standby;
 use crate::volumes::backup_snapshot::BackupSnapshot;
-use crate::volumes::disk::{Disk, btrfs};
+use crate::volumes::disk::{BtrfsDisk, btrfs};
 
 /// Returns whether the volume in `dir` is equal to its recorded snapshot.
 pub(super) fn compare(dir: &Path, snapshot: u64) -> Result<bool, Status> {
@@ -72,7 +72,7 @@ impl Generations {
 }
 
 /// Frees the space of the snapshots before the recorded one. An idle volume has no next round that would do so.
-fn delete_older(disk: &Disk, recorded: u64) -> Result<(), Status> {
+fn delete_older(disk: &BtrfsDisk, recorded: u64) -> Result<(), Status> {
     for number in standby::numbers(disk).into_iter().filter(|number| *number < recorded) {
         standby::delete(disk, number).map_err(failed)?;
 
@@ -96,9 +96,15 @@ struct Confirmation {
 
 impl Confirmations {
     /// Notes that the volume was equal to `snapshot` at `time_ms`, if this node has that snapshot.
-    pub fn confirm(&self, places: &Places, claim: &CopyName, snapshot: u64, time_ms: i64) -> Result<(), Status> {
-        places.check_epoch(claim)?;
-        let disk = places.standby_disk(claim)?;
+    pub fn confirm(
+        &self,
+        claim_copies: &ClaimCopies,
+        claim: &CopyName,
+        snapshot: u64,
+        time_ms: i64,
+    ) -> Result<(), Status> {
+        claim_copies.check_epoch(claim)?;
+        let disk = claim_copies.standby_disk(claim)?;
         if !usable_snapshots(&disk).contains(&snapshot) {
             return Ok(());
         }
@@ -116,7 +122,7 @@ impl Confirmations {
         Ok(())
     }
 
-    pub fn state(&self, disk: &Disk, snapshot: u64) -> StandbyState {
+    pub fn state(&self, disk: &BtrfsDisk, snapshot: u64) -> StandbyState {
         let snapshots = usable_snapshots(disk);
 
         let all = lock(&self.0);
@@ -127,7 +133,7 @@ impl Confirmations {
 }
 
 /// A deleted file stays mounted only until the next reboot, and a read-only disk cannot be promoted.
-fn usable_snapshots(disk: &Disk) -> Vec<u64> {
+fn usable_snapshots(disk: &BtrfsDisk) -> Vec<u64> {
     if disk.file().exists() && !disk.is_read_only() { standby::complete(disk) } else { Vec::new() }
 }
 

@@ -14,11 +14,11 @@
 //! | `backup.rs` | saves and restores |
 
 mod backup;
+pub mod channel;
+mod copies;
 mod deleted;
 mod idle;
-pub mod link;
 mod pause;
-mod places;
 mod standby;
 #[cfg(test)]
 mod standby_tests;
@@ -35,23 +35,23 @@ use minipod_proto::claim_work::{CopyName, Report, Work};
 use minipod_proto::v1::ClaimRemoveRequest;
 use tonic::Status;
 
+use self::channel::OperationChannel;
+use self::copies::ClaimCopies;
 use self::deleted::DeletedClaims;
 use self::idle::Confirmations;
-use self::link::Link;
-use self::places::Places;
 use crate::freezer::Freezer;
 use crate::paths::Paths;
 use crate::pod::state::PodStates;
 use crate::volumes::claims;
 
 /// A work waits this long for an earlier one on the same claim. A work whose server is gone ends within 9 s.
-const TURN_TIMEOUT: Duration = Duration::from_secs(12);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The parts of the agent that the work needs.
 #[derive(Debug)]
 pub struct ClaimData {
     node: String,
-    places: Places,
+    claim_copies: ClaimCopies,
     freezer: Freezer,
     /// The uids of the claims whose copies a work changes now.
     busy: Mutex<HashSet<String>>,
@@ -61,12 +61,12 @@ pub struct ClaimData {
 }
 
 /// The right to change a claim's copies.
-struct Turn<'a> {
+struct ClaimLock<'a> {
     data: &'a ClaimData,
     uid: String,
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ClaimLock<'_> {
     fn drop(&mut self) {
         self.data.busy.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.uid);
         self.data.freed.notify_all();
@@ -79,7 +79,7 @@ impl ClaimData {
     pub fn new(node: String, paths: Paths, pods: Arc<PodStates>, freezer: Freezer) -> Self {
         Self {
             node,
-            places: Places { paths, pods },
+            claim_copies: ClaimCopies { paths, pods },
             freezer,
             busy: Mutex::default(),
             freed: Condvar::new(),
@@ -92,67 +92,83 @@ impl ClaimData {
     ///
     /// # Errors
     /// UNAVAILABLE if a later attempt may succeed. Any other code ends the user's operation.
-    pub fn perform(&self, work: Work, link: Link) -> Result<(), Status> {
-        let places = &self.places;
+    pub fn perform(&self, work: Work, link: OperationChannel) -> Result<(), Status> {
+        let claim_copies = &self.claim_copies;
         match work {
             Work::Inspect { claims, measure_ms } => {
-                link.report(&Report::Inspected(places.inspect(&claims, Duration::from_millis(measure_ms))?))
+                link.report(&Report::Inspected(claim_copies.inspect(&claims, Duration::from_millis(measure_ms))?))
             }
-            Work::Send { claim } => transfer::send(places, &claim, link),
-            Work::Receive { claim } => self.in_partial_turn(&claim, || {
+            Work::Send { claim } => transfer::send(claim_copies, &claim, link),
+            Work::Receive { claim } => self.with_partial_lock(&claim, || {
                 self.check_not_deleted(&claim)?;
-                transfer::receive(places, &claim, link)
+                transfer::receive(claim_copies, &claim, link)
             }),
             Work::Snapshot { claims, recorded } => {
-                let _turns = claims.iter().map(|claim| self.turn(claim)).collect::<Result<Vec<_>, _>>()?;
-                link.report(&Report::Snapshots(vec![standby::snapshot(places, &self.freezer, &claims, recorded)?]))
+                let _turns = claims.iter().map(|claim| self.lock_claim(claim)).collect::<Result<Vec<_>, _>>()?;
+                link.report(&Report::Snapshots(vec![standby::snapshot(
+                    claim_copies,
+                    &self.freezer,
+                    &claims,
+                    recorded,
+                )?]))
             }
-            Work::SendSnapshot { claim, snapshot, bases } => standby::send(places, &claim, snapshot, &bases, link),
-            Work::ReceiveSnapshot { claim, snapshot, recorded } => self.in_turn(&claim, || {
+            Work::SendSnapshot { claim, snapshot, bases } => {
+                standby::send(claim_copies, &claim, snapshot, &bases, link)
+            }
+            Work::ReceiveSnapshot { claim, snapshot, recorded } => self.with_lock(&claim, || {
                 self.check_not_deleted(&claim)?;
-                standby::receive(places, &claim, snapshot, recorded, link)
+                standby::receive(claim_copies, &claim, snapshot, recorded, link)
             }),
             Work::CompareSnapshot { claim, snapshot } => {
-                let is_unchanged = self.in_turn(&claim, || idle::compare(&places.existing(&claim)?, snapshot))?;
+                let is_unchanged =
+                    self.with_lock(&claim, || idle::compare(&claim_copies.existing(&claim)?, snapshot))?;
                 link.report(&Report::Compared { is_unchanged })
             }
             Work::CheckStandby { claim, snapshot, current_at_ms } => {
                 if let Some(time_ms) = current_at_ms {
-                    self.in_turn(&claim, || self.confirmations.confirm(places, &claim, snapshot, time_ms))?;
+                    self.with_lock(&claim, || self.confirmations.confirm(claim_copies, &claim, snapshot, time_ms))?;
                 }
-                link.report(&Report::Standby(self.confirmations.state(&places.standby_disk(&claim)?, snapshot)))
+                link.report(&Report::Standby(self.confirmations.state(&claim_copies.standby_disk(&claim)?, snapshot)))
             }
             Work::VerifyStandby { claim } => {
-                let disk = places.standby_disk(&claim)?;
+                let disk = claim_copies.standby_disk(&claim)?;
                 link.report(&Report::Verified { is_intact: verify::is_intact(&disk, &link.stop)? })
             }
-            Work::Promote { claim, snapshot, next_epoch } => {
-                link.report(&sealed(self.in_turn(&claim, || standby::promote(places, &claim, snapshot, next_epoch))?))
-            }
+            Work::Promote { claim, snapshot, next_epoch } => link.report(&sealed(
+                self.with_lock(&claim, || standby::promote(claim_copies, &claim, snapshot, next_epoch))?,
+            )),
             Work::Backup { claims, backup, password, max_pause_ms } => {
                 let max_pause = Duration::from_millis(max_pause_ms);
-                let job = backup::Job { places, freezer: &self.freezer, node: &self.node, name: backup, max_pause };
+                let job = backup::BackupJob {
+                    claim_copies,
+                    freezer: &self.freezer,
+                    node: &self.node,
+                    name: backup,
+                    max_pause,
+                };
                 job.save(&claims, &password, link)
             }
             Work::Restore { claim, snapshot, source, password } => {
-                let from = backup::Origin { snapshot, source, password };
-                self.in_partial_turn(&claim, || {
+                let from = backup::RestoreSource { snapshot, source, password };
+                self.with_partial_lock(&claim, || {
                     self.check_not_deleted(&claim)?;
-                    backup::restore(places, &claim, &from, link)
+                    backup::restore(claim_copies, &claim, &from, link)
                 })
             }
             Work::ServeDirectory { path } => backup::serve_directory(path.as_ref(), link),
-            Work::Retire { claim } => link.report(&sealed(self.in_turn(&claim, || places.retire(&claim))?)),
+            Work::Retire { claim } => link.report(&sealed(self.with_lock(&claim, || claim_copies.retire(&claim))?)),
             Work::Remove { claim, role, present_epoch } => {
                 if present_epoch.is_none() && matches!(role, Role::Standby | Role::Partial) {
                     self.deleted.insert(&claim.uid, Instant::now());
                 }
 
-                self.in_partial_turn(&claim, || self.in_turn(&claim, || places.remove(&claim, role, present_epoch)))
+                self.with_partial_lock(&claim, || {
+                    self.with_lock(&claim, || claim_copies.remove(&claim, role, present_epoch))
+                })
             }
-            Work::Grow { claim } => self.in_turn(&claim, || standby::grow(places, &claim)),
+            Work::Grow { claim } => self.with_lock(&claim, || standby::grow(claim_copies, &claim)),
             Work::Revive { claim, epochs, next_epoch } => {
-                link.report(&sealed(self.in_turn(&claim, || places.revive(&claim, &epochs, next_epoch))?))
+                link.report(&sealed(self.with_lock(&claim, || claim_copies.revive(&claim, &epochs, next_epoch))?))
             }
             Work::ProvideImage(_) => Err(Status::invalid_argument("an image is no copy of a claim")),
         }
@@ -164,9 +180,10 @@ impl ClaimData {
     /// When the directory is still in use, or cannot be removed.
     pub fn remove_deleted(&self, request: &ClaimRemoveRequest) -> Result<(), Status> {
         let (uid, _) = split_copy_id(&request.uid);
-        let _turn = self.turn(&CopyName { name: request.name.clone(), uid: uid.to_owned(), ..CopyName::default() })?;
+        let _turn =
+            self.lock_claim(&CopyName { name: request.name.clone(), uid: uid.to_owned(), ..CopyName::default() })?;
 
-        claims::remove(&self.places.paths, request)
+        claims::remove(&self.claim_copies.paths, request)
             .map_err(|error| Status::failed_precondition(crate::report::chain(&error)))
     }
 
@@ -179,24 +196,24 @@ impl ClaimData {
         Ok(())
     }
 
-    fn in_turn<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
-        let _turn = self.turn(claim)?;
+    fn with_lock<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
+        let _turn = self.lock_claim(claim)?;
         work()
     }
 
     /// The partial copy has a turn of its own, so that a long restore stops neither snapshots nor a promotion.
-    fn in_partial_turn<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
-        self.in_turn(&CopyName { uid: format!("partial-{}", claim.uid), ..claim.clone() }, work)
+    fn with_partial_lock<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
+        self.with_lock(&CopyName { uid: format!("partial-{}", claim.uid), ..claim.clone() }, work)
     }
 
-    fn turn(&self, claim: &CopyName) -> Result<Turn<'_>, Status> {
+    fn lock_claim(&self, claim: &CopyName) -> Result<ClaimLock<'_>, Status> {
         let busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self.freed.wait_timeout_while(busy, TURN_TIMEOUT, |busy| busy.contains(&claim.uid));
+        let waited = self.freed.wait_timeout_while(busy, LOCK_TIMEOUT, |busy| busy.contains(&claim.uid));
         let (mut busy, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if !busy.insert(claim.uid.clone()) {
             return Err(Status::unavailable(format!("an earlier work on claim {} has not ended yet", claim.name)));
         }
-        Ok(Turn { data: self, uid: claim.uid.clone() })
+        Ok(ClaimLock { data: self, uid: claim.uid.clone() })
     }
 }
 

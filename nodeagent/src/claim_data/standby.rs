@@ -1,4 +1,4 @@
-//! Keeps a standby copy: makes snapshots of a claim's [`Disk`], sends their differences, and promotes a received one.
+//! Keeps a standby copy: makes snapshots of a claim's [`BtrfsDisk`], sends their differences, and promotes a received one.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use minipod_proto::claim_work::{CopyName, FRAME_BYTES, Report};
 use minipod_proto::v1::Time;
 use tonic::Status;
 
-use super::link::{Link, failed, report};
+use super::channel::{OperationChannel, failed, report};
+use super::copies::{ClaimCopies, live_name};
 use super::pause::ClaimPause;
-use super::places::{Places, live_name};
 use crate::freezer::Freezer;
 use crate::volumes::backup_snapshot::BackupSnapshot;
-use crate::volumes::disk::{self, Disk};
+use crate::volumes::disk::{self, BtrfsDisk};
 use crate::volumes::quota;
 
 const PREFIX: &str = "snap-";
@@ -27,24 +27,24 @@ pub(super) fn name_of(number: u64) -> String {
     format!("{PREFIX}{number}")
 }
 
-fn mark_of(disk: &Disk, number: u64) -> PathBuf {
+fn done_marker_path(disk: &BtrfsDisk, number: u64) -> PathBuf {
     disk.top.join(name_of(number) + ".done")
 }
 
 /// The numbers of all snapshots in a disk, in ascending order.
-pub(super) fn numbers(disk: &Disk) -> Vec<u64> {
+pub(super) fn numbers(disk: &BtrfsDisk) -> Vec<u64> {
     let mut all: Vec<u64> = disk.subvolumes(PREFIX).iter().filter_map(|it| it[PREFIX.len()..].parse().ok()).collect();
     all.sort_unstable();
     all
 }
 
-pub(super) fn complete(disk: &Disk) -> Vec<u64> {
-    numbers(disk).into_iter().filter(|number| mark_of(disk, *number).exists()).collect()
+pub(super) fn complete(disk: &BtrfsDisk) -> Vec<u64> {
+    numbers(disk).into_iter().filter(|number| done_marker_path(disk, *number).exists()).collect()
 }
 
 /// The snapshots that stay: the one that the claim records, and the newest, which the API server may be recording.
 /// `recorded` may be the number of a round that has skipped this claim because it was unchanged.
-fn kept(complete: &[u64], recorded: u64) -> Vec<u64> {
+fn retained_snapshots(complete: &[u64], recorded: u64) -> Vec<u64> {
     let own = complete.iter().rfind(|number| **number <= recorded);
 
     complete.iter().copied().filter(|number| Some(number) == own || Some(number) == complete.last()).collect()
@@ -56,32 +56,37 @@ fn next_number(highest: u64, now_ms: u64) -> u64 {
     if now_ms > highest { now_ms } else { highest + 1 + now_ms % 1_000 }
 }
 
-fn prune(disk: &Disk, recorded: u64) -> Result<(), FileError> {
-    let kept = kept(&complete(disk), recorded);
+fn prune(disk: &BtrfsDisk, recorded: u64) -> Result<(), FileError> {
+    let kept = retained_snapshots(&complete(disk), recorded);
     for number in numbers(disk).into_iter().filter(|number| !kept.contains(number)) {
         delete(disk, number)?;
     }
     Ok(())
 }
 
-pub(super) fn delete(disk: &Disk, number: u64) -> Result<(), FileError> {
-    let _ = std::fs::remove_file(mark_of(disk, number));
+pub(super) fn delete(disk: &BtrfsDisk, number: u64) -> Result<(), FileError> {
+    let _ = std::fs::remove_file(done_marker_path(disk, number));
     disk.delete_subvolume(&name_of(number))
 }
 
 /// The disk of a claim's directory.
-pub(super) fn disk_of(dir: &Path) -> Result<Disk, Status> {
+pub(super) fn disk_of(dir: &Path) -> Result<BtrfsDisk, Status> {
     let plain =
         || format!("{} is a plain directory, because an agent of an earlier release has made it", dir.display());
-    Disk::of_directory(dir).ok_or_else(|| Status::failed_precondition(plain()))
+    BtrfsDisk::of_directory(dir).ok_or_else(|| Status::failed_precondition(plain()))
 }
 
 /// Makes snapshots of all claims as of one instant. Returns their number.
-pub(super) fn snapshot(places: &Places, freezer: &Freezer, claims: &[CopyName], recorded: u64) -> Result<u64, Status> {
+pub(super) fn snapshot(
+    claim_copies: &ClaimCopies,
+    freezer: &Freezer,
+    claims: &[CopyName],
+    recorded: u64,
+) -> Result<u64, Status> {
     let mut highest = recorded;
     let mut sources = Vec::new();
     for claim in claims {
-        let dir = places.existing(claim)?;
+        let dir = claim_copies.existing(claim)?;
         let disk = disk_of(&dir)?;
 
         // The other node may also have a snapshot whose mark a power cut has taken here.
@@ -104,27 +109,33 @@ pub(super) fn snapshot(places: &Places, freezer: &Freezer, claims: &[CopyName], 
         // After a sync the snapshots have little to write, so the pause is short.
         sources.iter().try_for_each(|(_, disk)| disk.sync()).map_err(failed)?;
         let advice = "while the snapshots are made: the node's disk is too slow";
-        ClaimPause { places, freezer, limit: MAX_PAUSE, advice }.run(&dirs, |_| make().map_err(failed))?;
+        ClaimPause { claim_copies, freezer, limit: MAX_PAUSE, advice }.run(&dirs, |_| make().map_err(failed))?;
     }
 
     for (_, disk) in &sources {
-        let mark = mark_of(disk, number);
+        let mark = done_marker_path(disk, number);
         std::fs::write(&mark, "").map_err(file_error("create", &mark)).map_err(failed)?;
     }
     Ok(number)
 }
 
 /// Lets the disk of a claim grow, and enforces the new size.
-pub(super) fn grow(places: &Places, claim: &CopyName) -> Result<(), Status> {
-    let dir = places.existing(claim)?;
+pub(super) fn grow(claim_copies: &ClaimCopies, claim: &CopyName) -> Result<(), Status> {
+    let dir = claim_copies.existing(claim)?;
     let disk = disk_of(&dir)?;
     let size = claim.disk_bytes.unwrap_or_default();
     disk.provide(size).and_then(|()| quota::enforce(&disk, &dir, size)).map_err(failed)
 }
 
-pub(super) fn send(places: &Places, claim: &CopyName, number: u64, bases: &[u64], link: Link) -> Result<(), Status> {
-    let Link { mut output, progress, .. } = link;
-    let disk = disk_of(&places.existing(claim)?)?;
+pub(super) fn send(
+    claim_copies: &ClaimCopies,
+    claim: &CopyName,
+    number: u64,
+    bases: &[u64],
+    link: OperationChannel,
+) -> Result<(), Status> {
+    let OperationChannel { mut output, progress, .. } = link;
+    let disk = disk_of(&claim_copies.existing(claim)?)?;
     let mut command = Command::new("btrfs");
     command.args(["--quiet", "send"]);
     if let Some(base) = complete(&disk).into_iter().rfind(|own| *own < number && bases.contains(own)) {
@@ -147,10 +158,16 @@ pub(super) fn send(places: &Places, claim: &CopyName, number: u64, bases: &[u64]
     report(&output, &Report::Passed { sent_bytes })
 }
 
-pub(super) fn receive(places: &Places, claim: &CopyName, number: u64, recorded: u64, link: Link) -> Result<(), Status> {
-    let Link { mut input, output, .. } = link;
-    places.check_epoch(claim)?;
-    let disk = places.standby_disk(claim)?;
+pub(super) fn receive(
+    claim_copies: &ClaimCopies,
+    claim: &CopyName,
+    number: u64,
+    recorded: u64,
+    link: OperationChannel,
+) -> Result<(), Status> {
+    let OperationChannel { mut input, output, .. } = link;
+    claim_copies.check_epoch(claim)?;
+    let disk = claim_copies.standby_disk(claim)?;
     let size = claim.disk_bytes.unwrap_or_default();
     if matches!(disk.file().try_exists(), Ok(false)) {
         // A deleted file stays mounted, but whatever it received would be gone after a reboot.
@@ -159,7 +176,7 @@ pub(super) fn receive(places: &Places, claim: &CopyName, number: u64, recorded: 
 
     disk.provide_or_keep(size).map_err(failed)?;
     // Before the prune, the disk is still as full as the last round has left it.
-    disk.make_room(size);
+    disk.grow_if_nearly_full(size);
     prune(&disk, recorded).map_err(failed)?;
     report(&output, &Report::Snapshots(complete(&disk)))?;
 
@@ -171,7 +188,7 @@ pub(super) fn receive(places: &Places, claim: &CopyName, number: u64, recorded: 
         io::copy(&mut io::BufReader::with_capacity(FRAME_BYTES, &mut input), &mut stream).map(drop)
     })?;
 
-    let mark = mark_of(&disk, number);
+    let mark = done_marker_path(&disk, number);
     let received = disk.top.join(name_of(number));
     received.metadata().map_err(file_error("find", &received)).and_then(|_| disk.sync()).map_err(failed)?;
     let marked = std::fs::File::create_new(&mark).and_then(|mark| mark.sync_all());
@@ -195,20 +212,25 @@ fn with_child(command: &mut Command, transfer: impl FnOnce(&mut Child) -> io::Re
 }
 
 /// The newest complete snapshot that the standby disks of all these claims have.
-pub(super) fn newest_common(places: &Places, claims: &[CopyName]) -> Result<Option<u64>, Status> {
-    let disks = claims.iter().map(|claim| places.standby_disk(claim)).collect::<Result<Vec<_>, _>>()?;
+pub(super) fn newest_common(claim_copies: &ClaimCopies, claims: &[CopyName]) -> Result<Option<u64>, Status> {
+    let disks = claims.iter().map(|claim| claim_copies.standby_disk(claim)).collect::<Result<Vec<_>, _>>()?;
     let lists: Vec<Vec<u64>> = disks.iter().map(complete).collect();
     Ok(lists.iter().flatten().copied().filter(|number| lists.iter().all(|list| list.contains(number))).max())
 }
 
 /// Makes a received snapshot the claim's directory in `next_epoch`. Returns that directory.
-pub(super) fn promote(places: &Places, claim: &CopyName, number: u64, next_epoch: u64) -> Result<PathBuf, Status> {
-    let disk = places.standby_disk(claim)?;
+pub(super) fn promote(
+    claim_copies: &ClaimCopies,
+    claim: &CopyName,
+    number: u64,
+    next_epoch: u64,
+) -> Result<PathBuf, Status> {
+    let disk = claim_copies.standby_disk(claim)?;
     if !complete(&disk).contains(&number) {
         return Err(Status::not_found(format!("the standby copy of claim {} is not on this node", claim.name)));
     }
 
-    let dir = places.directory(&claim.at(next_epoch))?;
+    let dir = claim_copies.directory(&claim.at(next_epoch))?;
     let name = live_name(next_epoch);
     let live = disk.snapshot(&disk.top.join(name_of(number)), &name, false).map_err(failed)?;
     quota::enforce(&disk, &live, claim.disk_bytes.unwrap_or_default())
@@ -223,10 +245,10 @@ mod tests {
 
     #[test]
     fn the_recorded_and_the_newest_snapshot_stay() {
-        assert_eq!(kept(&[3, 5, 7, 9], 5), [5, 9]);
-        assert_eq!(kept(&[3, 5], 5), [5]);
-        assert_eq!(kept(&[3, 5, 9], 7), [5, 9], "round 7 has skipped the claim");
-        assert_eq!(kept(&[3], 0), [3], "a copy that is not recorded yet");
+        assert_eq!(retained_snapshots(&[3, 5, 7, 9], 5), [5, 9]);
+        assert_eq!(retained_snapshots(&[3, 5], 5), [5]);
+        assert_eq!(retained_snapshots(&[3, 5, 9], 7), [5, 9], "round 7 has skipped the claim");
+        assert_eq!(retained_snapshots(&[3], 0), [3], "a copy that is not recorded yet");
     }
 
     #[test]

@@ -8,21 +8,21 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 
 use super::{idle, standby, verify};
-use crate::volumes::disk::{Disk, run};
+use crate::volumes::disk::{BtrfsDisk, run};
 
 const BLOCK_BYTES: usize = 4096;
 const SUPERBLOCK_MAGIC_OFFSET: u64 = 0x1_0040;
 
 /// A volume on a disk of its own, which is deleted even if the test fails.
 struct Volume {
-    disk: Disk,
+    disk: BtrfsDisk,
     dir: PathBuf,
     snapshot: u64,
 }
 
 impl Volume {
     fn create(claims: &Path, size_bytes: u64) -> Volume {
-        let volume = Volume { disk: Disk::at(claims, "id"), dir: claims.join("claim"), snapshot: 0 };
+        let volume = Volume { disk: BtrfsDisk::at(claims, "id"), dir: claims.join("claim"), snapshot: 0 };
         volume.disk.provide(size_bytes).expect("a disk (needs root)");
         volume.disk.create_subvolume("live").expect("created");
         volume.disk.link("live", &volume.dir).expect("linked");

@@ -9,15 +9,15 @@ use minipod_proto::claim_work::{CopyName, Order, Report};
 use minipod_tree_copy::{Pass, Sender, Totals};
 use tonic::Status;
 
-use super::link::{Link, failed, report};
-use super::places::{Places, rename_new};
+use super::channel::{OperationChannel, failed, report};
+use super::copies::{ClaimCopies, rename_new};
 
-pub(super) fn send(places: &Places, claim: &CopyName, link: Link) -> Result<(), Status> {
-    let Link { input, output, mut orders, progress, .. } = link;
-    let dir = places.existing(claim)?;
-    let mut sender = Sender::start(&dir, &places.scratch(), input, output.clone()).map_err(failed)?;
+pub(super) fn send(claim_copies: &ClaimCopies, claim: &CopyName, link: OperationChannel) -> Result<(), Status> {
+    let OperationChannel { input, output, mut orders, progress, .. } = link;
+    let dir = claim_copies.existing(claim)?;
+    let mut sender = Sender::start(&dir, &claim_copies.scratch(), input, output.clone()).map_err(failed)?;
     while let Order::Pass { is_last } = orders.next().map_err(failed)? {
-        let check_unused = || if is_last { places.check_unused(&dir) } else { Ok(()) };
+        let check_unused = || if is_last { claim_copies.check_unused(&dir) } else { Ok(()) };
         check_unused()?;
         let mut count = |totals: &Totals| progress.store(totals.bytes, Ordering::Relaxed);
         let totals = sender.pass(if is_last { Pass::Last } else { Pass::Live }, &mut count).map_err(failed)?;
@@ -33,17 +33,17 @@ pub(super) fn send(places: &Places, claim: &CopyName, link: Link) -> Result<(), 
     Ok(())
 }
 
-pub(super) fn receive(places: &Places, claim: &CopyName, link: Link) -> Result<(), Status> {
-    let Link { input, output, mut orders, .. } = link;
-    let partial = places.partial(claim)?;
+pub(super) fn receive(claim_copies: &ClaimCopies, claim: &CopyName, link: OperationChannel) -> Result<(), Status> {
+    let OperationChannel { input, output, mut orders, .. } = link;
+    let partial = claim_copies.partial(claim)?;
     std::fs::create_dir_all(&partial).map_err(file_error("create", &partial)).map_err(failed)?;
     let mut sealed = PathBuf::new();
     let seal = || {
-        sealed = places.directory(&claim.at(orders.seal()?)).map_err(io::Error::other)?;
+        sealed = claim_copies.directory(&claim.at(orders.seal()?)).map_err(io::Error::other)?;
         rename_new(&partial, &sealed).map_err(|error| error.source)
     };
 
-    match minipod_tree_copy::receive(&partial, &places.scratch(), input, output.clone(), seal) {
+    match minipod_tree_copy::receive(&partial, &claim_copies.scratch(), input, output.clone(), seal) {
         Ok(()) => report(&output, &Report::Sealed { path: sealed.to_string_lossy().into_owned() }),
         Err(error) if error.is_disk_full() => {
             // The node's own pods need the room more than a second try does.

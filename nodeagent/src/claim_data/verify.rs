@@ -9,8 +9,8 @@ use std::time::Duration;
 use rustix::fs::{Advice, fadvise};
 use tonic::Status;
 
-use super::link::failed;
-use crate::volumes::disk::{self, Disk, btrfs};
+use super::channel::failed;
+use crate::volumes::disk::{self, BtrfsDisk, btrfs};
 use crate::volumes::is_mount_point;
 
 /// The exit code of a scrub that has found uncorrectable errors, see btrfs-scrub(8).
@@ -19,7 +19,7 @@ const EXIT_DAMAGED: i32 = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns whether all data and metadata of a disk match their checksums. Setting `stop` cancels the check.
-pub(super) fn is_intact(disk: &Disk, stop: &AtomicBool) -> Result<bool, Status> {
+pub(super) fn is_intact(disk: &BtrfsDisk, stop: &AtomicBool) -> Result<bool, Status> {
     drop_cached_blocks(disk).map_err(minipod_fs::file_error("read", &disk.file())).map_err(failed)?;
 
     // In a plain directory, btrfs would scrub the node's own file system.
@@ -38,14 +38,14 @@ pub(super) fn is_intact(disk: &Disk, stop: &AtomicBool) -> Result<bool, Status> 
 }
 
 /// A scrub bypasses the cache of btrfs, but the loop device reads through the node's cache of the file.
-fn drop_cached_blocks(disk: &Disk) -> io::Result<()> {
+fn drop_cached_blocks(disk: &BtrfsDisk) -> io::Result<()> {
     let file = File::open(disk.file())?;
     file.sync_data()?;
 
     Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
 }
 
-fn scrub(disk: &Disk, stop: &AtomicBool) -> io::Result<bool> {
+fn scrub(disk: &BtrfsDisk, stop: &AtomicBool) -> io::Result<bool> {
     // An agent that was killed may have left a scrub running.
     cancel_scrub(disk);
 
@@ -69,13 +69,13 @@ fn scrub(disk: &Disk, stop: &AtomicBool) -> io::Result<bool> {
     }
 }
 
-fn cancel_scrub(disk: &Disk) {
+fn cancel_scrub(disk: &BtrfsDisk) {
     // This fails if no scrub runs.
     let _ = btrfs("scrub cancel", &[&disk.top]);
 }
 
 /// Damaged metadata can prevent a mount or a scrub. So can a problem of the node, which is no reason to replace a copy.
-fn has_damaged_metadata(disk: &Disk) -> bool {
+fn has_damaged_metadata(disk: &BtrfsDisk) -> bool {
     let mut command = Command::new("btrfs");
     command.args(["check", "--readonly", "--force"]).arg(disk.file());
 

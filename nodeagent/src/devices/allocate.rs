@@ -7,10 +7,10 @@ use minipod_proto::v1::{Container, PodSpec};
 use tokio::task::spawn_blocking;
 
 use super::api::Choice;
-use super::choice::{Allocation, Candidates, Holder};
+use super::choice::{Allocation, Candidates, DeviceOwner};
 use super::plugin::Plugin;
 use super::saved::{Grant, Grants};
-use super::{DeviceError, DeviceManager, Edits, Resource, State, cdi, nvidia};
+use super::{DeviceEdits, DeviceError, DeviceManager, Resource, State, cdi, nvidia};
 use crate::manifest::Uid;
 
 impl DeviceManager {
@@ -36,23 +36,23 @@ impl DeviceManager {
         uid: &Uid,
         spec: &PodSpec,
         container: &Container,
-    ) -> Result<Edits, DeviceError> {
+    ) -> Result<DeviceEdits, DeviceError> {
         let file = self.paths.pod(uid).device_grants().join(&container.name);
         let mut grants = Grants::load(&file).unwrap_or_default();
         for (resource, count) in self.wanted_by(container) {
             if grants.all.iter().all(|grant| grant.resource != resource) {
-                let holder = Holder { pod: uid.0.clone(), container: container.name.clone(), resource };
-                grants.all.push(self.allocate(&holder, spec, count).await.map_err(about(&holder.resource))?);
+                let holder = DeviceOwner { pod: uid.0.clone(), container: container.name.clone(), resource };
+                grants.all.push(self.allocate(&holder, spec, count).await.map_err(with_resource(&holder.resource))?);
                 let file = file.clone();
                 grants = spawn_blocking(move || grants.save(&file).map(|()| grants)).await??;
             }
         }
 
-        let mut edits = Edits::default();
+        let mut edits = DeviceEdits::default();
         let mut cdi_names = Vec::new();
         for grant in grants.all {
             if grant.needs_pre_start {
-                self.pre_start(&grant).await.map_err(about(&grant.resource))?;
+                self.pre_start(&grant).await.map_err(with_resource(&grant.resource))?;
             }
             let named = cdi::names_in(&grant.response);
             cdi_names.extend(if named.is_empty() { nvidia::names_in(&grant.response) } else { named });
@@ -68,9 +68,14 @@ impl DeviceManager {
         resolved.await?.map_err(DeviceError::Cdi)
     }
 
-    async fn allocate(self: &Arc<Self>, holder: &Holder, spec: &PodSpec, count: usize) -> Result<Grant, DeviceError> {
+    async fn allocate(
+        self: &Arc<Self>,
+        holder: &DeviceOwner,
+        spec: &PodSpec,
+        count: usize,
+    ) -> Result<Grant, DeviceError> {
         let plugin = self.plugin(&holder.resource)?;
-        let _turn = plugin.take_turn().await?;
+        let _turn = plugin.lock_allocations().await?;
         let Candidates { reused, free } = self.state().candidates(holder, spec, count)?;
         let mut preferred = Vec::new();
         if plugin.options.get_preferred_allocation_available && reused.len() < count {
@@ -114,7 +119,7 @@ impl DeviceManager {
 }
 
 impl State {
-    fn candidates(&self, holder: &Holder, spec: &PodSpec, wanted: usize) -> Result<Candidates, DeviceError> {
+    fn candidates(&self, holder: &DeviceOwner, spec: &PodSpec, wanted: usize) -> Result<Candidates, DeviceError> {
         let healthy = self.resources.get(&holder.resource).into_iter().flat_map(Resource::healthy);
         let found = Candidates::find(holder, spec, healthy, &self.allocations);
         let usable = found.reused.len() + found.free.len();
@@ -122,6 +127,6 @@ impl State {
     }
 }
 
-fn about(resource: &str) -> impl FnOnce(DeviceError) -> DeviceError {
+fn with_resource(resource: &str) -> impl FnOnce(DeviceError) -> DeviceError {
     move |error| DeviceError::Resource(resource.to_owned(), Box::new(error))
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// A container as the user of one resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Holder {
+pub(super) struct DeviceOwner {
     pub(super) pod: String,
     pub(super) container: String,
     pub(super) resource: String,
@@ -16,7 +16,7 @@ pub(super) struct Holder {
 /// The devices that are reserved for a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Allocation {
-    pub(super) holder: Holder,
+    pub(super) holder: DeviceOwner,
     pub(super) ids: Vec<String>,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Candidates {
 
 impl Candidates {
     pub(super) fn find<'a>(
-        holder: &Holder,
+        holder: &DeviceOwner,
         spec: &PodSpec,
         healthy: impl Iterator<Item = &'a String>,
         allocations: &[Allocation],
@@ -88,7 +88,7 @@ mod tests {
         let ids = |letters: &str| letters.chars().map(String::from).collect::<Vec<_>>();
         let holder = |name: &str| {
             let (pod, container) = name.split_once('/').unwrap_or(("pod", name));
-            Holder { pod: pod.into(), container: container.into(), resource: "r".into() }
+            DeviceOwner { pod: pod.into(), container: container.into(), resource: "r".into() }
         };
 
         // The devices a to d are healthy, and the container wants two.

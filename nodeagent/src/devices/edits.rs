@@ -18,7 +18,7 @@ const OCI_VERSION: &str = "1.0.2";
 
 /// The additions to a container.
 #[derive(Debug, Clone, Default)]
-pub struct Edits {
+pub struct DeviceEdits {
     /// The variables of plugins. They replace those of the image, and those of the manifest replace them.
     pub variables: Vec<(String, String)>,
     /// The variables of CDI specs as `NAME=value`. They replace all others.
@@ -31,7 +31,7 @@ pub struct Edits {
     pub(super) hooks: Vec<Hook>,
 }
 
-impl Edits {
+impl DeviceEdits {
     pub(super) fn add_response(&mut self, response: ContainerResponse) {
         self.variables.extend(response.envs);
         for mount in response.mounts {

@@ -13,7 +13,7 @@ use minipod_podshim::protocol::{ContainerSpec, Device, DeviceNumber, Mount, Moun
 use crate::paths::path_text;
 
 /// These entries of a directory have the node's terminals, or files of its users.
-const LEFT_OUT: [&str; 5] = ["console", "pts", "shm", "mqueue", "fd"];
+const EXCLUDED_ENTRIES: [&str; 5] = ["console", "pts", "shm", "mqueue", "fd"];
 
 /// The device itself. If it names a directory, all device files below it, without following links.
 pub(super) fn expand(device: Device) -> Result<Vec<Device>, FileError> {
@@ -28,7 +28,7 @@ pub(super) fn expand(device: Device) -> Result<Vec<Device>, FileError> {
         for entry in dir.read_dir().map_err(file_error("list the devices in", &dir))?.flatten() {
             let target = in_container.join(entry.file_name());
             match entry.file_type() {
-                _ if LEFT_OUT.iter().any(|name| entry.file_name() == *name) => {}
+                _ if EXCLUDED_ENTRIES.iter().any(|name| entry.file_name() == *name) => {}
                 Ok(kind) if kind.is_dir() => dirs.push((entry.path(), target)),
                 Ok(kind) if !kind.is_symlink() && number_at(&entry.path()).is_some() => {
                     found.push(Device {

@@ -2,7 +2,7 @@
 //!
 //! A plugin registers a resource and lists its devices (`registration`), which become the node's capacity. Before a
 //! container starts, the agent chooses devices (`choice`), saves the choice (`saved`), and asks the plugin what the
-//! container needs (`allocate`). The answer may refer to CDI specs (`cdi`). All of it becomes [`Edits`] of the
+//! container needs (`allocate`). The answer may refer to CDI specs (`cdi`). All of it becomes [`DeviceEdits`] of the
 //! container. The manifest gives only the number of devices, so no variable or annotation of a pod selects one.
 
 mod allocate;
@@ -25,8 +25,8 @@ use std::time::Duration;
 use minipod_fs::FileError;
 use tokio::sync::watch;
 
-use self::choice::{Allocation, Holder};
-pub use self::edits::Edits;
+use self::choice::{Allocation, DeviceOwner};
+pub use self::edits::DeviceEdits;
 use self::plugin::{CallError, Plugin};
 use self::saved::Checkpoint;
 use crate::kubelet_dirs::KubeletDirs;
@@ -144,11 +144,11 @@ impl DeviceManager {
     }
 
     /// Frees the devices of the pods that the node does not have any more. Blocks.
-    pub fn release_strays(&self, has_pod: impl Fn(&Uid) -> bool) {
+    pub fn release_orphans(&self, has_pod: impl Fn(&Uid) -> bool) {
         self.release_where(|holder| !has_pod(&Uid(holder.pod.clone())));
     }
 
-    fn release_where(&self, is_over: impl Fn(&Holder) -> bool) {
+    fn release_where(&self, is_over: impl Fn(&DeviceOwner) -> bool) {
         let released: Vec<_> = self.state().allocations.extract_if(.., |it| is_over(&it.holder)).collect();
         if released.is_empty() {
             return;

@@ -29,7 +29,7 @@ pub enum CallError {
     Failed(&'static str, String),
     /// The plugin hangs.
     #[error("the device plugin has not answered {0} within {1:?}")]
-    Silent(&'static str, Duration),
+    Timeout(&'static str, Duration),
 }
 
 /// A plugin that has registered.
@@ -37,7 +37,7 @@ pub enum CallError {
 pub(super) struct Plugin {
     channel: Channel,
     timeout: Duration,
-    turn: Mutex<()>,
+    allocation_lock: Mutex<()>,
     pub(super) options: Options,
     /// Notified when another plugin has registered the same resource.
     pub(super) replaced: Notify,
@@ -55,15 +55,20 @@ impl Plugin {
             }
         });
         let channel = connected.await?;
-        let mut plugin =
-            Self { channel, timeout, turn: Mutex::new(()), options: Options::default(), replaced: Notify::new() };
+        let mut plugin = Self {
+            channel,
+            timeout,
+            allocation_lock: Mutex::new(()),
+            options: Options::default(),
+            replaced: Notify::new(),
+        };
         plugin.options = plugin.call("GetDevicePluginOptions", ()).await?;
         Ok(plugin)
     }
 
     /// Waits for the end of other allocations. Plugins rely on the kubelet making one at a time.
-    pub(super) async fn take_turn(&self) -> Result<MutexGuard<'_, ()>, CallError> {
-        within("earlier calls", self.timeout, async { Ok(self.turn.lock().await) }).await
+    pub(super) async fn lock_allocations(&self) -> Result<MutexGuard<'_, ()>, CallError> {
+        within("earlier calls", self.timeout, async { Ok(self.allocation_lock.lock().await) }).await
     }
 
     /// This call has no time limit, because a plugin may answer only when it has found a device.
@@ -132,6 +137,6 @@ async fn within<T>(
 ) -> Result<T, CallError> {
     match tokio::time::timeout(timeout, call).await {
         Ok(answer) => answer.map_err(|status| CallError::Failed(what, status.message().to_owned())),
-        Err(_) => Err(CallError::Silent(what, timeout)),
+        Err(_) => Err(CallError::Timeout(what, timeout)),
     }
 }

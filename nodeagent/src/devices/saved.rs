@@ -10,7 +10,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::api::ContainerResponse;
-use super::choice::{Allocation, Holder};
+use super::choice::{Allocation, DeviceOwner};
 use crate::manifest::Uid;
 use crate::paths::Paths;
 
@@ -44,7 +44,7 @@ impl Checkpoint {
             for container in names(&dir) {
                 for Grant { resource, ids, .. } in Grants::load(&dir.join(&container)).unwrap_or_default().all {
                     found.resources.push(resource.clone());
-                    let holder = Holder { pod: pod.clone(), container: container.clone(), resource };
+                    let holder = DeviceOwner { pod: pod.clone(), container: container.clone(), resource };
                     found.allocations.push(Allocation { holder, ids });
                 }
             }

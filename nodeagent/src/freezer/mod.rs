@@ -21,7 +21,7 @@ pub use self::pause::PauseError;
 /// A process stops when it leaves the kernel. One that waits for a dead file server never does.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A pod that forks all the time must not keep its thaw from ending. Its empty cgroup then stays until the next freeze.
-const MOST_ROUNDS_OF_MOVES: usize = 100;
+const MAX_MIGRATION_ROUNDS: usize = 100;
 /// A probe that ends soon after a thaw may have failed because of the freeze: for as long again, and at most for this.
 const PROBE_SLACK: Duration = Duration::from_secs(2);
 
@@ -52,7 +52,7 @@ impl PodFreeze {
 
 /// Some frozen pods. They thaw when this is dropped.
 #[derive(Debug)]
-pub struct Frozen {
+pub struct FrozenPods {
     freezer: Freezer,
     hierarchy: Hierarchy,
     uids: Vec<String>,
@@ -78,7 +78,7 @@ impl Freezer {
     ///
     /// # Errors
     /// When the machine has no freezer, or a process does not stop. All pods then run again.
-    pub fn freeze(&self, uids: &[String]) -> Result<Frozen, FileError> {
+    pub fn freeze(&self, uids: &[String]) -> Result<FrozenPods, FileError> {
         let hierarchy = Hierarchy::find(&self.cgroup_root)?;
         let mut pods = lock(&self.pods);
         pods.retain(|_, pod| pod.disturbs());
@@ -88,7 +88,7 @@ impl Freezer {
         }
 
         drop(pods);
-        let frozen = Frozen { freezer: self.clone(), hierarchy, uids: uids.to_vec() };
+        let frozen = FrozenPods { freezer: self.clone(), hierarchy, uids: uids.to_vec() };
         loop {
             for uid in uids {
                 frozen.hierarchy.freeze(uid).map_err(file_error("freeze", &frozen.hierarchy.pods.join(uid)))?;
@@ -111,7 +111,7 @@ impl Freezer {
     }
 }
 
-impl Frozen {
+impl FrozenPods {
     /// Whether every process of the pods is frozen. In version 1, one that an exec or a restart has added is not.
     #[must_use]
     pub fn is_intact(&self) -> bool {
@@ -119,7 +119,7 @@ impl Frozen {
     }
 }
 
-impl Drop for Frozen {
+impl Drop for FrozenPods {
     fn drop(&mut self) {
         let mut pods = lock(&self.freezer.pods);
         for uid in &self.uids {
@@ -161,13 +161,13 @@ impl Hierarchy {
     }
 
     /// Whether version 1 lacks the controller pids, so that each pod has a freezer for all its life.
-    fn is_lasting(&self) -> bool {
+    fn is_permanent(&self) -> bool {
         matches!(&self.cgroups, Cgroups::V1(all) if all.iter().any(|(name, _)| *name == "freezer"))
     }
 
     /// The pod's processes that are not in its freezer of version 1.
-    fn outsiders(&self, uid: &str) -> Vec<u32> {
-        if self.is_lasting() {
+    fn processes_outside_freezer(&self, uid: &str) -> Vec<u32> {
+        if self.is_permanent() {
             return Vec::new();
         }
         let members: HashSet<u32> = members(&self.pods.join(uid)).collect();
@@ -184,7 +184,7 @@ impl Hierarchy {
         }
 
         std::fs::create_dir_all(&dir)?;
-        for pid in self.outsiders(uid) {
+        for pid in self.processes_outside_freezer(uid) {
             // An error means that the process has ended.
             let _ = std::fs::write(dir.join("cgroup.procs"), pid.to_string());
         }
@@ -198,20 +198,20 @@ impl Hierarchy {
         match self.cgroups {
             _ if self.processes(uid).is_empty() => true,
             Cgroups::V2(_) => has_line("cgroup.events", "frozen 1"),
-            Cgroups::V1(_) => has_line("freezer.state", "FROZEN") && self.outsiders(uid).is_empty(),
+            Cgroups::V1(_) => has_line("freezer.state", "FROZEN") && self.processes_outside_freezer(uid).is_empty(),
         }
     }
 
     /// Ignores errors: they mean that the pod or the process has ended.
     fn thaw(&self, uid: &str) {
         self.cgroups.thaw_pod(&self.cgroup_root, uid);
-        if matches!(self.cgroups, Cgroups::V2(_)) || self.is_lasting() {
+        if matches!(self.cgroups, Cgroups::V2(_)) || self.is_permanent() {
             return;
         }
 
         // The processes leave only now, because a move takes milliseconds. They may add children meanwhile.
         let dir = self.pods.join(uid);
-        for _ in 0..MOST_ROUNDS_OF_MOVES {
+        for _ in 0..MAX_MIGRATION_ROUNDS {
             let moves = members(&dir).map(|pid| std::fs::write(self.top.join("cgroup.procs"), pid.to_string()));
             if moves.count() == 0 {
                 break;

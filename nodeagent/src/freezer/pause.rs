@@ -19,14 +19,14 @@ use super::{Freezer, Hierarchy};
 const SHELL: &str = "/bin/sh";
 /// The arguments are the seconds, the word that thaws, and the files. A line of input dismisses the guard, and only
 /// then is its exit code 0. A shell starts faster than the agent's program, and needs less memory.
-const GUARD: &str = r#"trap '' HUP INT TERM
+const WATCHDOG_SCRIPT: &str = r#"trap '' HUP INT TERM
 timeout -s KILL "$1" /bin/sh -c 'read -r line' && exit 0
 word=$2
 shift 2
 for file; do echo "$word" > "$file"; done
 exit 1"#;
 /// Pause between two looks at the pause of another caller.
-const TURN_POLL: Duration = Duration::from_millis(10);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why the pods have not stood still for a whole work.
 #[derive(Debug, thiserror::Error)]
@@ -42,19 +42,19 @@ pub enum PauseError {
     Busy,
     /// The guard or its thread cannot start.
     #[error("start the guard of a freeze")]
-    Guard(#[from] io::Error),
+    Watchdog(#[from] io::Error),
     /// The pods cannot be frozen.
     #[error(transparent)]
     Freeze(#[from] FileError),
 }
 
 /// The right to pause some pods. With two pauses of one pod, the guard of one could thaw it unseen by the other.
-struct PauseTurn<'a> {
+struct PauseLock<'a> {
     freezer: &'a Freezer,
     uids: &'a [String],
 }
 
-impl Drop for PauseTurn<'_> {
+impl Drop for PauseLock<'_> {
     fn drop(&mut self) {
         lock(&self.freezer.paused).retain(|uid| !self.uids.contains(uid));
     }
@@ -68,20 +68,20 @@ impl Freezer {
     /// When a process of the pods may have run during the work.
     pub fn pause<T>(&self, uids: &[String], limit: Duration, work: impl FnOnce(Instant) -> T) -> Result<T, PauseError> {
         let hierarchy = Hierarchy::find(&self.cgroup_root)?;
-        let turn = self.turn(uids, limit)?;
+        let turn = self.lock_pods(uids, limit)?;
         let deadline = Instant::now() + limit;
-        let (mut guard, mut dismissal) = start_guard(SHELL, &hierarchy, uids, limit)?;
+        let (mut watchdog, mut dismissal) = start_watchdog(SHELL, &hierarchy, uids, limit)?;
         let frozen = Mutex::new(Some(self.freeze(uids).inspect_err(|_| {
             let _ = dismissal.write_all(b"\n");
-            guard.wait();
+            watchdog.wait();
         })?));
         let take_frozen = || lock(&frozen).take();
         std::thread::scope(|scope| {
             let waiter = std::thread::Builder::new().name("pause".to_owned()).spawn_scoped(scope, || {
-                let is_dismissed = guard.wait();
+                let is_dismissed = watchdog.wait();
                 if !is_dismissed {
                     drop(take_frozen());
-                    self.freeze_sleepers_again(&hierarchy, uids);
+                    self.refreeze_sleeping_pods(&hierarchy, uids);
                 }
                 drop(turn);
                 is_dismissed
@@ -99,25 +99,25 @@ impl Freezer {
         })
     }
 
-    fn turn<'a>(&'a self, uids: &'a [String], patience: Duration) -> Result<PauseTurn<'a>, PauseError> {
+    fn lock_pods<'a>(&'a self, uids: &'a [String], wait_timeout: Duration) -> Result<PauseLock<'a>, PauseError> {
         let begun = Instant::now();
         loop {
             let mut paused = lock(&self.paused);
             if !uids.iter().any(|uid| paused.contains(uid)) {
                 paused.extend(uids.iter().cloned());
-                return Ok(PauseTurn { freezer: self, uids });
+                return Ok(PauseLock { freezer: self, uids });
             }
 
             drop(paused);
-            if begun.elapsed() > patience {
+            if begun.elapsed() > wait_timeout {
                 return Err(PauseError::Busy);
             }
-            std::thread::sleep(TURN_POLL);
+            std::thread::sleep(LOCK_POLL_INTERVAL);
         }
     }
 
     /// A guard also thaws the pods that sleep.
-    fn freeze_sleepers_again(&self, hierarchy: &Hierarchy, uids: &[String]) {
+    fn refreeze_sleeping_pods(&self, hierarchy: &Hierarchy, uids: &[String]) {
         let pods = lock(&self.pods);
         for uid in uids.iter().filter(|uid| pods.get(*uid).is_some_and(|pod| pod.holders > 0)) {
             // An error means that the pod has ended.
@@ -126,29 +126,29 @@ impl Freezer {
     }
 }
 
-enum PauseGuard {
+enum Watchdog {
     Process(Child),
     /// An agent in a container may have no shell. It then keeps the time limit itself, as long as it runs.
     Timer(UnixStream),
 }
 
-impl PauseGuard {
+impl Watchdog {
     /// Returns whether the guard was dismissed in time.
     fn wait(&mut self) -> bool {
         match self {
-            PauseGuard::Process(child) => child.wait().is_ok_and(|status| status.success()),
-            PauseGuard::Timer(input) => input.read_exact(&mut [0]).is_ok(),
+            Watchdog::Process(child) => child.wait().is_ok_and(|status| status.success()),
+            Watchdog::Timer(input) => input.read_exact(&mut [0]).is_ok(),
         }
     }
 }
 
 /// Returns the guard, and the stream for its dismissal.
-fn start_guard(
+fn start_watchdog(
     shell: &str,
     hierarchy: &Hierarchy,
     uids: &[String],
     limit: Duration,
-) -> io::Result<(PauseGuard, UnixStream)> {
+) -> io::Result<(Watchdog, UnixStream)> {
     let (file, word) = match hierarchy.cgroups {
         Cgroups::V1(_) => ("freezer.state", "THAWED"),
         Cgroups::V2(_) => ("cgroup.freeze", "0"),
@@ -157,18 +157,18 @@ fn start_guard(
     // For timeout, 0 means no limit.
     let seconds = limit.as_millis().div_ceil(1_000).max(1) as u64;
     let (dismissal, input) = UnixStream::pair()?;
-    let mut guard = Command::new(shell);
-    guard.args(["-c", GUARD, "freeze-guard", &seconds.to_string(), word]);
-    guard.args(uids.iter().map(|uid| hierarchy.pods.join(uid).join(file)));
+    let mut watchdog = Command::new(shell);
+    watchdog.args(["-c", WATCHDOG_SCRIPT, "freeze-guard", &seconds.to_string(), word]);
+    watchdog.args(uids.iter().map(|uid| hierarchy.pods.join(uid).join(file)));
 
     // Ctrl-Z stops the agent's whole process group.
-    guard.process_group(0).stdin(OwnedFd::from(input.try_clone()?)).stdout(Stdio::null()).stderr(Stdio::null());
-    match guard.spawn() {
+    watchdog.process_group(0).stdin(OwnedFd::from(input.try_clone()?)).stdout(Stdio::null()).stderr(Stdio::null());
+    match watchdog.spawn() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             input.set_read_timeout(Some(Duration::from_secs(seconds)))?;
-            Ok((PauseGuard::Timer(input), dismissal))
+            Ok((Watchdog::Timer(input), dismissal))
         }
-        spawned => Ok((PauseGuard::Process(spawned?), dismissal)),
+        spawned => Ok((Watchdog::Process(spawned?), dismissal)),
     }
 }
 
@@ -180,14 +180,15 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     #[test]
-    fn a_guard_thaws_the_pod_of_a_dead_or_stopped_agent() {
+    fn a_watchdog_thaws_the_pod_of_a_dead_or_stopped_agent() {
         let pod = WritingPod::start("guard");
         for is_dead in [true, false] {
             let frozen = pod.freezer.freeze(&pod.uids).expect("frozen");
             let limit = if is_dead { HOUR } else { Duration::ZERO };
-            let (mut guard, dismissal) = start_guard(SHELL, &frozen.hierarchy, &pod.uids, limit).expect("a guard");
+            let (mut watchdog, dismissal) =
+                start_watchdog(SHELL, &frozen.hierarchy, &pod.uids, limit).expect("a guard");
             let _pipe = (!is_dead).then_some(dismissal);
-            assert!(pod.writes_within(LONG) && !guard.wait());
+            assert!(pod.writes_within(LONG) && !watchdog.wait());
         }
     }
 
@@ -196,9 +197,10 @@ mod tests {
         let pod = WritingPod::start("no-shell");
         let hierarchy = Hierarchy::find(&pod.freezer.cgroup_root).expect("cgroups");
         for line in ["\n", ""] {
-            let (mut guard, mut dismissal) = start_guard("/no/shell", &hierarchy, &pod.uids, SHORT).expect("a guard");
+            let (mut watchdog, mut dismissal) =
+                start_watchdog("/no/shell", &hierarchy, &pod.uids, SHORT).expect("a guard");
             dismissal.write_all(line.as_bytes()).expect("written");
-            assert_eq!(guard.wait(), !line.is_empty());
+            assert_eq!(watchdog.wait(), !line.is_empty());
         }
     }
 
@@ -217,7 +219,7 @@ mod tests {
         });
         assert!(matches!(hung, Err(PauseError::Exceeded)), "{hung:?}");
 
-        let hung = freezer.pause(uids, SHORT, |_| drop(freezer.turn(uids, HOUR)));
+        let hung = freezer.pause(uids, SHORT, |_| drop(freezer.lock_pods(uids, HOUR)));
         assert!(matches!(hung, Err(PauseError::Exceeded)), "{hung:?}");
         assert!((0..100).any(|_| !pod.writes_within(SHORT) && later_freeze.iter().all(|sleep| sleep.is_intact())));
         drop(later_freeze);

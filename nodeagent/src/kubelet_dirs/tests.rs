@@ -56,12 +56,12 @@ fn open_logs_of_an_earlier_release_appear_in_var_log_on_any_file_system() {
             std::os::unix::fs::symlink(&place, &place).expect("a link");
             let mut open = create(&paths.logs().join(LOG));
             for _ in 0..2 {
-                log_place::establish(&paths, &place).expect("established");
+                log_location::establish(&paths, &place).expect("established");
                 open.write_all(b"x").expect("written");
             }
 
             assert_eq!(fs::read(place.join(LOG)).expect("the log"), b"xx");
-            assert!(log_place::is_same(&paths.logs(), &place) && !place.is_symlink());
+            assert!(log_location::is_same(&paths.logs(), &place) && !place.is_symlink());
             assert_eq!(is_mount_point(&place), is_other_file_system);
             assert!(!has_kubelet(root, &paths.logs()));
         });
@@ -74,7 +74,7 @@ fn a_kubelet_that_comes_later_keeps_its_logs() {
         let place = below(root, POD_LOGS);
         create(&paths.logs().join(LOG));
         create(&paths.pods_run().join("u1/spec"));
-        log_place::establish(&paths, &place).expect("established");
+        log_location::establish(&paths, &place).expect("established");
         create(&place.join("other_pod_u2/app/0.log"));
         let sign = below(root, KUBELET_DIR).join("cpu_manager_state");
         create(&sign);
@@ -87,7 +87,7 @@ fn a_kubelet_that_comes_later_keeps_its_logs() {
         assert_eq!(entries(&own.container_logs()).count(), 1);
         fs::remove_file(sign).expect("removed");
         assert!(has_kubelet(root, &paths.logs()), "its logs are a sign too");
-        assert!(log_place::establish(&paths, &place).is_err() && paths.logs().join(LOG).exists());
+        assert!(log_location::establish(&paths, &place).is_err() && paths.logs().join(LOG).exists());
     });
 }
 

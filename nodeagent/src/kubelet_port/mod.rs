@@ -21,11 +21,11 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use crate::connections::Connections;
-use crate::pages::Pages;
+use crate::pages::KubeletPages;
 use crate::pod::host::PodHost;
 use certificate::ServingCertificate;
 use requests::Handler;
-use reviews::Reviews;
+use reviews::AccessReviewer;
 
 /// Time limit for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,11 +33,11 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// A connection takes no more requests after this time, and ends at the latest [`IDLE_TIMEOUT`] later. So a client that
 /// does not read its answer cannot keep a page in memory.
-const CONNECTION_LIFE: Duration = Duration::from_secs(600);
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum size of the head of a request.
 const HEAD_LIMIT_BYTES: usize = 64 << 10;
 /// Pause after a failed `accept`. The usual cause is that the process has too many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The flags for the port.
 #[derive(Debug, Clone, clap::Args)]
@@ -64,7 +64,7 @@ fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
 ///
 /// # Errors
 /// When the address or the certificate cannot be used.
-pub async fn open(args: &KubeletPortArgs, host: &PodHost, pages: Arc<Pages>) -> Result<(), String> {
+pub async fn open(args: &KubeletPortArgs, host: &PodHost, pages: Arc<KubeletPages>) -> Result<(), String> {
     let Some(address) = args.kubelet_listen else { return Ok(()) };
     let certificate = match (&args.kubelet_certificate, &args.kubelet_key) {
         (Some(certificate), Some(key)) => ServingCertificate::of_files(certificate, key)?,
@@ -75,7 +75,7 @@ pub async fn open(args: &KubeletPortArgs, host: &PodHost, pages: Arc<Pages>) -> 
         format!("--kubelet-listen {address}: {error}; want an address of this machine, and a port that is free")
     })?;
     tracing::info!(%address, "serving the kubelet's pages");
-    let handler = Handler { node: host.node.name.clone(), pages, reviews: Reviews::new(host.tokens.clone()) };
+    let handler = Handler { node: host.node.name.clone(), pages, reviews: AccessReviewer::new(host.tokens.clone()) };
     tokio::spawn(accept(listener, certificate, Arc::new(handler)));
     Ok(())
 }
@@ -87,7 +87,7 @@ async fn accept(listener: TcpListener, certificate: ServingCertificate, handler:
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "accept a connection at the kubelet's port");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
@@ -116,7 +116,7 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, handler: Arc<Handler>) 
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(HEAD_LIMIT_BYTES);
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
-    if let Ok(ended) = timeout(CONNECTION_LIFE, connection.as_mut()).await {
+    if let Ok(ended) = timeout(CONNECTION_LIFETIME, connection.as_mut()).await {
         return ended.map_err(std::io::Error::other);
     }
 

@@ -10,24 +10,24 @@ use minipod_proto::v1::ReviewPageRequest;
 use prost::bytes::Bytes;
 use tonic::{Code, Status};
 
-use super::reviews::Reviews;
-use crate::pages::Pages;
+use super::reviews::AccessReviewer;
+use crate::pages::KubeletPages;
 
-type Answer = Response<Full<Bytes>>;
+type HttpResponse = Response<Full<Bytes>>;
 
 pub(super) struct Handler {
     pub node: String,
-    pub pages: Arc<Pages>,
-    pub reviews: Reviews,
+    pub pages: Arc<KubeletPages>,
+    pub reviews: AccessReviewer,
 }
 
 impl Handler {
     /// `certificates` is the chain that the client has shown in the handshake.
-    pub async fn answer(&self, head: Parts, certificates: Vec<Bytes>) -> Answer {
-        self.page(&head, certificates).await.unwrap_or_else(|status| refusal(&status))
+    pub async fn answer(&self, head: Parts, certificates: Vec<Bytes>) -> HttpResponse {
+        self.page(&head, certificates).await.unwrap_or_else(|status| error_response(&status))
     }
 
-    async fn page(&self, head: &Parts, certificates: Vec<Bytes>) -> Result<Answer, Status> {
+    async fn page(&self, head: &Parts, certificates: Vec<Bytes>) -> Result<HttpResponse, Status> {
         let authorization = head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
         if authorization.is_empty() && certificates.is_empty() {
             return Err(Status::unauthenticated("a login is needed: a client certificate or a token"));
@@ -49,14 +49,14 @@ impl Handler {
     }
 }
 
-fn answer(media_type: &'static str, body: Bytes) -> Answer {
+fn answer(media_type: &'static str, body: Bytes) -> HttpResponse {
     let mut answer = Response::new(Full::new(body));
     answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     answer.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     answer
 }
 
-fn refusal(status: &Status) -> Answer {
+fn error_response(status: &Status) -> HttpResponse {
     let code = match status.code() {
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::PermissionDenied => StatusCode::FORBIDDEN,

@@ -18,25 +18,25 @@ use crate::clock::boot_ms;
 /// Time limit for a review. It is well within the 10 s that Prometheus gives a scrape.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of reviews at the same time. They share a connection with the node's heartbeats.
-const REVIEWS_AT_ONCE: usize = 4;
+const MAX_CONCURRENT_REVIEWS: usize = 4;
 /// How long a permission holds without an API server. A kubelet keeps its permissions for the same time.
-const REMEMBER_MS: u64 = 300_000;
+const CACHE_TTL_MS: u64 = 300_000;
 /// Maximum number of remembered permissions. A client needs one for each page.
-const MAX_REMEMBERED: usize = 1_024;
+const MAX_CACHE_ENTRIES: usize = 1_024;
 
 /// The hash of a login and a page. So the agent keeps no token.
 type Key = [u8; 32];
 
-pub(super) struct Reviews {
+pub(super) struct AccessReviewer {
     /// Has the connection of the session.
     session: Arc<Tokens>,
     permits: Semaphore,
     permissions: Mutex<Permissions>,
 }
 
-impl Reviews {
-    pub fn new(session: Arc<Tokens>) -> Reviews {
-        Reviews { session, permits: Semaphore::new(REVIEWS_AT_ONCE), permissions: Mutex::default() }
+impl AccessReviewer {
+    pub fn new(session: Arc<Tokens>) -> AccessReviewer {
+        AccessReviewer { session, permits: Semaphore::new(MAX_CONCURRENT_REVIEWS), permissions: Mutex::default() }
     }
 
     pub async fn check(&self, request: ReviewPageRequest) -> Result<(), Status> {
@@ -59,7 +59,7 @@ struct Permissions(HashMap<Key, u64>);
 
 impl Permissions {
     fn decide(&mut self, key: Key, review: Result<ReviewPageResponse, Status>, now_ms: u64) -> Result<(), Status> {
-        self.0.retain(|_, at_ms| now_ms < *at_ms + REMEMBER_MS);
+        self.0.retain(|_, at_ms| now_ms < *at_ms + CACHE_TTL_MS);
         let review = match review {
             Ok(review) => review,
             Err(_) if self.0.contains_key(&key) => return Ok(()),
@@ -76,7 +76,7 @@ impl Permissions {
         if !review.allowed {
             return Err(Status::permission_denied(review.reason));
         }
-        if self.0.len() < MAX_REMEMBERED {
+        if self.0.len() < MAX_CACHE_ENTRIES {
             self.0.insert(key, now_ms);
         }
 

@@ -1,7 +1,7 @@
 //! Reads the Pod objects that the API server sends: names, containers, grace periods and resources.
 
-pub mod helpers;
 pub mod resources;
+pub mod sidecars;
 
 use std::borrow::Cow;
 

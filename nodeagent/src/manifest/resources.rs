@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_force_is_told_in_the_manifests_words() {
+    fn applied_resources_are_reported_in_the_manifests_format() {
         let stated = requirements(&[("cpu", "1.0"), ("memory", "1Gi")], &[("memory", "2Gi"), ("example.com/x", "1")]);
         assert_eq!(Resources::of(Some(&stated)).within(&stated), stated, "words that say the same stay");
         let other = requirements(&[("cpu", "500m"), ("memory", "1Gi")], &[("memory", "3Gi")]);

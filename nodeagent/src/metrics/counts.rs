@@ -66,7 +66,7 @@ pub struct Counts {
     /// Those of these attempts that failed.
     pub failed_starts_with_users: u64,
     /// The ends of containers, by their type, exit code and reason. There are only a few types and reasons.
-    pub container_ends: BTreeMap<(&'static str, i32, String), u64>,
+    pub container_exits: BTreeMap<(&'static str, i32, String), u64>,
     /// The evictions, by their signal.
     pub evictions: BTreeMap<&'static str, u64>,
     /// The probes of the pods that are on the node.

@@ -11,7 +11,7 @@ use crate::net::{Cidr, source_without_vpn};
 /// An address that is reserved for documentation (RFC 5737), so only a default route leads to it.
 const BEYOND_DEFAULT_ROUTE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// The ranges that VPNs use besides the private ones: those for carrier-grade NAT and for benchmarks.
-const FURTHER_VPN_RANGES: [Cidr; 2] =
+const EXTRA_VPN_RANGES: [Cidr; 2] =
     [Cidr { base: Ipv4Addr::new(100, 64, 0, 0), prefix: 10 }, Cidr { base: Ipv4Addr::new(198, 18, 0, 0), prefix: 15 }];
 
 /// The node's address, for a node that calls the API server at the URL `server`.
@@ -43,7 +43,7 @@ pub(super) fn addresses_towards(server: &str, ignores_vpn: bool) -> io::Result<(
 /// A tunnel with a public address exists to make the machine reachable there, so the node keeps such an address.
 fn is_private(address: IpAddr) -> bool {
     let IpAddr::V4(ip) = address else { return false };
-    ip.is_private() || FURTHER_VPN_RANGES.iter().any(|range| range.contains(ip))
+    ip.is_private() || EXTRA_VPN_RANGES.iter().any(|range| range.contains(ip))
 }
 
 /// Chooses among the source addresses of the routes to the server, and then those of the default routes. IPv4 comes
@@ -65,7 +65,7 @@ pub fn own_addresses(node_ip: IpAddr, server: Option<&str>, sources: Vec<IpAddr>
     let towards_server = target.and_then(|target| ip::address_towards(target.ip())).into_iter().chain(sources);
     let mut own = Vec::new();
     for address in [node_ip.to_canonical()].into_iter().chain(towards_server).chain(ip::default_addresses()) {
-        if own.len() < MAX_ADDRESSES && !own.contains(&address) && is_for_others(address) {
+        if own.len() < MAX_ADDRESSES && !own.contains(&address) && is_usable_by_peers(address) {
             own.push(address);
         }
     }
@@ -74,7 +74,7 @@ pub fn own_addresses(node_ip: IpAddr, server: Option<&str>, sources: Vec<IpAddr>
 
 /// Whether this machine has the address, and other nodes can use it.
 #[must_use]
-pub fn is_for_others(address: IpAddr) -> bool {
+pub fn is_usable_by_peers(address: IpAddr) -> bool {
     ip::is_routable(address) && ip::is_own(address)
 }
 

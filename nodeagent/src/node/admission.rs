@@ -9,7 +9,7 @@ use minipod_proto::resources::{QosClass, qos_class};
 use minipod_proto::scheduling::{NO_SCHEDULE, tolerates};
 use minipod_proto::v1::{Pod, Taint};
 
-use super::pressure::eviction::{Conditions, EVICTED};
+use super::pressure::eviction::{EVICTED, PressureConditions};
 use crate::manifest::CRITICAL_PRIORITY;
 
 /// The taint for MemoryPressure.
@@ -17,7 +17,7 @@ const MEMORY_PRESSURE: &str = "node.kubernetes.io/memory-pressure";
 
 /// Why a node refuses a new pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct PodRejection {
     /// The reason in the pod's status, in the kubelet's words.
     pub reason: &'static str,
     /// The event's message. The message in the pod's status ends with this text.
@@ -26,7 +26,7 @@ pub struct Refusal {
 
 /// The reason why the node refuses a new pod, in the kubelet's words. `None` if it accepts the pod.
 #[must_use]
-pub fn refusal(pod: &Pod, node: Conditions) -> Option<Refusal> {
+pub fn rejection(pod: &Pod, node: PressureConditions) -> Option<PodRejection> {
     let spec = pod.spec();
     let names = node.names();
     if names.is_empty() || spec.priority.unwrap_or(0) >= CRITICAL_PRIORITY {
@@ -35,7 +35,7 @@ pub fn refusal(pod: &Pod, node: Conditions) -> Option<Refusal> {
 
     // With only memory pressure, the node still accepts pods that request memory or CPU (all but BestEffort). All pods
     // share the disk and the process ids, so requests do not matter under disk or pid pressure.
-    if node == (Conditions { memory: true, ..Conditions::default() }) {
+    if node == (PressureConditions { memory: true, ..PressureConditions::default() }) {
         let taint = Taint { key: MEMORY_PRESSURE.to_owned(), effect: NO_SCHEDULE.to_owned(), ..Taint::default() };
         let has_requests = qos_class(spec).unwrap_or(QosClass::BestEffort) != QosClass::BestEffort;
         if has_requests || tolerates(&spec.tolerations, &taint) {
@@ -44,7 +44,7 @@ pub fn refusal(pod: &Pod, node: Conditions) -> Option<Refusal> {
     }
 
     let message = format!("The node had condition: [{}]. ", names.join(" "));
-    Some(Refusal { reason: EVICTED, message })
+    Some(PodRejection { reason: EVICTED, message })
 }
 
 #[cfg(test)]
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_taken_depends_on_what_is_short() {
+    fn admission_depends_on_the_kind_of_pressure() {
         const MEMORY: &str = "{key: node.kubernetes.io/memory-pressure, operator: Exists, effect: NoSchedule}";
         const DISK: &str = "{key: node.kubernetes.io/disk-pressure, operator: Exists}";
         const ANY: &str = "{operator: Exists}";
@@ -104,8 +104,8 @@ mod tests {
             ("memory disk pids", "BestEffort", 2_000_000_000, "", true),
         ] {
             let has = |name| pressures.split(' ').any(|word| word == name);
-            let node = Conditions { memory: has("memory"), disk: has("disk"), pids: has("pids") };
-            let got = refusal(&pod(kind, priority, toleration), node);
+            let node = PressureConditions { memory: has("memory"), disk: has("disk"), pids: has("pids") };
+            let got = rejection(&pod(kind, priority, toleration), node);
             assert_eq!(got.is_none(), is_accepted, "{pressures}: {kind} {priority} {toleration}");
             assert!(got.is_none_or(|refused| refused.reason == "Evicted"));
         }
@@ -113,10 +113,10 @@ mod tests {
 
     #[test]
     fn the_message_names_what_is_short() {
-        let message = |node| refusal(&pod("Guaranteed", 0, ""), node).expect("refused").message;
-        let disk = Conditions { disk: true, ..Conditions::default() };
+        let message = |node| rejection(&pod("Guaranteed", 0, ""), node).expect("refused").message;
+        let disk = PressureConditions { disk: true, ..PressureConditions::default() };
         assert_eq!(message(disk), "The node had condition: [DiskPressure]. ");
-        let all = Conditions { memory: true, disk: true, pids: true };
+        let all = PressureConditions { memory: true, disk: true, pids: true };
         assert_eq!(message(all), "The node had condition: [MemoryPressure DiskPressure PIDPressure]. ");
     }
 }

@@ -23,7 +23,7 @@ use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 /// The line that a resident prints when it listens.
 const READY: &str = "ready";
 /// The path of the agent's running program. It works even if an upgrade has replaced the program's file.
-const OWN_PROGRAM: &str = "/proc/self/exe";
+const OWN_BINARY: &str = "/proc/self/exe";
 
 /// The agent's side of a resident.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(super) struct NodeDaemon {
 }
 
 /// A resident that runs.
-pub(super) struct Running {
+pub(super) struct RunningDaemon {
     pub pid: u32,
     /// The inode number and the modification time of its program.
     program: String,
@@ -48,7 +48,7 @@ impl NodeDaemon {
 
     /// The command that runs the agent's program with this first argument.
     pub fn command(flag: &str) -> Command {
-        let mut command = Command::new(OWN_PROGRAM);
+        let mut command = Command::new(OWN_BINARY);
         command.arg0("minipod-nodeagent").arg(flag).env_clear().process_group(0);
         command
     }
@@ -56,7 +56,7 @@ impl NodeDaemon {
     /// Whether the resident runs with the agent's program and these settings.
     pub fn runs_with(&mut self, settings: &str) -> io::Result<bool> {
         self.collect_exit_codes();
-        let program = own_program()?;
+        let program = own_binary_id()?;
         Ok(running(&self.lock).is_some_and(|it| it.program == program && it.settings == settings))
     }
 
@@ -66,14 +66,14 @@ impl NodeDaemon {
 
     /// Starts a resident, and waits until it is ready. After an error, a former one goes on.
     pub fn start(&mut self, mut command: Command, settings: &str) -> io::Result<()> {
-        let draft = draft_of(&self.lock);
+        let draft = temp_lock_path(&self.lock);
         // A process with the draft runs only if an agent was killed before its rename.
         let held = kill_holder(&draft)?;
         let mut child = command.stdin(held).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let pid = child.id();
         let output = child.stdout.take();
         self.children.push(child);
-        fs::write(&draft, format!("{pid} {} {settings}", own_program()?))?;
+        fs::write(&draft, format!("{pid} {} {settings}", own_binary_id()?))?;
 
         let mut line = String::new();
         if let Some(output) = output {
@@ -87,25 +87,25 @@ impl NodeDaemon {
     }
 }
 
-fn own_program() -> io::Result<String> {
-    fs::metadata(OWN_PROGRAM).map(|program| format!("{} {}", program.ino(), program.mtime()))
+fn own_binary_id() -> io::Result<String> {
+    fs::metadata(OWN_BINARY).map(|program| format!("{} {}", program.ino(), program.mtime()))
 }
 
-fn draft_of(lock: &Path) -> PathBuf {
+fn temp_lock_path(lock: &Path) -> PathBuf {
     lock.with_extension("draft")
 }
 
 /// The resident that holds a lock file.
-pub(super) fn running(lock: &Path) -> Option<Running> {
+pub(super) fn running(lock: &Path) -> Option<RunningDaemon> {
     File::open(lock).ok()?.try_lock().err()?;
     last_holder(lock)
 }
 
 /// The resident that holds a lock file, or held it until it ended.
-pub(super) fn last_holder(lock: &Path) -> Option<Running> {
+pub(super) fn last_holder(lock: &Path) -> Option<RunningDaemon> {
     let text = fs::read_to_string(lock).ok()?;
     let [pid, inode, time, settings] = text.splitn(4, ' ').collect::<Vec<_>>()[..] else { return None };
-    Some(Running { pid: pid.parse().ok()?, program: format!("{inode} {time}"), settings: settings.to_owned() })
+    Some(RunningDaemon { pid: pid.parse().ok()?, program: format!("{inode} {time}"), settings: settings.to_owned() })
 }
 
 /// Kills a resident if it runs, and also one that was about to replace it.
@@ -113,7 +113,7 @@ pub(super) fn last_holder(lock: &Path) -> Option<Running> {
 /// # Errors
 /// When a lock file cannot be opened, or stays locked.
 pub fn stop(lock: &Path) -> io::Result<()> {
-    let draft = draft_of(lock);
+    let draft = temp_lock_path(lock);
     if draft.exists() {
         kill_holder(&draft)?;
         fs::remove_file(draft)?;
@@ -191,7 +191,7 @@ pub(super) fn announce(problem: Option<&str>) {
 
 /// A future that ends when this resident's lock file is deleted or replaced. Call it before [`announce`].
 pub(super) fn until_replaced(lock: &Path) -> impl Future<Output = ()> + use<> {
-    let (lock, draft) = (lock.to_owned(), draft_of(lock));
+    let (lock, draft) = (lock.to_owned(), temp_lock_path(lock));
     let inode = |file: &Path| fs::metadata(file).ok().map(|file| file.ino());
     let own = inode(&draft);
     async move {

@@ -22,14 +22,14 @@ pub const FLAG: &str = "--serve-dns";
 pub struct DnsProcess {
     paths: Paths,
     resolv_conf: PathBuf,
-    resident: NodeDaemon,
+    node_daemon: NodeDaemon,
 }
 
 impl DnsProcess {
     /// Starts nothing yet. `resolv_conf` is the file that lists the machine's nameservers.
     #[must_use]
     pub fn new(paths: Paths, resolv_conf: PathBuf) -> Self {
-        Self { resident: NodeDaemon::new(paths.dns_lock()), paths, resolv_conf }
+        Self { node_daemon: NodeDaemon::new(paths.dns_lock()), paths, resolv_conf }
     }
 
     /// Starts the server at this address, unless it already runs with the same program and arguments. Replaces a server
@@ -45,13 +45,13 @@ impl DnsProcess {
             self.paths.dns_lock().into(),
         ];
         let settings = format!("{arguments:?}");
-        if self.resident.runs_with(&settings)? {
+        if self.node_daemon.runs_with(&settings)? {
             return Ok(());
         }
 
         let mut command = NodeDaemon::command(FLAG);
         command.args(arguments);
-        let started = self.resident.start(command, &settings);
+        let started = self.node_daemon.start(command, &settings);
         started.map_err(|error| io::Error::new(error.kind(), format!("start the DNS server: {error}")))
     }
 }

@@ -16,7 +16,7 @@ const MAX_PROBLEM_CHARS: usize = 1_000;
 
 /// The facts that other nodes need to reach this node with WireGuard.
 #[derive(Debug, Clone, Default)]
-pub struct OwnPeer {
+pub struct LocalPeer {
     /// `None` while the agent cannot write the key.
     pub key: Option<PublicKey>,
     /// The UDP port.
@@ -27,7 +27,7 @@ pub struct OwnPeer {
     pub is_behind_nat: bool,
 }
 
-impl OwnPeer {
+impl LocalPeer {
     /// Reads or makes the key, unless it is known. A plain cluster works without it, also on a full disk.
     pub fn load_key(&mut self, data_dir: &Path) {
         if self.key.is_none() {
@@ -66,7 +66,7 @@ pub(super) enum ReportUrgency {
 
 /// The network's latest report, and the one that the node's status shows.
 #[derive(Debug, Default)]
-pub(super) struct DampedReport {
+pub(super) struct DebouncedReport {
     pub(super) latest: EncryptionReport,
     pub(super) shown: EncryptionReport,
     /// The stage that a registration has brought to a plain node, until the routes bring the peers. A report without
@@ -74,7 +74,7 @@ pub(super) struct DampedReport {
     pub(super) without_peers: Option<Stage>,
 }
 
-impl DampedReport {
+impl DebouncedReport {
     /// Notes the stage of a registration.
     pub(super) fn note_registration(&mut self, stage: Stage) {
         self.without_peers = (self.shown.wanted == Stage::Off && stage != Stage::Off).then_some(stage);
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_path_that_is_soon_decided_costs_no_report() {
-        let mut reports = DampedReport::default();
+        let mut reports = DebouncedReport::default();
         assert_eq!(reports.note(report(Stage::On, 0)), ReportUrgency::Now);
         assert!(reports.show_latest());
         assert_eq!(reports.note(report(Stage::On, 1)), ReportUrgency::Later);
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_new_node_shows_its_stage_only_with_its_peers() {
-        let mut reports = DampedReport::default();
+        let mut reports = DebouncedReport::default();
         reports.note_registration(Stage::On);
         reports.note(report(Stage::On, 0));
         assert!(!reports.show_latest() && reports.shown.stage == Stage::Off);
@@ -155,7 +155,7 @@ mod tests {
     fn the_status_has_the_key_that_the_node_encrypts_with() {
         let read = PublicKey([1; 32]);
         let used = PublicKey([2; 32]);
-        let peer = OwnPeer { key: Some(read), ..OwnPeer::default() };
+        let peer = LocalPeer { key: Some(read), ..LocalPeer::default() };
         for (key, want) in [(None, read), (Some(used), used)] {
             assert_eq!(peer.status(&EncryptionReport { key, ..Default::default() }).public_key, want.to_string());
         }
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn the_status_has_a_bounded_size() {
         let long = EncryptionReport { problem: Some("ä".repeat(5_000)), ..report(Stage::Sending, MAX_PATHS + 3) };
-        let status = OwnPeer::default().status(&long);
+        let status = LocalPeer::default().status(&long);
         assert_eq!((status.stage(), status.paths.len(), status.more_paths), (EncryptionStage::Sending, MAX_PATHS, 3));
         assert_eq!(status.problem.chars().count(), MAX_PROBLEM_CHARS);
     }

@@ -27,7 +27,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The smallest limit that hyper takes.
 const HEAD_LIMIT_BYTES: usize = 8 << 10;
 /// An error such as "too many open files" comes again at once.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The open ports.
 #[derive(Debug, Default)]
@@ -102,7 +102,7 @@ async fn accept(listener: TcpListener, reports: watch::Receiver<HealthReport>, c
                 let task = tokio::spawn(serve(stream, reports.clone()));
                 lock(&connections).add(client.ip(), task.abort_handle());
             }
-            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
         }
     }
 }

@@ -15,13 +15,13 @@ use minipod_proto::v1::{
     RefusedPort, Taint,
 };
 
-use super::address::{addresses_towards, is_for_others, is_outdated, own_addresses};
-use super::encryption::OwnPeer;
+use super::address::{addresses_towards, is_outdated, is_usable_by_peers, own_addresses};
+use super::encryption::LocalPeer;
 use super::lock;
 use super::machine::Machine;
 use super::network::NodeNetwork;
-use super::pressure::eviction::Conditions;
-use super::status::{self, Measured};
+use super::pressure::eviction::PressureConditions;
+use super::status::{self, NodeMeasurements};
 use crate::api::cluster::Membership;
 use crate::api::outbox::Outbox;
 use crate::clock::{boot_ms, wall_ms};
@@ -43,9 +43,9 @@ pub struct NodeSettings {
     /// The agent's data directory. Its file system is the disk that pods use.
     pub data_dir: PathBuf,
     /// The node's address, if the operator has set it.
-    pub stated_ip: Option<IpAddr>,
+    pub configured_ip: Option<IpAddr>,
     /// The flags for WireGuard. The node adds its key and its addresses.
-    pub peer: OwnPeer,
+    pub peer: LocalPeer,
     /// The port at which the node serves the kubelet's pages, if it has one.
     pub kubelet_port: Option<u16>,
     /// The API servers. The node's address is the one that it uses to reach them.
@@ -53,7 +53,7 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    /// The node's IP address: `stated_ip` if it is set, or else the source address of the route to the first API server
+    /// The node's IP address: `configured_ip` if it is set, or else the source address of the route to the first API server
     /// that has a route. An encrypted node ignores a full-tunnel VPN.
     ///
     /// # Errors
@@ -64,7 +64,7 @@ impl NodeSettings {
 
     /// The node's IP address, and the source addresses that the search for it has found.
     fn find_addresses(&self, ignores_vpn: bool) -> std::io::Result<(IpAddr, Vec<IpAddr>)> {
-        if let Some(stated) = self.stated_ip {
+        if let Some(stated) = self.configured_ip {
             return Ok((stated, Vec::new()));
         }
 
@@ -104,9 +104,9 @@ pub struct DeviceCount {
 
 /// The parts of the node's status that other tasks of the agent find out.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct NodeFindings {
+pub struct NodeObservations {
     /// The conditions for memory, disk and process ids.
-    pub conditions: Conditions,
+    pub conditions: PressureConditions,
     /// The ports that the node does not give to Services.
     pub refused_ports: Vec<RefusedPort>,
     /// The state of the gateway; `None` without routes.
@@ -132,10 +132,10 @@ pub struct LocalNode {
     ip: Mutex<IpAddr>,
     /// Whether the last search for `ip` has ignored a full-tunnel VPN.
     ignores_vpn: AtomicBool,
-    peer: Mutex<OwnPeer>,
+    peer: Mutex<LocalPeer>,
     /// The last measured status, and the time of the measurement on the boot clock.
     last_status: Mutex<Option<(u64, NodeStatus)>>,
-    findings: Mutex<NodeFindings>,
+    observations: Mutex<NodeObservations>,
 }
 
 impl LocalNode {
@@ -155,7 +155,7 @@ impl LocalNode {
             ignores_vpn: AtomicBool::new(false),
             peer,
             last_status: Mutex::default(),
-            findings: Mutex::default(),
+            observations: Mutex::default(),
         }
     }
 
@@ -208,7 +208,7 @@ impl LocalNode {
 
         // The agent refreshes its address whenever it connects and registers. But an agent on the API server's machine
         // stays connected when the machine's network changes. So an outdated address is also refreshed here.
-        if self.is_ip_of_other_stage() || is_outdated(self.ip(), is_for_others(self.ip()), default_addresses) {
+        if self.is_ip_of_other_stage() || is_outdated(self.ip(), is_usable_by_peers(self.ip()), default_addresses) {
             // Without a network, the lookup of the API server's name can take long. The lookup must not delay the
             // heartbeats, so it runs in the background. The next measurement uses the new address.
             let node = Arc::clone(self);
@@ -248,24 +248,24 @@ impl LocalNode {
 
     /// The node's conditions for memory, disk and process ids.
     #[must_use]
-    pub fn conditions(&self) -> Conditions {
-        lock(&self.findings).conditions
+    pub fn conditions(&self) -> PressureConditions {
+        lock(&self.observations).conditions
     }
 
     /// Stores a finding. Reports the node's status if the finding is new.
-    pub fn note(&self, change: impl FnOnce(&mut NodeFindings)) {
-        let mut findings = lock(&self.findings);
-        let before = findings.clone();
-        change(&mut findings);
-        if *findings != before {
-            drop(findings);
+    pub fn note(&self, change: impl FnOnce(&mut NodeObservations)) {
+        let mut observations = lock(&self.observations);
+        let before = observations.clone();
+        change(&mut observations);
+        if *observations != before {
+            drop(observations);
             self.report_changed_status();
         }
     }
 
     /// Reports that the node is not ready any more, because its machine shuts down.
     pub fn announce_shutdown(&self) {
-        lock(&self.findings).is_shutting_down = true;
+        lock(&self.observations).is_shutting_down = true;
         self.report_status();
     }
 
@@ -274,12 +274,17 @@ impl LocalNode {
         let reach = network.reach();
         let is_other_cluster = cluster.is_connected_to_other_cluster();
         let other_cluster = if is_other_cluster { of_other_cluster(&self.name) } else { String::new() };
-        let measured = Measured::now(&self.settings.data_dir, (network.is_set_up(), &reach), self.conditions());
+        let measured = NodeMeasurements::now(&self.settings.data_dir, (network.is_set_up(), &reach), self.conditions());
         let mut last = lock(&self.last_status);
-        let NodeFindings { refused_ports, gateway, moving_addresses, warnings, devices, is_shutting_down, .. } =
-            lock(&self.findings).clone();
-        let lack = network.problems.lack();
-        let measured = Measured { other_cluster: &other_cluster, lack: lack.as_ref(), is_shutting_down, ..measured };
+        let NodeObservations { refused_ports, gateway, moving_addresses, warnings, devices, is_shutting_down, .. } =
+            lock(&self.observations).clone();
+        let not_ready_reason = network.problems.not_ready_reason();
+        let measured = NodeMeasurements {
+            other_cluster: &other_cluster,
+            not_ready_reason: not_ready_reason.as_ref(),
+            is_shutting_down,
+            ..measured
+        };
         let previous = last.as_ref().map(|(_, status)| status);
         let mut status = status::node_status(&self.machine, self.ip(), measured, &images.list(), (previous, wall_ms()));
         for (resource, count) in devices {

@@ -123,10 +123,10 @@ pub fn tasks() -> Option<(u64, u64)> {
 }
 
 impl Machine {
-    /// Reads the properties of this machine. `data_dir` is on the disk that pods use. `stated_allocatable` are the
+    /// Reads the properties of this machine. `data_dir` is on the disk that pods use. `configured_allocatable` are the
     /// resources of `--allocatable`, by name.
     #[must_use]
-    pub fn read(data_dir: &Path, stated_allocatable: BTreeMap<String, Quantity>) -> Self {
+    pub fn read(data_dir: &Path, configured_allocatable: BTreeMap<String, Quantity>) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, |count| i64::try_from(count.get()).unwrap_or(1));
         let (memory, _) = memory();
         let disk = FileSystem::of(data_dir).unwrap_or_default().capacity_bytes;
@@ -142,7 +142,7 @@ impl Machine {
         allocatable.insert("memory".to_owned(), Quantity::from_size(memory.saturating_sub(RESERVED_MEMORY_BYTES)));
         allocatable
             .insert("ephemeral-storage".to_owned(), Quantity::from_size(disk / 100 * (100 - RESERVED_DISK_PERCENT)));
-        allocatable.extend(stated_allocatable);
+        allocatable.extend(configured_allocatable);
         let hostname = read("/proc/sys/kernel/hostname");
         Self { info: system_info(), hostname, capacity, allocatable }
     }

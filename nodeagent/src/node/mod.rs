@@ -11,7 +11,6 @@ mod health_ports;
 pub mod kernel_tables;
 pub mod local;
 pub mod machine;
-pub mod moving_addresses;
 pub mod network;
 pub mod policies;
 pub mod pressure;
@@ -21,5 +20,6 @@ mod server_addresses;
 pub mod services;
 pub mod sleep;
 pub mod status;
+pub mod virtual_ips;
 
 use minipod_component_base::lock;

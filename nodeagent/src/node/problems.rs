@@ -13,13 +13,13 @@ use super::lock;
 use crate::clock::boot_ms;
 
 /// How long a part that has worked must fail without a success before the node is not ready.
-const PATIENCE_MS: u64 = 10_000;
+const FAILURE_TOLERANCE_MS: u64 = 10_000;
 /// The longest cause in the node's status, in characters. An error of nft can quote a rule of any size.
 const MAX_CAUSE_CHARS: usize = 300;
 
 /// A part of the node that pods need. The order is that of the node's message: causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum Subsystem {
     /// The system calls and the file system that containers need.
     Kernel,
     /// The cgroups of pods.
@@ -36,7 +36,7 @@ pub enum Part {
     Dns,
 }
 
-impl Part {
+impl Subsystem {
     /// The reason of the condition `Ready`, and the start of its message.
     fn words(self) -> (&'static str, &'static str) {
         match self {
@@ -53,7 +53,7 @@ impl Part {
 
 /// Why the node is not ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lack {
+pub struct NotReadyReason {
     /// The reason of the first problem, as one word.
     pub reason: &'static str,
     /// All problems with their causes.
@@ -63,9 +63,9 @@ pub struct Lack {
 /// The state of a part that has been tried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum State {
-    Works,
+    Healthy,
     /// The part fails since this time of the boot clock, which is not long enough yet.
-    Stumbles {
+    Failing {
         since_ms: u64,
     },
     Broken {
@@ -75,10 +75,10 @@ enum State {
 
 impl State {
     fn after(before: Option<&Self>, outcome: Result<(), String>, now_ms: u64) -> Self {
-        let Err(cause) = outcome else { return Self::Works };
+        let Err(cause) = outcome else { return Self::Healthy };
         match before {
-            Some(Self::Works) => Self::Stumbles { since_ms: now_ms },
-            Some(&Self::Stumbles { since_ms }) if now_ms < since_ms + PATIENCE_MS => Self::Stumbles { since_ms },
+            Some(Self::Healthy) => Self::Failing { since_ms: now_ms },
+            Some(&Self::Failing { since_ms }) if now_ms < since_ms + FAILURE_TOLERANCE_MS => Self::Failing { since_ms },
             _ => {
                 let plain = cause.chars().map(|it| if it.is_control() { ' ' } else { it });
                 Self::Broken { cause: plain.take(MAX_CAUSE_CHARS).collect() }
@@ -93,19 +93,19 @@ impl State {
 
 /// The problems of this node.
 #[derive(Debug, Default)]
-pub struct Problems {
-    parts: Mutex<BTreeMap<Part, State>>,
+pub struct ReadinessProblems {
+    parts: Mutex<BTreeMap<Subsystem, State>>,
     changed: Notify,
 }
 
-impl Problems {
+impl ReadinessProblems {
     /// Records the outcome of an attempt, and logs when a problem begins or ends. The caller must try a part that fails
     /// again every few seconds, and record each outcome.
-    pub fn note(&self, part: Part, outcome: Result<(), String>) {
+    pub fn note(&self, part: Subsystem, outcome: Result<(), String>) {
         let mut parts = lock(&self.parts);
         let error = outcome.as_ref().err().cloned();
         let now = State::after(parts.get(&part), outcome, boot_ms());
-        let before = parts.insert(part, now.clone()).unwrap_or(State::Works);
+        let before = parts.insert(part, now.clone()).unwrap_or(State::Healthy);
         if before == now {
             return;
         }
@@ -123,13 +123,13 @@ impl Problems {
 
     /// Whether the last attempt of a part has failed.
     #[must_use]
-    pub fn fails(&self, part: Part) -> bool {
-        lock(&self.parts).get(&part).is_some_and(|state| *state != State::Works)
+    pub fn fails(&self, part: Subsystem) -> bool {
+        lock(&self.parts).get(&part).is_some_and(|state| *state != State::Healthy)
     }
 
     /// Why the node is not ready; `None` if it has no problem.
     #[must_use]
-    pub fn lack(&self) -> Option<Lack> {
+    pub fn not_ready_reason(&self) -> Option<NotReadyReason> {
         let mut reason = None;
         let mut messages = Vec::new();
         for (part, state) in &*lock(&self.parts) {
@@ -140,10 +140,10 @@ impl Problems {
             }
         }
 
-        Some(Lack { reason: reason?, message: messages.join("; ") })
+        Some(NotReadyReason { reason: reason?, message: messages.join("; ") })
     }
 
-    /// Waits until [`Problems::lack`] has changed. Cancel safe.
+    /// Waits until [`ReadinessProblems::not_ready_reason`] has changed. Cancel safe.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_passing_failure_does_not_count() {
+    fn a_transient_failure_does_not_count() {
         // The second of an attempt and whether it works; then whether the part is broken after the last attempt.
         let cases: [(&[(u64, bool)], bool); 7] = [
             (&[(0, false)], true),
@@ -178,17 +178,20 @@ mod tests {
 
     #[test]
     fn the_message_has_all_problems_on_one_line() {
-        let problems = Problems::default();
-        assert_eq!(problems.lack(), None);
-        problems.note(Part::Dns, Err("x".repeat(5000)));
-        problems.note(Part::Services, Err("nft:\n\u{1b}no".to_owned()));
-        let lack = problems.lack().expect("two problems");
-        assert_eq!(lack.reason, "ServiceRulesFailed");
+        let problems = ReadinessProblems::default();
+        assert_eq!(problems.not_ready_reason(), None);
+        problems.note(Subsystem::Dns, Err("x".repeat(5000)));
+        problems.note(Subsystem::Services, Err("nft:\n\u{1b}no".to_owned()));
+        let not_ready_reason = problems.not_ready_reason().expect("two problems");
+        assert_eq!(not_ready_reason.reason, "ServiceRulesFailed");
 
         let cut = "x".repeat(MAX_CAUSE_CHARS);
-        assert_eq!(lack.message, format!("Services do not work: nft:  no; the names of Services do not work: {cut}"));
-        problems.note(Part::Dns, Ok(()));
-        problems.note(Part::Services, Ok(()));
-        assert_eq!(problems.lack(), None);
+        assert_eq!(
+            not_ready_reason.message,
+            format!("Services do not work: nft:  no; the names of Services do not work: {cut}")
+        );
+        problems.note(Subsystem::Dns, Ok(()));
+        problems.note(Subsystem::Services, Ok(()));
+        assert_eq!(problems.not_ready_reason(), None);
     }
 }

@@ -16,7 +16,7 @@ use crate::report::chain;
 pub fn check_kernel(version: &str) -> Result<(), String> {
     // The mount is attached to no directory, and ends with its descriptor.
     let mounted = new_mount(c"tmpfs", &[], 0).and_then(|tree| set_attributes(tree, false, libc::MOUNT_ATTR_RDONLY, 0));
-    judge_kernel(version, mounted, has_overlay())
+    evaluate_kernel(version, mounted, has_overlay())
 }
 
 fn has_overlay() -> bool {
@@ -26,7 +26,7 @@ fn has_overlay() -> bool {
         || new_mount(c"overlay", &[], 0).err() != Some(Errno::ENODEV)
 }
 
-fn judge_kernel(version: &str, mounted: Result<(), Errno>, has_overlay: bool) -> Result<(), String> {
+fn evaluate_kernel(version: &str, mounted: Result<(), Errno>, has_overlay: bool) -> Result<(), String> {
     match mounted {
         Err(Errno::ENOSYS) => Err(format!("Linux {version} lacks mount_setattr: the node needs Linux 5.12 or newer")),
         Err(errno) => Err(format!("the agent may not make mounts ({errno}): in a container, it must be privileged")),
@@ -59,13 +59,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kernel_is_told_what_it_lacks() {
+    fn missing_kernel_features_are_reported() {
         for (mounted, has_overlay, lacks) in [
             (Err(Errno::ENOSYS), true, "Linux 5.10.0 lacks mount_setattr: the node needs Linux 5.12 or newer"),
             (Err(Errno::EPERM), true, "it must be privileged"),
             (Ok(()), false, "lacks the file system overlay"),
         ] {
-            let problem = judge_kernel("5.10.0", mounted, has_overlay).expect_err(lacks);
+            let problem = evaluate_kernel("5.10.0", mounted, has_overlay).expect_err(lacks);
             assert!(problem.contains(lacks), "{problem}");
         }
         assert_eq!(check_kernel("of this machine"), Ok(()), "this test needs root");

@@ -17,7 +17,7 @@ use super::dns::DnsProcess;
 use super::health_ports::HealthPorts;
 use super::lock;
 use super::network::NodeNetwork;
-use super::problems::Part;
+use super::problems::Subsystem;
 use super::server_addresses::ServerAddresses;
 use super::sleep::NodeSleep;
 use crate::net::{Cidr, NAMESERVER, Network, ServiceChanges, ServiceExclusions, ServiceRules};
@@ -30,7 +30,7 @@ const REPAIR_EVERY: Duration = Duration::from_secs(30);
 
 /// The Services and the reserved addresses that the API servers have sent.
 #[derive(Debug, Default)]
-struct Known {
+struct ServiceCache {
     /// By key.
     services: BTreeMap<String, Arc<ServiceRoute>>,
     reserved: ReservedAddresses,
@@ -42,7 +42,7 @@ struct Known {
     loaded: BTreeMap<String, Arc<ServiceRoute>>,
 }
 
-impl Known {
+impl ServiceCache {
     fn note_loaded(&mut self, changes: ServiceChanges) {
         for (key, service) in changes {
             match service {
@@ -52,11 +52,11 @@ impl Known {
         }
     }
 
-    fn is_endpoint(&self, ip: &str, counts_ending: bool) -> bool {
+    fn is_endpoint(&self, ip: &str, include_terminating: bool) -> bool {
         let services = self.services.values().chain(self.loaded.values());
         services.filter(|service| service.cluster_ip != "None").any(|service| {
             let found = service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip));
-            found.is_ok_and(|at| counts_ending || !service.endpoints[at].is_ending)
+            found.is_ok_and(|at| include_terminating || !service.endpoints[at].is_ending)
         })
     }
 
@@ -92,15 +92,15 @@ impl Known {
     }
 }
 
-/// The parts that follow [`Known`].
+/// The parts that follow [`ServiceCache`].
 #[derive(Debug)]
-struct Followers {
+struct DataPlane {
     rules: ServiceRules,
     dns: DnsProcess,
     health_ports: HealthPorts,
     file: RulesWriter,
     /// The reserved addresses and the zone that the file has.
-    saved_facts: NetworkRules,
+    saved_settings: NetworkRules,
     /// Whether the last write of the file has failed, which is logged only once.
     is_file_behind: bool,
     repaired: Instant,
@@ -113,11 +113,11 @@ pub struct NodeServices {
     sleep: Arc<NodeSleep>,
     file: PathBuf,
     /// `None`: no API server has sent Services, as none of version 0.1.0 does.
-    known: Mutex<Option<Known>>,
+    known: Mutex<Option<ServiceCache>>,
     /// The URLs of the API servers that the agent may connect to.
     own_servers: Mutex<Vec<String>>,
     server_addresses: ServerAddresses,
-    followers: Mutex<Followers>,
+    data_plane: Mutex<DataPlane>,
     refused: Mutex<Vec<RefusedPort>>,
     /// The last value of [`ServiceRules::has_requests`].
     has_requests: AtomicBool,
@@ -137,12 +137,12 @@ impl NodeServices {
         sleep: Arc<NodeSleep>,
     ) -> Self {
         let copy = RulesReader::new(file.clone()).read_updates();
-        let followers = Followers {
+        let data_plane = DataPlane {
             rules,
             dns,
             health_ports: HealthPorts::default(),
             file: RulesWriter::new(file.clone()),
-            saved_facts: NetworkRules::default(),
+            saved_settings: NetworkRules::default(),
             is_file_behind: false,
             repaired: Instant::now(),
         };
@@ -153,7 +153,7 @@ impl NodeServices {
             known: Mutex::default(),
             own_servers: Mutex::default(),
             server_addresses: ServerAddresses::default(),
-            followers: Mutex::new(followers),
+            data_plane: Mutex::new(data_plane),
             refused: Mutex::default(),
             has_requests: AtomicBool::new(false),
             has_dns: AtomicBool::new(false),
@@ -194,11 +194,11 @@ impl NodeServices {
         known.iter().flat_map(|known| known.services.range(keys.clone())).map(|(_, it)| Arc::clone(it)).collect()
     }
 
-    /// Whether this address is an endpoint of a Service, or still is one in the packet rules. With `counts_ending` it
+    /// Whether this address is an endpoint of a Service, or still is one in the packet rules. With `include_terminating` it
     /// may be one that is about to stop.
     #[must_use]
-    pub fn is_endpoint(&self, ip: &str, counts_ending: bool) -> bool {
-        lock(&self.known).as_ref().is_some_and(|known| known.is_endpoint(ip, counts_ending))
+    pub fn is_endpoint(&self, ip: &str, include_terminating: bool) -> bool {
+        lock(&self.known).as_ref().is_some_and(|known| known.is_endpoint(ip, include_terminating))
     }
 
     /// Whether a Service still leads to one of these ports of an address, as far as this node knows.
@@ -220,7 +220,7 @@ impl NodeServices {
         let limited = service.limited_balancer.as_ref();
         limited.map_or(&service.moving_address, |balancer| &balancer.moving_address) == address
             && (has_endpoint || !service.is_external_local)
-            && !self.network.problems.fails(Part::Services)
+            && !self.network.problems.fails(Subsystem::Services)
     }
 
     /// Makes the node follow each change, and repairs what others have changed. After each round, `report` gets the
@@ -250,7 +250,7 @@ impl NodeServices {
             loop {
                 self.network.next_check_of_rules().await;
                 let services = Arc::clone(self);
-                let has_lost_rules = move || lock(&services.followers).rules.has_lost_rules();
+                let has_lost_rules = move || lock(&services.data_plane).rules.has_lost_rules();
                 // An error means that the agent is ending.
                 if tokio::task::spawn_blocking(has_lost_rules).await.unwrap_or_default() {
                     self.changed.notify_one();
@@ -272,31 +272,31 @@ impl NodeServices {
     }
 
     fn follow(&self, network: &Network) {
-        let followers = &mut *lock(&self.followers);
+        let data_plane = &mut *lock(&self.data_plane);
         let (changes, reserved, zone) = match &mut *lock(&self.known) {
             Some(known) => (std::mem::take(&mut known.changes), known.reserved.clone(), known.zone.clone()),
             None => return,
         };
-        followers.rules.set_zone(&zone);
+        data_plane.rules.set_zone(&zone);
 
-        let outcome = self.follow_with_rules(network, followers, changes.clone(), &reserved);
-        let mut refused = followers.rules.refused();
-        refused.extend(followers.health_ports.follow(followers.rules.health_ports(), outcome.is_ok()));
+        let outcome = self.sync_rules(network, data_plane, changes.clone(), &reserved);
+        let mut refused = data_plane.rules.refused();
+        refused.extend(data_plane.health_ports.follow(data_plane.rules.health_ports(), outcome.is_ok()));
         *lock(&self.refused) = refused;
 
         // Rules that fail to load do not get better if pods wait for them.
         lock(&self.known).get_or_insert_default().note_loaded(changes.clone());
-        self.network.problems.note(Part::Services, outcome);
-        let facts = NetworkRules { reserved_addresses: Some(reserved), zone: Some(zone), ..NetworkRules::default() };
-        let saved = self.save(followers, changes, facts);
-        let outcome = self.follow_with_names(network, followers, saved);
-        self.network.problems.note(Part::Dns, outcome.map_err(|error| chain(&error)));
+        self.network.problems.note(Subsystem::Services, outcome);
+        let settings = NetworkRules { reserved_addresses: Some(reserved), zone: Some(zone), ..NetworkRules::default() };
+        let saved = self.save(data_plane, changes, settings);
+        let outcome = self.sync_dns(network, data_plane, saved);
+        self.network.problems.note(Subsystem::Dns, outcome.map_err(|error| chain(&error)));
     }
 
-    fn follow_with_rules(
+    fn sync_rules(
         &self,
         network: &Network,
-        followers: &mut Followers,
+        data_plane: &mut DataPlane,
         changes: ServiceChanges,
         reserved: &ReservedAddresses,
     ) -> Result<(), String> {
@@ -306,9 +306,9 @@ impl NodeServices {
         }
 
         let mut checked = Ok(());
-        if followers.repaired.elapsed() > REPAIR_EVERY {
-            followers.repaired = Instant::now();
-            checked = followers.rules.check().map_err(|error| chain(&error));
+        if data_plane.repaired.elapsed() > REPAIR_EVERY {
+            data_plane.repaired = Instant::now();
+            checked = data_plane.rules.check().map_err(|error| chain(&error));
         }
         let mut servers = self.server_addresses.all();
         // This address is known even if no nameserver answers.
@@ -316,39 +316,39 @@ impl NodeServices {
         let of_nodes = reserved.of_nodes.iter().filter_map(|ip| ip.parse().ok()).collect();
         let reserved = ServiceExclusions { services: reserved.service_cidr.parse().ok(), servers, of_nodes };
         self.sleep.begin_change();
-        followers.rules.apply(network, changes, &reserved).map_err(|error| chain(&error))?;
-        self.sleep.end_change(followers.rules.waiting_ports());
-        self.has_requests.store(followers.rules.has_requests(), Ordering::Relaxed);
+        data_plane.rules.apply(network, changes, &reserved).map_err(|error| chain(&error))?;
+        self.sleep.end_change(data_plane.rules.waiting_ports());
+        self.has_requests.store(data_plane.rules.has_requests(), Ordering::Relaxed);
         checked
     }
 
     /// Brings the file up to date. `facts` has the reserved addresses and the zone.
-    fn save(&self, followers: &mut Followers, changes: ServiceChanges, facts: NetworkRules) -> io::Result<()> {
-        let has_new_facts = facts != followers.saved_facts;
-        if followers.file.is_current() && (!changes.is_empty() || has_new_facts) {
-            let mut change = if has_new_facts { facts.clone() } else { NetworkRules::default() };
+    fn save(&self, data_plane: &mut DataPlane, changes: ServiceChanges, settings: NetworkRules) -> io::Result<()> {
+        let has_new_facts = settings != data_plane.saved_settings;
+        if data_plane.file.is_current() && (!changes.is_empty() || has_new_facts) {
+            let mut change = if has_new_facts { settings.clone() } else { NetworkRules::default() };
             for (key, service) in changes {
                 match service {
                     Some(service) => change.services.push(Arc::unwrap_or_clone(service)),
                     None => change.removed_services.push(key),
                 }
             }
-            followers.file.append(&change);
+            data_plane.file.append(&change);
         }
 
-        followers.saved_facts = facts;
-        if followers.file.is_current() {
+        data_plane.saved_settings = settings;
+        if data_plane.file.is_current() {
             return Ok(());
         }
 
         // These may be newer than `changes`. The next round then appends what the file has already, which does no harm.
         let all: Vec<Arc<ServiceRoute>> =
             lock(&self.known).iter().flat_map(|known| known.services.values().cloned()).collect();
-        followers.file.replace(all.iter().map(|service| &**service), &followers.saved_facts)
+        data_plane.file.replace(all.iter().map(|service| &**service), &data_plane.saved_settings)
     }
 
-    fn follow_with_names(&self, network: &Network, followers: &mut Followers, saved: io::Result<()>) -> io::Result<()> {
-        let was_behind = std::mem::replace(&mut followers.is_file_behind, saved.is_err());
+    fn sync_dns(&self, network: &Network, data_plane: &mut DataPlane, saved: io::Result<()>) -> io::Result<()> {
+        let was_behind = std::mem::replace(&mut data_plane.is_file_behind, saved.is_err());
         match saved {
             Err(error) if !self.file.exists() => return Err(error),
             // On a full disk, the names of an older copy are better than none.
@@ -356,7 +356,7 @@ impl NodeServices {
             _ => {}
         }
 
-        followers.dns.ensure(network.ranges().0.gateway())?;
+        data_plane.dns.ensure(network.ranges().0.gateway())?;
         self.has_dns.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -377,7 +377,7 @@ mod tests {
             NetworkRules { services: services.iter().map(route).collect(), is_complete: true, ..Default::default() }
         };
 
-        let mut known = Known::default();
+        let mut known = ServiceCache::default();
         known.update(complete(&[("same", "1"), ("changed", "2"), ("gone", "3")]));
         known.changes.clear();
         known.update(complete(&[("same", "1"), ("changed", "4"), ("new", "5")]));
@@ -388,7 +388,7 @@ mod tests {
 
     #[test]
     fn an_endpoint_ends_only_when_the_packet_rules_have_changed() {
-        let mut known = Known::default();
+        let mut known = ServiceCache::default();
         // Whether the address is an endpoint before and after the rules are loaded.
         for (is_ending, wanted) in [(Some(false), [true, true]), (Some(true), [true, false]), (None, [false, false])] {
             let mut service = ServiceRoute { key: "web".into(), cluster_ip: "1".into(), ..Default::default() };
@@ -409,9 +409,9 @@ mod tests {
     fn the_zone_outlasts_a_restart_and_a_message_without_one() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("rules");
-        let facts = NetworkRules { zone: Some("east".into()), ..Default::default() };
-        RulesWriter::new(path.clone()).replace(std::iter::empty(), &facts).expect("written");
-        let mut known = Known::default();
+        let settings = NetworkRules { zone: Some("east".into()), ..Default::default() };
+        RulesWriter::new(path.clone()).replace(std::iter::empty(), &settings).expect("written");
+        let mut known = ServiceCache::default();
         RulesReader::new(path).read_updates().into_iter().for_each(|message| known.update(message));
         known.update(NetworkRules { is_complete: true, ..Default::default() });
         assert_eq!(known.zone, "east");

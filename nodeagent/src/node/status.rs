@@ -11,8 +11,8 @@ use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{ContainerImage, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, ObjectMeta, Taint};
 
 use super::machine::{FileSystem, Machine, memory, tasks};
-use super::pressure::eviction::Conditions;
-use super::problems::Lack;
+use super::pressure::eviction::PressureConditions;
+use super::problems::NotReadyReason;
 use crate::api::time;
 use crate::image::ImageRecord;
 use crate::net::Reachability;
@@ -22,7 +22,7 @@ const MAX_LISTED_IMAGES: usize = 50;
 
 /// The properties of the machine that change. The agent measures them for each status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Measured<'a> {
+pub struct NodeMeasurements<'a> {
     /// Memory that is available without swapping.
     pub memory_available_bytes: u64,
     /// Free part of the data directory's file system, in percent.
@@ -34,20 +34,20 @@ pub struct Measured<'a> {
     /// Whether pods of other nodes can be reached, or why there is no pod network.
     pub reach: &'a Reachability,
     /// The resources that are short, according to the thresholds for evictions.
-    pub short: Conditions,
+    pub short: PressureConditions,
     /// If the node's pods belong to another cluster than the API server, the message that explains why the node is not
     /// ready. Otherwise empty.
     pub other_cluster: &'a str,
     /// The problems that keep the node from doing its work; `None` if it has none.
-    pub lack: Option<&'a Lack>,
+    pub not_ready_reason: Option<&'a NotReadyReason>,
     /// Whether the machine is shutting down.
     pub is_shutting_down: bool,
 }
 
-impl<'a> Measured<'a> {
+impl<'a> NodeMeasurements<'a> {
     /// Measures the current values. Leaves `other_cluster` and `lack` empty, and `is_shutting_down` false.
     #[must_use]
-    pub fn now(data_dir: &Path, (network_ready, reach): (bool, &'a Reachability), short: Conditions) -> Self {
+    pub fn now(data_dir: &Path, (network_ready, reach): (bool, &'a Reachability), short: PressureConditions) -> Self {
         let disk = FileSystem::of(data_dir).unwrap_or_default();
         Self {
             memory_available_bytes: memory().1,
@@ -58,7 +58,7 @@ impl<'a> Measured<'a> {
             reach,
             short,
             other_cluster: "",
-            lack: None,
+            not_ready_reason: None,
             is_shutting_down: false,
         }
     }
@@ -69,7 +69,7 @@ impl<'a> Measured<'a> {
 pub fn node_status(
     machine: &Machine,
     node_ip: IpAddr,
-    measured: Measured<'_>,
+    measured: NodeMeasurements<'_>,
     images: &[ImageRecord],
     (previous, now_wall_ms): (Option<&NodeStatus>, u64),
 ) -> NodeStatus {
@@ -93,15 +93,17 @@ pub fn node_status(
     }
 }
 
-fn conditions(measured: Measured<'_>, previous: Option<&NodeStatus>, now_wall_ms: u64) -> Vec<NodeCondition> {
-    let Conditions { memory: low_memory, disk: low_disk, pids: low_pids } = measured.short;
+fn conditions(measured: NodeMeasurements<'_>, previous: Option<&NodeStatus>, now_wall_ms: u64) -> Vec<NodeCondition> {
+    let PressureConditions { memory: low_memory, disk: low_disk, pids: low_pids } = measured.short;
     let memory = format!("{} MiB of memory available", measured.memory_available_bytes >> 20);
     let disk = format!("{} % of the disk free", measured.disk_free_percent);
     let not_ready = match (measured.network_ready, measured.reach) {
         // The Node object keeps this message while the machine is off, so the text covers both states.
         _ if measured.is_shutting_down => Some((SHUTDOWN, "the machine is shutting down or has shut down".to_owned())),
         _ if !measured.other_cluster.is_empty() => Some((OTHER_CLUSTER, measured.other_cluster.to_owned())),
-        (true, _) => measured.lack.map(|lack| (lack.reason, lack.message.clone())),
+        (true, _) => measured
+            .not_ready_reason
+            .map(|not_ready_reason| (not_ready_reason.reason, not_ready_reason.message.clone())),
         (false, Reachability::Broken(why)) => Some(("NetworkNotReady", why.clone())),
         (false, _) => Some(("NetworkNotReady", "the pod network is not set up".to_owned())),
     };
@@ -191,7 +193,8 @@ mod tests {
     fn this_machine_is_described() {
         let stated = BTreeMap::from([("memory".to_owned(), "1.25Gi".parse().expect("a quantity"))]);
         let machine = Machine::read(Path::new("/tmp"), stated);
-        let measured = Measured::now(Path::new("/tmp"), (true, &Reachability::Complete), Conditions::default());
+        let measured =
+            NodeMeasurements::now(Path::new("/tmp"), (true, &Reachability::Complete), PressureConditions::default());
         let status = node_status(&machine, "192.0.2.1".parse().expect("ip"), measured, &[], (None, 5_000));
         assert_eq!(status.allocatable["memory"], "1280Mi");
         assert!(machine.memory_bytes() > 0);
@@ -206,13 +209,13 @@ mod tests {
         let later = node_status(&machine, "192.0.2.1".parse().expect("ip"), measured, &[], (Some(&status), 9_000));
         assert!(!differs(&status, &later));
 
-        let down = Measured { network_ready: false, ..measured };
+        let down = NodeMeasurements { network_ready: false, ..measured };
         let down = node_status(&machine, "192.0.2.1".parse().expect("ip"), down, &[], (Some(&later), 9_000));
         assert!(differs(&later, &down));
 
         let cut = |why: &str| Reachability::Broken(why.to_owned());
         let no_bridge = cut("set up the pod network: no bridge");
-        let broken = Measured { network_ready: false, reach: &no_bridge, ..measured };
+        let broken = NodeMeasurements { network_ready: false, reach: &no_bridge, ..measured };
         let broken = node_status(&machine, "192.0.2.1".parse().expect("ip"), broken, &[], (Some(&later), 9_000));
         let condition = broken.conditions.iter().find(|condition| condition.r#type == "Ready").expect("Ready");
         assert_eq!(
@@ -222,13 +225,13 @@ mod tests {
 
         let no_way = cut("no way");
         let to_two = cut("no way to two");
-        let cut_off = Measured { reach: &no_way, ..measured };
+        let cut_off = NodeMeasurements { reach: &no_way, ..measured };
         let cut_off = node_status(&machine, "192.0.2.1".parse().expect("ip"), cut_off, &[], (Some(&later), 9_000));
         let condition =
             cut_off.conditions.iter().find(|condition| condition.r#type == "NetworkUnavailable").expect("told");
         assert_eq!((condition.status.as_str(), condition.message.as_str()), ("True", "no way"));
 
-        let from_more = Measured { reach: &to_two, ..measured };
+        let from_more = NodeMeasurements { reach: &to_two, ..measured };
         let from_more = node_status(&machine, "192.0.2.1".parse().expect("ip"), from_more, &[], (Some(&later), 9_000));
         assert!(differs(&cut_off, &from_more));
 
@@ -237,7 +240,7 @@ mod tests {
             (&Reachability::Complete, "", "False", "True"),
             (&Reachability::Complete, "pods of another cluster", "False", "False"),
         ] {
-            let now = Measured { reach, other_cluster, ..measured };
+            let now = NodeMeasurements { reach, other_cluster, ..measured };
             let now = node_status(&machine, "192.0.2.1".parse().expect("ip"), now, &[], (None, 9_000));
             let condition = ["NetworkUnavailable", "Ready"].map(|kind| {
                 let found = now.conditions.iter().find(|condition| condition.r#type == kind).expect("told");
@@ -248,15 +251,18 @@ mod tests {
         }
 
         let lacking = ["no nft", "no nft; no names"].map(|message| {
-            let lack = Lack { reason: "PacketRulesFailed", message: message.to_owned() };
-            let now = Measured { lack: Some(&lack), ..measured };
+            let not_ready_reason = NotReadyReason { reason: "PacketRulesFailed", message: message.to_owned() };
+            let now = NodeMeasurements { not_ready_reason: Some(&not_ready_reason), ..measured };
             node_status(&machine, "192.0.2.1".parse().expect("ip"), now, &[], (Some(&later), 9_000))
         });
         let ready = lacking[0].conditions.iter().find(|condition| condition.r#type == "Ready").expect("Ready");
         assert_eq!([&ready.status, &ready.reason, &ready.message], ["False", "PacketRulesFailed", "no nft"]);
         assert!(differs(&lacking[0], &lacking[1]));
 
-        let short = Measured { short: Conditions { memory: true, ..Conditions::default() }, ..measured };
+        let short = NodeMeasurements {
+            short: PressureConditions { memory: true, ..PressureConditions::default() },
+            ..measured
+        };
         let short = node_status(&machine, "192.0.2.1".parse().expect("ip"), short, &[], (Some(&later), 9_000));
         let condition = short.conditions.iter().find(|condition| condition.r#type == "MemoryPressure").expect("told");
         assert_eq!((condition.status.as_str(), condition.last_transition_time), ("True", Some(time(9_000))));

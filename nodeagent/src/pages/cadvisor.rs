@@ -7,7 +7,7 @@ use std::time::Duration;
 use minipod_component_base::exposition::{Exposition, SeriesLabels, labels};
 use minipod_proto::Resource;
 
-use super::Pages;
+use super::KubeletPages;
 use crate::manifest::resources::CPU_PERIOD_US;
 use crate::node::kernel_tables::{Interface, Traffic};
 use crate::node::machine::FileSystem;
@@ -59,7 +59,7 @@ impl Identity<'_> {
     }
 }
 
-pub(super) fn page(pages: &Pages, reader: &mut Reader) -> String {
+pub(super) fn page(pages: &KubeletPages, reader: &mut Reader) -> String {
     let node = NodeStats::now();
     let interfaces = Interfaces::now();
     let root = format!("/{}", pages.host.cgroup_root());
@@ -188,7 +188,7 @@ fn network(
     page.counter(&name("errors"), "Errors in this direction.").each(series, |it| Some(of(it).errors));
 }
 
-fn machine(page: &mut Exposition, pages: &Pages, node: &NodeStats, of_machine: &SeriesLabels) {
+fn machine(page: &mut Exposition, pages: &KubeletPages, node: &NodeStats, of_machine: &SeriesLabels) {
     let dir = pages.host.paths.pods_data();
     if let (Some(disk), Ok(stat)) = (FileSystem::of(&dir), nix::sys::stat::stat(&dir)) {
         let device = of_machine.and(&[("device", &device_path(libc::major(stat.st_dev), libc::minor(stat.st_dev)))]);

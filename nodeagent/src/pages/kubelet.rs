@@ -6,7 +6,7 @@ use minipod_component_base::exposition::{Exposition, SeriesLabels, labels};
 use minipod_proto::v1::Volume;
 
 use super::durations::add_histogram;
-use super::{Pages, process};
+use super::{KubeletPages, process};
 use crate::metrics::counts::{Counts, Durations};
 use crate::node::pressure::thresholds::Signal;
 use crate::pod::state::PodState;
@@ -32,7 +32,7 @@ const WORKER_OPERATIONS: &[Operation] = &[
 const STORAGE_OPERATIONS: &[Operation] =
     &[("volume_mount", &["prepare-volumes"]), ("volume_unmount", &["remove-pod-data", "remove-pod-dir"])];
 
-pub(super) fn page(pages: &Pages) -> String {
+pub(super) fn page(pages: &KubeletPages) -> String {
     let host = &pages.host;
     let states: Vec<PodState> = host.states.all().into_values().collect();
     let mut page = Exposition::default();
@@ -101,7 +101,7 @@ fn starts_and_ends(page: &mut Exposition, counts: &Counts) {
         .only(counts.failed_starts_with_users);
     let mut ends = page.counter("kubelet_terminated_containers_total", "Runs of containers that have ended.");
 
-    for ((container_type, exit_code, reason), count) in &counts.container_ends {
+    for ((container_type, exit_code, reason), count) in &counts.container_exits {
         let exit_code = exit_code.to_string();
         let series =
             [("container_type", *container_type), ("exit_code", exit_code.as_str()), ("reason", reason.as_str())];
@@ -137,7 +137,7 @@ fn plugin_name(volume: &Volume) -> &'static str {
     }
 }
 
-fn claims(page: &mut Exposition, pages: &Pages) {
+fn claims(page: &mut Exposition, pages: &KubeletPages) {
     let mut series = Vec::new();
     for (claim, found) in pages.disks.claims(&pages.host.states, &pages.host.paths) {
         series.push((labels(&[("namespace", &claim.namespace), ("persistentvolumeclaim", &claim.name)]), found));
@@ -173,8 +173,8 @@ mod tests {
 
     #[test]
     fn starts_and_ends_have_the_kubelets_names() {
-        let container_ends = [(("container", 139, "Error".to_owned()), 4)].into();
-        let counts = Counts { starts_with_users: 3, failed_starts_with_users: 2, container_ends, ..Counts::default() };
+        let container_exits = [(("container", 139, "Error".to_owned()), 4)].into();
+        let counts = Counts { starts_with_users: 3, failed_starts_with_users: 2, container_exits, ..Counts::default() };
         let mut page = Exposition::default();
         starts_and_ends(&mut page, &counts);
         let page = page.finish();

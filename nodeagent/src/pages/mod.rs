@@ -31,14 +31,14 @@ use crate::stats::open_files::OpenFiles;
 use crate::stats::pods;
 
 /// Maximum number of pages that are made at the same time. Each takes a thread and some megabytes.
-const PAGES_AT_ONCE: usize = 2;
+const MAX_CONCURRENT_PAGES: usize = 2;
 
 /// Makes the node's pages.
 #[derive(Debug)]
-pub struct Pages {
+pub struct KubeletPages {
     host: Arc<PodHost>,
     /// The kubeconfig file with the node's certificate.
-    login: PathBuf,
+    kubeconfig_path: PathBuf,
     started_wall_ms: u64,
     /// Found once, because the table of mounts is long on a node with many pods.
     cgroups: OnceLock<Cgroups>,
@@ -48,19 +48,19 @@ pub struct Pages {
     permits: Arc<Semaphore>,
 }
 
-impl Pages {
+impl KubeletPages {
     /// Measures nothing yet. `login` is the node's kubeconfig file.
     #[must_use]
-    pub fn new(host: Arc<PodHost>, login: PathBuf) -> Pages {
-        Pages {
+    pub fn new(host: Arc<PodHost>, kubeconfig_path: PathBuf) -> KubeletPages {
+        KubeletPages {
             host,
-            login,
+            kubeconfig_path,
             started_wall_ms: wall_ms(),
             cgroups: OnceLock::new(),
             cgroup_files: Arc::default(),
             disks: Disks::default(),
             cpu_rates: Mutex::default(),
-            permits: Arc::new(Semaphore::new(PAGES_AT_ONCE)),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_PAGES)),
         }
     }
 
@@ -107,7 +107,7 @@ impl Pages {
 
     fn health(&self) -> Result<(), String> {
         self.host.network.now().ok_or("the pod network is not set up")?;
-        self.host.network.problems.lack().map_or(Ok(()), |lack| Err(lack.message))
+        self.host.network.problems.not_ready_reason().map_or(Ok(()), |not_ready_reason| Err(not_ready_reason.message))
     }
 
     fn reader(&self) -> Result<Reader, Status> {

@@ -4,7 +4,7 @@ use minipod_proto::helpers;
 use minipod_proto::v1::Pod;
 use serde::Serialize;
 
-use crate::manifest::helpers::{public_name, volumes_of};
+use crate::manifest::sidecars::{public_name, volumes_of};
 use crate::pod::state::PodStates;
 
 #[derive(Serialize)]
@@ -25,7 +25,7 @@ pub(super) fn page(states: &PodStates) -> serde_json::Result<String> {
     serde_json::to_string(&PodList { kind: "PodList", api_version: "v1", metadata: ListMeta {}, items })
 }
 
-/// Undoes [`crate::manifest::helpers::use_run_names`].
+/// Undoes [`crate::manifest::sidecars::use_versioned_names`].
 fn with_public_names(on_node: &Pod) -> Pod {
     let own = on_node.spec();
     let mut pod = on_node.clone();
@@ -47,10 +47,10 @@ mod tests {
     use minipod_proto::v1::{Container, PodHelper, Volume};
 
     use super::*;
-    use crate::manifest::helpers::use_run_names;
+    use crate::manifest::sidecars::use_versioned_names;
 
     #[test]
-    fn a_helper_has_the_name_that_users_know() {
+    fn an_injected_sidecar_has_its_public_name() {
         let helper = PodHelper {
             run_name: "proxy-x7k2qb".into(),
             container: Some(Container { name: "proxy".into(), ..Container::default() }),
@@ -61,7 +61,7 @@ mod tests {
         let mut public = Pod::default();
         helpers::edit(&mut public, |all| all.push(helper));
         let mut on_node = public.clone();
-        use_run_names(&mut on_node);
+        use_versioned_names(&mut on_node);
         assert_ne!(on_node, public);
         assert_eq!(with_public_names(&on_node), public);
     }

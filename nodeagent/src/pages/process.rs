@@ -7,11 +7,11 @@ use minipod_component_base::exposition::{Exposition, labels};
 use nix::sys::resource::{Resource, getrlimit};
 use nix::time::{ClockId, clock_gettime};
 
-use super::Pages;
+use super::KubeletPages;
 use crate::node::kernel_tables::numbers;
-use crate::warnings::login_certificate;
+use crate::warnings::client_certificate;
 
-pub(super) fn add(page: &mut Exposition, pages: &Pages) {
+pub(super) fn add(page: &mut Exposition, pages: &KubeletPages) {
     let info = &pages.host.node.machine.info;
     let build = labels(&[
         ("git_version", &info.kubelet_version),
@@ -20,7 +20,7 @@ pub(super) fn add(page: &mut Exposition, pages: &Pages) {
         ("platform", &format!("{}/{}", info.operating_system, info.architecture)),
     ]);
     page.gauge("kubernetes_build_info", "The agent's version, in the labels.").sample(&build, 1_u64);
-    if let Some(left) = certificate_life(&pages.login) {
+    if let Some(left) = remaining_certificate_lifetime(&pages.kubeconfig_path) {
         page.gauge("kubelet_certificate_manager_client_ttl_seconds", "Time until the node's login ends.").only(left);
     }
 
@@ -43,7 +43,7 @@ pub(super) fn add(page: &mut Exposition, pages: &Pages) {
 }
 
 /// The time that is left of the certificate in a kubeconfig file.
-fn certificate_life(path: &Path) -> Option<Duration> {
-    let end = login_certificate(path)?.not_after;
+fn remaining_certificate_lifetime(path: &Path) -> Option<Duration> {
+    let end = client_certificate(path)?.not_after;
     Some(end.duration_since(minipod_clock::now()).unwrap_or_default())
 }

@@ -8,7 +8,7 @@ use super::plan::model::{
     Ended, Image, ObservedContainer, ObservedPod, PendingKill, REPLACED, Run, RunState, SandboxState, Shim,
 };
 use super::plan::plan;
-use crate::manifest::helpers::use_run_names;
+use crate::manifest::sidecars::use_versioned_names;
 use crate::pod::spec_view::pod_spec_view;
 
 /// Each row has the words for the versions `v1` and `v2`, and the result. That has the versions to end, the steps,
@@ -99,7 +99,7 @@ fn result_of(versions: [&str; 2]) -> String {
         }
     }
 
-    use_run_names(&mut pod);
+    use_versioned_names(&mut pod);
     let spec = pod_spec_view(&pod);
     let plan = plan(&spec, &observed, 0);
     let end = |version: Version| Some(format!("end {} {}", version.container.name, version.stop_within_ms()? / 1000));

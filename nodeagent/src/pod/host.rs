@@ -32,7 +32,7 @@ use crate::node::policies::NodePolicies;
 use crate::node::services::NodeServices;
 use crate::node::sleep::NodeSleep;
 use crate::paths::Paths;
-use crate::pod_facts::PodFacts;
+use crate::pod_context::PodContext;
 use crate::security::Security;
 
 /// The settings for pods from the agent's flags.
@@ -127,8 +127,8 @@ impl PodHost {
     /// The values that the manifest of a pod can refer to. Values that are known only later, such as the pod's IP
     /// address, stay empty.
     #[must_use]
-    pub fn facts(&self, pod: &Pod) -> PodFacts {
-        PodFacts {
+    pub fn facts(&self, pod: &Pod) -> PodContext {
+        PodContext {
             node_name: self.node.name.clone(),
             kubelet_dirs: self.kubelet_dirs.clone(),
             host_ip: self.node.ip().to_string(),
@@ -138,7 +138,7 @@ impl PodHost {
             // Only pods with a service account get the API's address in their environment. Pods created by version
             // 0.1.0 have no account, so an upgrade does not change their environment.
             api: self.network.api().map(|api| api.service).filter(|_| !pod.spec().service_account_name.is_empty()),
-            ..PodFacts::default()
+            ..PodContext::default()
         }
     }
 
@@ -176,7 +176,7 @@ pub(super) mod tests {
     use crate::node::machine::Machine;
     use crate::pod::volume_hooks::AgentVolumeHooks;
     use crate::seccomp::Profiles;
-    use crate::security::users::{Span, UserRanges};
+    use crate::security::users::{IdPool, UserRanges};
     use crate::volumes::external::mounter;
 
     /// A `PodHost` whose directories are below `dir`. Pods cannot start, because `/bin/true` stands in for the helper
@@ -211,7 +211,7 @@ pub(super) mod tests {
             data_dir: data_dir.clone(),
             kubelet_port: None,
             peer: Default::default(),
-            stated_ip: Some([127, 0, 0, 1].into()),
+            configured_ip: Some([127, 0, 0, 1].into()),
             servers: minipod_client::DEFAULT_SERVER.parse().expect("a server"),
         };
 
@@ -234,7 +234,7 @@ pub(super) mod tests {
         };
 
         let security = Security {
-            users: Mutex::new(UserRanges::open(paths.users(), Span::default()).expect("the ranges")),
+            users: Mutex::new(UserRanges::open(paths.users(), IdPool::default()).expect("the ranges")),
             seccomp: Profiles::new(data_dir.join("seccomp")),
             seccomp_default: true,
             apparmor: crate::apparmor::Support::None,

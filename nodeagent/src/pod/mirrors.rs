@@ -22,7 +22,7 @@ use crate::api::events::{Severity, pod_event};
 use crate::api::sources::{CLAIM_UID, CLAIM_VOLUME};
 use crate::kubelet_dirs::KUBELET_DIR;
 use crate::manifest::Uid;
-use crate::manifest::helpers::volumes_of;
+use crate::manifest::sidecars::volumes_of;
 use crate::report::chain;
 use crate::volumes::VolumeError;
 

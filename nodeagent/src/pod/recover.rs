@@ -113,7 +113,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
     }
 
     host.kubelet_dirs.prune_log_links(None);
-    host.devices.release_strays(|uid| pods.has(uid));
+    host.devices.release_orphans(|uid| pods.has(uid));
     claims::sweep(paths);
     let live = || -> HashSet<String> { pods.uids().into_iter().map(|uid| uid.0).collect() };
     match host.security.reconcile_users(live) {

@@ -16,7 +16,7 @@ use minipod_proto::v1::Pod;
 use crate::apparmor;
 use crate::manifest::Uid;
 use crate::seccomp::Profiles;
-use sysctls::Pattern;
+use sysctls::SysctlPattern;
 use users::{UserRanges, UsersError};
 
 /// The node's security settings for pods, and the user ids that it has assigned.
@@ -31,7 +31,7 @@ pub struct Security {
     /// The node's support for AppArmor.
     pub apparmor: apparmor::Support,
     /// The kernel parameters that pods may set in addition to the safe ones.
-    pub allowed_sysctls: Vec<Pattern>,
+    pub allowed_sysctls: Vec<SysctlPattern>,
 }
 
 impl Security {
@@ -40,7 +40,7 @@ impl Security {
     ///
     /// # Errors
     /// When no range is free or the reservation cannot be saved.
-    pub fn hold_users(&self, pod: &Pod, uid: &Uid) -> Result<Option<IdRange>, UsersError> {
+    pub fn reserve_users(&self, pod: &Pod, uid: &Uid) -> Result<Option<IdRange>, UsersError> {
         if !pod.spec().has_own_users() {
             return Ok(None);
         }

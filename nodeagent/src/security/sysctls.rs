@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use minipod_proto::v1::Pod;
 
-use crate::node::admission::Refusal;
+use crate::node::admission::PodRejection;
 
 /// The safe sysctls, as in Kubernetes. Each has a separate value in each namespace, does not affect other pods, and
 /// does not raise any limit of the pod.
@@ -26,15 +26,15 @@ const SAFE: [&str; 12] = [
 /// Sysctls that the node's operator allows in addition to the safe ones: a name such as `net.core.somaxconn`, or a
 /// prefix followed by `*`, such as `kernel.msg*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pattern(String);
+pub struct SysctlPattern(String);
 
-impl Pattern {
+impl SysctlPattern {
     fn matches(&self, name: &str) -> bool {
         self.0.strip_suffix('*').map_or(self.0 == name, |prefix| name.starts_with(prefix))
     }
 }
 
-impl FromStr for Pattern {
+impl FromStr for SysctlPattern {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -58,14 +58,14 @@ fn dotted(name: &str) -> String {
 /// The reason why a node refuses a pod, in the kubelet's words: the pod sets a sysctl that is neither safe nor in
 /// `allowed`. `None` if the node accepts the pod.
 #[must_use]
-pub fn refusal(pod: &Pod, allowed: &[Pattern]) -> Option<Refusal> {
+pub fn rejection(pod: &Pod, allowed: &[SysctlPattern]) -> Option<PodRejection> {
     let context = pod.spec.as_ref()?.security_context.as_ref()?;
     let forbidden = context
         .sysctls
         .iter()
         .map(|sysctl| dotted(&sysctl.name))
         .find(|name| !SAFE.contains(&name.as_str()) && !allowed.iter().any(|pattern| pattern.matches(name)))?;
-    Some(Refusal {
+    Some(PodRejection {
         reason: "SysctlForbidden",
         message: format!(
             "forbidden sysctl: {forbidden:?} not allowlisted: the node's --allowed-unsafe-sysctls does not have it"
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn only_safe_ones_and_those_that_the_node_allows() {
-        let allowed: Vec<Pattern> =
+        let allowed: Vec<SysctlPattern> =
             ["net.core.somaxconn", "kernel.msg*"].iter().map(|text| text.parse().expect("a pattern")).collect();
         for (name, good) in [
             ("net.ipv4.tcp_syncookies", true),
@@ -96,20 +96,20 @@ mod tests {
             let sysctls = vec![Sysctl { name: name.into(), value: "1".into() }];
             let security_context = Some(PodSecurityContext { sysctls, ..PodSecurityContext::default() });
             let pod = Pod { spec: Some(PodSpec { security_context, ..PodSpec::default() }), ..Pod::default() };
-            let refused = refusal(&pod, &allowed);
+            let refused = rejection(&pod, &allowed);
             assert_eq!(refused.is_none(), good, "{name}: {refused:?}");
         }
 
-        assert_eq!(refusal(&Pod::default(), &[]), None);
+        assert_eq!(rejection(&Pod::default(), &[]), None);
     }
 
     #[test]
     fn patterns_are_of_namespaces() {
         for good in ["net.*", "net.core.somaxconn", "kernel.sem", "fs/mqueue/*"] {
-            assert!(good.parse::<Pattern>().is_ok(), "{good}");
+            assert!(good.parse::<SysctlPattern>().is_ok(), "{good}");
         }
         for bad in ["*", "", "kernel.*", "vm.swappiness", "net.*.x", "net.A"] {
-            assert!(bad.parse::<Pattern>().is_err(), "{bad}");
+            assert!(bad.parse::<SysctlPattern>().is_err(), "{bad}");
         }
     }
 }

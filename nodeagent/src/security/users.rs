@@ -1,5 +1,5 @@
 //! Assigns user and group ids to pods with `hostUsers: false`. Such a pod has its own user namespace, and each pod gets
-//! a separate range of the node's ids for it (KEP-127). All ranges come from one interval of ids, the [`Span`].
+//! a separate range of the node's ids for it (KEP-127). All ranges come from one interval of ids, the [`IdPool`].
 //!
 //! [`choose`] picks a free range. [`UserRanges`] keeps the assignments on disk, in `<data-dir>/users`: a file for each
 //! range, with the first id as its name and the pod's uid as its content. The agent creates this file before the pod
@@ -19,16 +19,16 @@ use minipod_fs::{FileError, file_error, remove};
 /// Number of ids that each pod gets, as in Kubernetes: the ids that fit into 16 bits.
 pub const IDS_PER_POD: u32 = 65_536;
 /// Prefix of a file that is still being written.
-const DRAFT: &str = ".draft-";
+const TEMP_PREFIX: &str = ".draft-";
 
 /// The node's ids that pods may get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span {
+pub struct IdPool {
     first: u32,
     last: u32,
 }
 
-impl Span {
+impl IdPool {
     /// Number of pods that can get a range of these ids.
     fn pods(self) -> u32 {
         // Computes with the number of ids minus one, because the number itself can overflow. An incomplete range at the
@@ -42,7 +42,7 @@ impl Span {
     }
 }
 
-impl Default for Span {
+impl Default for IdPool {
     /// Ids that are unused according to systemd's list (UIDS-GIDS). They are above the ids of systemd's own containers,
     /// and above those that `useradd` writes to /etc/subuid.
     fn default() -> Self {
@@ -50,13 +50,13 @@ impl Default for Span {
     }
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for IdPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.first, self.last)
     }
 }
 
-impl FromStr for Span {
+impl FromStr for IdPool {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -78,7 +78,7 @@ impl FromStr for Span {
 ///
 /// `owners` has the first id of each assigned range. The agent may have had a different span before its last restart,
 /// so an assigned range can overlap two ranges of this span.
-fn choose(span: Span, owners: &BTreeMap<u32, String>, cursor: u32) -> Option<u32> {
+fn choose(span: IdPool, owners: &BTreeMap<u32, String>, cursor: u32) -> Option<u32> {
     let is_free = |first: u32| {
         let reach = IDS_PER_POD - 1;
         owners.range(first.saturating_sub(reach)..=first.saturating_add(reach)).next().is_none()
@@ -95,7 +95,7 @@ pub enum UsersError {
     #[error("hostUsers: false: all {pods} ranges of {IDS_PER_POD} ids in --pod-user-ids {span} are taken")]
     Exhausted {
         /// The ids that pods may get.
-        span: Span,
+        span: IdPool,
         /// The number of ranges.
         pods: u32,
     },
@@ -108,7 +108,7 @@ pub enum UsersError {
 #[derive(Debug)]
 pub struct UserRanges {
     dir: PathBuf,
-    span: Span,
+    span: IdPool,
     /// The pods' uids, by the first id of their ranges.
     owners: BTreeMap<u32, String>,
     /// The index of the range after the one that was assigned last. The next search begins here, so that a released
@@ -121,7 +121,7 @@ impl UserRanges {
     ///
     /// # Errors
     /// When the directory cannot be read, or a file in it cannot be removed.
-    pub fn open(dir: PathBuf, span: Span) -> Result<Self, UsersError> {
+    pub fn open(dir: PathBuf, span: IdPool) -> Result<Self, UsersError> {
         fs::create_dir_all(&dir).map_err(file_error("create directory", &dir))?;
         let mut ranges = Self { owners: BTreeMap::new(), cursor: 0, dir, span };
         let mut newest = None;
@@ -163,7 +163,7 @@ impl UserRanges {
 
         let exhausted = UsersError::Exhausted { span: self.span, pods: self.span.pods() };
         let first = choose(self.span, &self.owners, self.cursor).ok_or(exhausted)?;
-        let draft = self.dir.join(format!("{DRAFT}{uid}"));
+        let draft = self.dir.join(format!("{TEMP_PREFIX}{uid}"));
         let range_file = self.dir.join(first.to_string());
         fs::write(&draft, uid).map_err(file_error("write", &draft))?;
 
@@ -201,7 +201,7 @@ impl UserRanges {
 mod tests {
     use super::*;
 
-    fn span(text: &str) -> Span {
+    fn span(text: &str) -> IdPool {
         text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
     }
 
@@ -212,13 +212,13 @@ mod tests {
             ("65536-196606", 1),
             ("65536-196607", 2),
             ("100000-4294967294", 65_534),
-            (&Span::default().to_string(), 4_094),
+            (&IdPool::default().to_string(), 4_094),
         ] {
             assert_eq!(span(text).pods(), pods, "{text}");
         }
 
         for bad in ["", "1", "0-65535", "65536-131070", "65536-4294967295", "131072-65536", "a-b", "65536-131071-"] {
-            let error = bad.parse::<Span>().expect_err(bad);
+            let error = bad.parse::<IdPool>().expect_err(bad);
             assert!(error.starts_with("want FIRST-LAST"), "{error}");
         }
     }
@@ -242,7 +242,7 @@ mod tests {
             (2, vec![4 * k], 0, Some(k)),
             (1, vec![2 * k], 0, Some(k)),
         ] {
-            let span = Span { first: k, last: k + pods * k - 1 };
+            let span = IdPool { first: k, last: k + pods * k - 1 };
             let owners: BTreeMap<u32, String> = owners.into_iter().map(|first| (first, "u".to_owned())).collect();
             assert_eq!(choose(span, &owners, cursor), choice, "{pods} {owners:?} {cursor}");
         }
@@ -313,7 +313,7 @@ mod tests {
                     }
                     _ => {
                         let first = 65_536 + random.u32(0..65_536);
-                        let other = Span { first, last: first + 10 * IDS_PER_POD };
+                        let other = IdPool { first, last: first + 10 * IDS_PER_POD };
                         ranges = UserRanges::open(dir.path().to_owned(), other).expect("open");
                     }
                 }

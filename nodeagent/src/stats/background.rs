@@ -11,7 +11,7 @@ pub(super) struct Timing {
     /// A result of this age is measured again.
     pub refresh: Duration,
     /// Readers wait for a measurement until it has run for this time.
-    pub patience: Duration,
+    pub max_wait: Duration,
     /// A result of this age is not returned any more.
     pub expiry: Duration,
 }
@@ -30,15 +30,15 @@ struct Shared<K, V> {
 
 /// The results of measurements, by key.
 #[derive(Debug)]
-pub(super) struct Background<K, V>(Arc<Shared<K, V>>);
+pub(super) struct MeasurementCache<K, V>(Arc<Shared<K, V>>);
 
-impl<K, V> Default for Background<K, V> {
+impl<K, V> Default for MeasurementCache<K, V> {
     fn default() -> Self {
         Self(Arc::new(Shared { entries: Mutex::default(), finished: Condvar::new() }))
     }
 }
 
-impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Background<K, V> {
+impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> MeasurementCache<K, V> {
     /// Begins those of `jobs` that are due, and returns the results that there are. Forgets all other keys. Blocks for
     /// at most `timing.patience`.
     pub(super) fn get(&self, jobs: BTreeMap<K, impl FnOnce() -> V + Send + 'static>, timing: Timing) -> BTreeMap<K, V> {
@@ -52,8 +52,8 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Background<K, V
             }
         }
 
-        let is_awaited = |entry: &Entry<V>| entry.running_since.is_some_and(|at| at.elapsed() < timing.patience);
-        let waited = self.0.finished.wait_timeout_while(entries, timing.patience, |all| all.values().any(is_awaited));
+        let is_awaited = |entry: &Entry<V>| entry.running_since.is_some_and(|at| at.elapsed() < timing.max_wait);
+        let waited = self.0.finished.wait_timeout_while(entries, timing.max_wait, |all| all.values().any(is_awaited));
         let (entries, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let results = entries.iter().filter_map(|(key, entry)| {
             let (_, value) = entry.result.as_ref().filter(|(at, _)| at.elapsed() < timing.expiry)?;

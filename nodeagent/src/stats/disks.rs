@@ -11,7 +11,7 @@ use minipod_proto::v1::{Pod, Volume};
 use nix::sys::statvfs::{FsFlags, statvfs};
 use serde::Serialize;
 
-use super::background::{Background, Timing};
+use super::background::{MeasurementCache, Timing};
 use crate::node::machine::FileSystem;
 use crate::node::pressure::disk_usage::{Usage, measure};
 use crate::paths::Paths;
@@ -20,10 +20,10 @@ use crate::volumes::quota::Quota;
 
 /// A file system answers at once, unless its server is gone.
 const FILE_SYSTEMS: Timing =
-    Timing { refresh: Duration::from_secs(10), patience: Duration::from_secs(1), expiry: Duration::from_secs(120) };
+    Timing { refresh: Duration::from_secs(10), max_wait: Duration::from_secs(1), expiry: Duration::from_secs(120) };
 /// A walk through all files is expensive. The kubelet also repeats it once a minute.
 const DIRECTORIES: Timing =
-    Timing { refresh: Duration::from_secs(60), patience: Duration::from_secs(1), expiry: Duration::from_secs(900) };
+    Timing { refresh: Duration::from_secs(60), max_wait: Duration::from_secs(1), expiry: Duration::from_secs(900) };
 
 /// The file system of a directory, and where it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,9 +74,9 @@ pub type Directories = Arc<BTreeMap<PathBuf, Usage>>;
 /// The last measurements of disks.
 #[derive(Debug, Default)]
 pub struct Disks {
-    claims: Background<ClaimName, Option<MeasuredDisk>>,
-    of_node: Background<PathBuf, Option<MeasuredDisk>>,
-    directories: Background<(), Directories>,
+    claims: MeasurementCache<ClaimName, Option<MeasuredDisk>>,
+    of_node: MeasurementCache<PathBuf, Option<MeasuredDisk>>,
+    directories: MeasurementCache<(), Directories>,
 }
 
 impl Disks {

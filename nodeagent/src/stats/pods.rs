@@ -7,8 +7,8 @@ use minipod_proto::v1::Pod;
 
 use super::cgroup::{Reader, Usage};
 use crate::clock::wall_ms;
-use crate::manifest::helpers::public_name;
 use crate::manifest::resources::Resources;
+use crate::manifest::sidecars::public_name;
 use crate::manifest::{Uid, any_container};
 use crate::pod::state::{LatestRun, PodState, PodStates};
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use minipod_podshim::cgroup::Cgroups;
 
-use super::background::{Background, Timing};
+use super::background::{MeasurementCache, Timing};
 use super::cgroup::{Details, Memory, Reader, Throttling, Usage};
 use crate::node::kernel_tables::{DeviceIo, Interface, Traffic, device_io, interface, numbers};
 use crate::node::machine::FileSystem;
@@ -96,7 +96,7 @@ fn tables_are_read_as_printed_and_a_cut_line_is_refused() {
 
 #[test]
 fn a_measurement_that_hangs_holds_up_no_other_and_takes_one_thread() {
-    let background = Background::default();
+    let background = MeasurementCache::default();
     let server_returns = Arc::new(Barrier::new(2));
     let attempts = Arc::new(AtomicU32::new(0));
     let read = |expiry: Duration| {
@@ -110,7 +110,7 @@ fn a_measurement_that_hangs_holds_up_no_other_and_takes_one_thread() {
             };
             (name, measure)
         };
-        let timing = Timing { refresh: Duration::ZERO, patience: Duration::from_millis(10), expiry };
+        let timing = Timing { refresh: Duration::ZERO, max_wait: Duration::from_millis(10), expiry };
         background.get(BTreeMap::from(["dead", "well"].map(job)), timing).into_keys().collect::<Vec<_>>()
     };
     let until = |wanted: &[&str]| {

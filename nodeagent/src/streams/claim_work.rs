@@ -13,7 +13,7 @@ use tonic::{Status, Streaming};
 
 use super::tunnel::{Tunnel, frame};
 use crate::claim_data::ClaimData;
-use crate::claim_data::link::{self, Feed};
+use crate::claim_data::channel::{self, OperationFeed};
 use crate::pod::images::Images;
 
 /// Pause between two reports of the progress.
@@ -30,7 +30,7 @@ pub(super) async fn serve(
         return super::images::provide(images, tunnel, wanted).await;
     }
 
-    let (feed, link) = link::pair(tunnel.sender.clone());
+    let (feed, link) = channel::pair(tunnel.sender.clone());
     let progress = feed.progress.clone();
     let (done, outcome) = oneshot::channel();
     let data = data.clone();
@@ -49,7 +49,7 @@ pub(super) async fn serve(
 }
 
 /// Ends only with an error. Frames for a thread that has ended are dropped, because its own result says more.
-async fn pass_on(incoming: &mut Streaming<TunnelFrame>, feed: Feed) -> Result<(), Status> {
+async fn pass_on(incoming: &mut Streaming<TunnelFrame>, feed: OperationFeed) -> Result<(), Status> {
     while let Ok(Some(TunnelFrame { frame })) = incoming.message().await {
         match frame {
             Some(Frame::Data(piece)) if !piece.is_empty() => drop(feed.data.send(piece).await),

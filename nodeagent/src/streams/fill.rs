@@ -63,7 +63,7 @@ pub(super) async fn upload(
         };
         let filled = if is_late {
             Ok(false)
-        } else if paths.takes_uploads().exists() {
+        } else if paths.upload_ready_marker().exists() {
             fill().map_err(failed).inspect(|_| host.notify_volume_filled())
         } else {
             Err(Status::unavailable(format!("the pod has no volumes yet: wait until it shows {AWAITS_UPLOAD}")))

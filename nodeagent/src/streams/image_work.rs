@@ -22,7 +22,7 @@ const QUEUED_FRAMES: usize = 8;
 pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]) -> Result<(), Status> {
     match ImageWork::decode(work)? {
         ImageWork::Missing(blobs) => {
-            let (blobs, room_bytes) = missing_and_room(images, blobs).await?;
+            let (blobs, room_bytes) = missing_blobs_and_free_space(images, blobs).await?;
             tunnel.send(ImageWorkResponse::Missing { blobs, room_bytes }.to_frame()).await
         }
         ImageWork::Receive(blobs) => receive(images, tunnel, blobs).await,
@@ -53,7 +53,10 @@ fn work_status(error: &ImageError) -> Status {
     if error.is_disk_full() { Status::resource_exhausted(crate::report::chain(error)) } else { load_status(error) }
 }
 
-async fn missing_and_room(images: &Arc<Images>, blobs: Vec<ImageBlob>) -> Result<(Vec<ImageBlob>, u64), Status> {
+async fn missing_blobs_and_free_space(
+    images: &Arc<Images>,
+    blobs: Vec<ImageBlob>,
+) -> Result<(Vec<ImageBlob>, u64), Status> {
     let images = images.clone();
     blocking(move || (images.cluster.blobs.missing(&blobs), images.available_bytes())).await
 }
@@ -63,7 +66,7 @@ fn total_bytes(blobs: &[ImageBlob]) -> u64 {
 }
 
 async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob>) -> Result<(), Status> {
-    let (missing, room_bytes) = missing_and_room(images, blobs.clone()).await?;
+    let (missing, room_bytes) = missing_blobs_and_free_space(images, blobs.clone()).await?;
     let bytes = total_bytes(&missing);
     if bytes > room_bytes {
         return Err(Status::resource_exhausted(format!(
@@ -72,10 +75,10 @@ async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob
         )));
     }
 
-    let (sender, pieces) = mpsc::channel(QUEUED_FRAMES);
+    let (sender, chunks) = mpsc::channel(QUEUED_FRAMES);
     let cluster = images.cluster.clone();
     let mut awaited_bytes = total_bytes(&blobs);
-    let storing = tokio::task::spawn_blocking(move || cluster.blobs.receive(&blobs, Reader::new(pieces)));
+    let storing = tokio::task::spawn_blocking(move || cluster.blobs.receive(&blobs, Reader::new(chunks)));
     while awaited_bytes > 0 {
         let piece: Bytes = match tunnel.incoming.message().await {
             Ok(Some(TunnelFrame { frame: Some(Frame::Data(piece)) })) => piece,

@@ -26,7 +26,7 @@ use crate::pod::referenced_images::{ids_with, needed_references, without};
 use crate::report::chain;
 
 /// Maximum number of bytes of an archive in one frame.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// Shortest time between two progress messages of a pull.
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// Longest time between two progress messages, so that the user sees that the pull is still running.
@@ -230,7 +230,7 @@ fn pull_status(error: &PullError) -> Status {
 pub async fn save(images: &Images, tunnel: &mut Tunnel, request: ImageSaveRequest) -> Result<(), Status> {
     let store = images.store.clone();
     let wanted = if request.images.is_empty() { vec![request.image] } else { request.images };
-    send_written(tunnel, move |out| store.save(&wanted, &mut std::io::BufWriter::with_capacity(PIECE_BYTES, out))).await
+    send_written(tunnel, move |out| store.save(&wanted, &mut std::io::BufWriter::with_capacity(CHUNK_BYTES, out))).await
 }
 
 /// Runs `write` in another thread, and sends its output as frames.
@@ -238,13 +238,13 @@ pub(super) async fn send_written(
     tunnel: &mut Tunnel,
     write: impl FnOnce(Writer<Frame>) -> Result<(), ImageError> + Send + 'static,
 ) -> Result<(), Status> {
-    let (messages, mut pieces) = mpsc::channel(FRAME_QUEUE);
-    let writer = Writer { messages, wrap: Frame::Data, chunk_bytes: PIECE_BYTES };
+    let (messages, mut chunks) = mpsc::channel(FRAME_QUEUE);
+    let writer = Writer { messages, wrap: Frame::Data, chunk_bytes: CHUNK_BYTES };
     let writing = tokio::task::spawn_blocking(move || write(writer));
     loop {
         tokio::select! {
             // Cancel safe: the next piece stays in the channel.
-            piece = pieces.recv() => match piece {
+            piece = chunks.recv() => match piece {
                 Some(piece) => tunnel.send(piece).await?,
                 None => break,
             },

@@ -44,7 +44,7 @@ enum InspectError {
 
 /// The directories, mounts, processes and other resources that were found for each pod, by the pod's uid.
 #[derive(Default)]
-struct Found(BTreeMap<String, PodRemains>);
+struct PodInventory(BTreeMap<String, PodRemains>);
 
 /// Inspects the node and sends the result.
 pub(super) async fn send(tunnel: &Tunnel, host: Arc<PodHost>, network: Option<Arc<Network>>) -> Result<(), Status> {
@@ -56,7 +56,7 @@ pub(super) async fn send(tunnel: &Tunnel, host: Arc<PodHost>, network: Option<Ar
 fn inspect(host: &PodHost, network: &Network) -> Result<NodeInspection, InspectError> {
     let paths = &host.paths;
     let cgroup_root = host.cgroup_root();
-    let mut found = Found::default();
+    let mut found = PodInventory::default();
 
     // Kept logs may outlive their pod, but not their time.
     for dir in host.kept_logs.leftovers(Timers::now()) {
@@ -81,7 +81,7 @@ fn inspect(host: &PodHost, network: &Network) -> Result<NodeInspection, InspectE
     })
 }
 
-impl Found {
+impl PodInventory {
     fn pod(&mut self, uid: &str) -> &mut PodRemains {
         self.0.entry(uid.to_owned()).or_insert_with(|| PodRemains { uid: uid.to_owned(), ..PodRemains::default() })
     }

@@ -22,7 +22,7 @@ const MAX_CONNECTIONS: usize = 512;
 const MAX_FOLLOWED_LOGS: usize = 256;
 /// A party's exec and attach streams. Each exec is a process in the container, and the pod's supervisor handles its
 /// input and output. A supervisor takes 128 connections, so the node's limit leaves room for probes.
-const MAX_PROGRAMS: usize = 64;
+const MAX_EXEC_STREAMS: usize = 64;
 /// A party's short requests: logs that are not followed, files, images. Each can keep a thread and the disk busy, so
 /// more requests at the same time would only slow each other down.
 const MAX_SHORT_REQUESTS: usize = 64;
@@ -30,7 +30,7 @@ const MAX_SHORT_REQUESTS: usize = 64;
 /// open.
 const MAX_REPORTS: usize = 256;
 /// Work on the cluster's images, most of it blobs for other nodes. Each holds a thread and up to two megabytes.
-const MAX_IMAGE_WORKS: usize = 128;
+const MAX_IMAGE_OPERATIONS: usize = 128;
 /// A party's pages of metrics. Each holds some megabytes until its user has read it.
 const MAX_PAGES: usize = 32;
 /// A party's finished requests whose last frames wait for a slow user. Each holds up to a megabyte.
@@ -41,7 +41,7 @@ const MAX_CLOSING: usize = 128;
 pub(super) enum Kind {
     Connection,
     FollowedLog,
-    Program,
+    Exec,
     Short,
     Report,
     ImageWork,
@@ -55,7 +55,7 @@ impl Kind {
             Some(Request::Port(_)) => Self::Connection,
             Some(Request::Logs(LogsRequest { follow: true, .. })) => Self::FollowedLog,
             Some(Request::Page(_) | Request::GatewayQuestion(_)) => Self::Page,
-            Some(Request::Exec(_) | Request::Attach(_)) => Self::Program,
+            Some(Request::Exec(_) | Request::Attach(_)) => Self::Exec,
             Some(
                 Request::Measure(_)
                 | Request::Inspect(_)
@@ -76,22 +76,22 @@ impl Kind {
         match self {
             Self::Connection => (MAX_CONNECTIONS, "to ports of pods"),
             Self::FollowedLog => (MAX_FOLLOWED_LOGS, "of logs that are followed"),
-            Self::Program => (MAX_PROGRAMS, "of programs and attached users"),
+            Self::Exec => (MAX_EXEC_STREAMS, "of programs and attached users"),
             Self::Short => (MAX_SHORT_REQUESTS, "of logs, files and images"),
             Self::Report => (MAX_REPORTS, "of measurements, inspections and claims"),
-            Self::ImageWork => (MAX_IMAGE_WORKS, "of the cluster's images"),
+            Self::ImageWork => (MAX_IMAGE_OPERATIONS, "of the cluster's images"),
             Self::Page => (MAX_PAGES, "of metrics and other pages"),
             Self::Closing => (MAX_CLOSING, "that wait for their readers"),
         }
     }
 
     /// Whether a party with `own` streams of this kind gets one more, while the node has `all`.
-    fn admit(self, party: &str, own: usize, all: usize) -> Result<(), String> {
+    fn admit(self, tenant: &str, own: usize, all: usize) -> Result<(), String> {
         let (share, what) = self.share();
         if own >= share {
-            Err(format!("the node serves {own} streams already {what} for {party}: end some first"))
+            Err(format!("the node serves {own} streams already {what} for {tenant}: end some first"))
         } else if all >= share + share / 2 && own >= share / 8 {
-            Err(format!("the node serves {all} streams already {what}, and {own} of them for {party}: end some first"))
+            Err(format!("the node serves {all} streams already {what}, and {own} of them for {tenant}: end some first"))
         } else {
             Ok(())
         }
@@ -99,7 +99,7 @@ impl Kind {
 }
 
 /// The party of a request. API servers before version 0.1.2 name none, so the namespace of the pod stands in.
-pub(super) fn party_of(named: &str, request: Option<&Request>) -> String {
+pub(super) fn tenant_of(named: &str, request: Option<&Request>) -> String {
     let namespace = match request {
         _ if !named.is_empty() => return named.to_owned(),
         Some(Request::Logs(logs)) => &logs.namespace,
@@ -124,7 +124,7 @@ pub struct StreamLimits(Arc<Mutex<Open>>);
 pub(super) struct Permit {
     limits: StreamLimits,
     kind: Kind,
-    party: String,
+    tenant: String,
 }
 
 impl StreamLimits {
@@ -132,23 +132,23 @@ impl StreamLimits {
     ///
     /// # Errors
     /// `RESOURCE_EXHAUSTED` when the party may have no more streams of this kind.
-    pub(super) fn take(&self, kind: Kind, party: &str) -> Result<Permit, Status> {
+    pub(super) fn take(&self, kind: Kind, tenant: &str) -> Result<Permit, Status> {
         let mut open = lock(&self.0);
-        let parties = open.entry(kind).or_default();
-        let own = parties.get(party).copied().unwrap_or(0);
-        kind.admit(party, own, parties.values().sum()).map_err(Status::resource_exhausted)?;
-        parties.insert(party.to_owned(), own + 1);
-        Ok(Permit { limits: self.clone(), kind, party: party.to_owned() })
+        let tenants = open.entry(kind).or_default();
+        let own = tenants.get(tenant).copied().unwrap_or(0);
+        kind.admit(tenant, own, tenants.values().sum()).map_err(Status::resource_exhausted)?;
+        tenants.insert(tenant.to_owned(), own + 1);
+        Ok(Permit { limits: self.clone(), kind, tenant: tenant.to_owned() })
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut open = lock(&self.limits.0);
-        let parties = open.entry(self.kind).or_default();
-        match parties.get_mut(&self.party) {
+        let tenants = open.entry(self.kind).or_default();
+        match tenants.get_mut(&self.tenant) {
             Some(own) if *own > 1 => *own -= 1,
-            _ => drop(parties.remove(&self.party)),
+            _ => drop(tenants.remove(&self.tenant)),
         }
     }
 }
@@ -162,23 +162,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_takes_the_places_of_others() {
+    fn no_tenant_can_starve_the_others() {
         let kinds = [
             (Kind::Connection, [512, 256, 64, 64]),
             (Kind::FollowedLog, [256, 128, 32, 32]),
-            (Kind::Program, [64, 32, 8, 8]),
+            (Kind::Exec, [64, 32, 8, 8]),
             (Kind::Short, [64, 32, 8, 8]),
         ];
 
-        for (kind, places) in kinds {
+        for (kind, slots) in kinds {
             let limits = StreamLimits::default();
-            let all_it_gets = |party| std::iter::from_fn(|| limits.take(kind, party).ok()).collect::<Vec<_>>();
+            let all_it_gets = |tenant| std::iter::from_fn(|| limits.take(kind, tenant).ok()).collect::<Vec<_>>();
             let mut held = ["a", "b", "c", "d"].map(all_it_gets);
-            assert_eq!(held.each_ref().map(Vec::len), places, "{kind:?}");
+            assert_eq!(held.each_ref().map(Vec::len), slots, "{kind:?}");
 
-            let refusal = |party| limits.take(kind, party).expect_err("there is none left").message().to_owned();
-            assert!(refusal("a").contains(&format!("serves {} streams already", places[0])), "{}", refusal("a"));
-            assert!(refusal("c").contains(&format!("and {} of them for c", places[2])), "{}", refusal("c"));
+            let refusal = |tenant| limits.take(kind, tenant).expect_err("there is none left").message().to_owned();
+            assert!(refusal("a").contains(&format!("serves {} streams already", slots[0])), "{}", refusal("a"));
+            assert!(refusal("c").contains(&format!("and {} of them for c", slots[2])), "{}", refusal("c"));
 
             for (other, _) in kinds.iter().filter(|(other, _)| *other != kind) {
                 assert!(limits.take(*other, "a").is_ok(), "{other:?} beside {kind:?}");
@@ -192,14 +192,14 @@ mod tests {
     }
 
     #[test]
-    fn requests_have_a_kind_and_a_party() {
+    fn requests_have_a_kind_and_a_tenant() {
         let namespace = || "shop".to_owned();
         let logs = |follow| Request::Logs(LogsRequest { namespace: namespace(), follow, ..LogsRequest::default() });
         let of_pods = "pods of namespace \"shop\"";
-        for (request, kind, party) in [
+        for (request, kind, tenant) in [
             (Request::Port(PortStart { namespace: namespace(), ..PortStart::default() }), Kind::Connection, of_pods),
-            (Request::Exec(ExecStart { namespace: namespace(), ..ExecStart::default() }), Kind::Program, of_pods),
-            (Request::Attach(AttachStart { namespace: namespace(), ..AttachStart::default() }), Kind::Program, of_pods),
+            (Request::Exec(ExecStart { namespace: namespace(), ..ExecStart::default() }), Kind::Exec, of_pods),
+            (Request::Attach(AttachStart { namespace: namespace(), ..AttachStart::default() }), Kind::Exec, of_pods),
             (Request::Copy(CopyStart { namespace: namespace(), ..CopyStart::default() }), Kind::Short, of_pods),
             (logs(true), Kind::FollowedLog, of_pods),
             (logs(false), Kind::Short, of_pods),
@@ -207,8 +207,12 @@ mod tests {
             (Request::Measure(MeasureRequest::default()), Kind::Report, "the API server"),
             (Request::Inspect(InspectNodeRequest::default()), Kind::Report, "the API server"),
         ] {
-            assert_eq!((Kind::of(Some(&request)), party_of("", Some(&request)).as_str()), (kind, party), "{request:?}");
-            assert_eq!(party_of("user ann", Some(&request)), "user ann");
+            assert_eq!(
+                (Kind::of(Some(&request)), tenant_of("", Some(&request)).as_str()),
+                (kind, tenant),
+                "{request:?}"
+            );
+            assert_eq!(tenant_of("user ann", Some(&request)), "user ann");
         }
 
         assert_eq!(Kind::of(None), Kind::Short);

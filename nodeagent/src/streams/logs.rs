@@ -73,7 +73,11 @@ pub(super) async fn send(
 }
 
 /// Answers a question about the logs of pods that are gone.
-pub(super) async fn send_kept(tunnel: &mut Tunnel, host: Arc<PodHost>, asked: KeptLogsQuestion) -> Result<(), Status> {
+pub(super) async fn send_retained(
+    tunnel: &mut Tunnel,
+    host: Arc<PodHost>,
+    asked: KeptLogsQuestion,
+) -> Result<(), Status> {
     let KeptLogsQuestion { namespace_uid, question } = asked;
     match question.ok_or_else(|| Status::unimplemented("this agent does not know the question"))? {
         Question::Find(request) => {

@@ -28,12 +28,12 @@ use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
 use crate::claim_data::ClaimData;
 use crate::manifest::{Uid, any_container};
-use crate::pages::Pages;
+use crate::pages::KubeletPages;
 use crate::pod::host::PodHost;
 use crate::pod::shim::Shim;
 use crate::pod::state::PodState;
 use crate::volumes::claims;
-use limits::{Kind, party_of};
+use limits::{Kind, tenant_of};
 use tunnel::{Tunnel, blocking};
 
 pub use limits::StreamLimits;
@@ -59,7 +59,7 @@ pub struct Streams {
     /// The cluster that the node's pods belong to.
     pub cluster: Arc<Membership>,
     /// Makes the kubelet's pages.
-    pub pages: Arc<Pages>,
+    pub pages: Arc<KubeletPages>,
     /// Moves, saves and restores the data of claims.
     pub claim_data: Arc<ClaimData>,
 }
@@ -79,7 +79,7 @@ struct RunningContainer {
 }
 
 /// The name of a request that counts as use of its pod.
-fn visitor(request: &Request) -> Option<&'static str> {
+fn activity_name(request: &Request) -> Option<&'static str> {
     match request {
         Request::Exec(_) => Some("exec"),
         Request::Attach(_) => Some("attach"),
@@ -110,7 +110,7 @@ impl Streams {
     async fn serve(&self, server: &str, open: OpenStream) -> Result<(), Status> {
         let dial = tokio::time::timeout(OPEN_TIMEOUT, Tunnel::dial(&self.dialer, server, open.stream_id)).await;
         let mut tunnel = dial.map_err(|_| Status::deadline_exceeded("the API server did not take the tunnel"))??;
-        let tenant = party_of(&open.party, open.request.as_ref());
+        let tenant = tenant_of(&open.party, open.request.as_ref());
         let outcome = match self.limits.take(Kind::of(open.request.as_ref()), &tenant) {
             Ok(_permit) => self.handle(&mut tunnel, &open.pod_uid, open.request).await,
             Err(busy) => Err(busy),
@@ -121,8 +121,8 @@ impl Streams {
         };
 
         let permit = self.limits.take(Kind::Closing, &tenant);
-        let patience = if permit.is_ok() { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
-        let closed = tokio::time::timeout(patience, tunnel.close(TunnelEnd { code: code as i32, message })).await;
+        let close_timeout = if permit.is_ok() { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
+        let closed = tokio::time::timeout(close_timeout, tunnel.close(TunnelEnd { code: code as i32, message })).await;
         closed.map_err(|_| Status::deadline_exceeded("its user does not read the last frames"))??;
 
         // `Cancelled` means that the user is gone, and the caller logs it. Any other error was already sent to the user
@@ -133,7 +133,8 @@ impl Streams {
     /// Handles a request. `uid` is the pod's uid, if the request is about a pod.
     async fn handle(&self, tunnel: &mut Tunnel, uid: &str, request: Option<Request>) -> Result<(), Status> {
         let PodHost { paths, states, images, security, network, sleep, .. } = &*self.host;
-        let _visit = request.as_ref().and_then(visitor).map(|visitor| sleep.visit(uid, visitor));
+        let _awake =
+            request.as_ref().and_then(request_kind).map(|request_kind| sleep.wake_for_request(uid, request_kind));
         match request {
             Some(Request::Logs(request)) => {
                 let container = self.find(uid, &request.container).await?;
@@ -178,9 +179,9 @@ impl Streams {
             Some(Request::Measure(request)) => usage::send(tunnel, (states, self.host.cgroup_root()), &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
-            Some(Request::GatewayQuestion(question)) => pages::ask_gateway(tunnel, paths.clone(), question).await,
+            Some(Request::GatewayQuestion(question)) => pages::query_gateway(tunnel, paths.clone(), question).await,
             Some(Request::ImageWork(work)) => image_work::serve(images, tunnel, &work).await,
-            Some(Request::KeptLogs(question)) => logs::send_kept(tunnel, self.host.clone(), question).await,
+            Some(Request::KeptLogs(question)) => logs::send_retained(tunnel, self.host.clone(), question).await,
             None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))
             }

@@ -10,25 +10,25 @@ use tonic::Status;
 
 use super::tunnel::{Tunnel, blocking};
 use crate::node::gateway;
-use crate::pages::Pages;
+use crate::pages::KubeletPages;
 use crate::paths::Paths;
 
 /// Maximum size of a frame's data.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
-pub(super) async fn send(tunnel: &Tunnel, pages: &Arc<Pages>, request: &NodePageRequest) -> Result<(), Status> {
+pub(super) async fn send(tunnel: &Tunnel, pages: &Arc<KubeletPages>, request: &NodePageRequest) -> Result<(), Status> {
     let page = Page::at(&request.path).map_err(Status::unimplemented)?;
     send_content(tunnel, &pages.get(page, &request.query).await?).await
 }
 
-pub(super) async fn ask_gateway(tunnel: &Tunnel, paths: Paths, question: Bytes) -> Result<(), Status> {
-    let answer = blocking(move || gateway::ask(&paths, &question)).await?;
+pub(super) async fn query_gateway(tunnel: &Tunnel, paths: Paths, question: Bytes) -> Result<(), Status> {
+    let answer = blocking(move || gateway::send_query(&paths, &question)).await?;
     let answer = answer.map_err(|error| Status::unavailable(format!("the node's gateway does not answer: {error}")))?;
     send_content(tunnel, &answer).await
 }
 
 async fn send_content(tunnel: &Tunnel, content: &[u8]) -> Result<(), Status> {
-    for piece in content.chunks(PIECE_BYTES) {
+    for piece in content.chunks(CHUNK_BYTES) {
         // A copy, so that the last frames for a slow reader do not keep the whole page in memory.
         tunnel.send(Frame::Data(piece.to_vec().into())).await?;
     }

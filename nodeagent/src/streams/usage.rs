@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::tunnel::{Tunnel, blocking};
 use crate::manifest::Uid;
-use crate::manifest::helpers::public_name;
+use crate::manifest::sidecars::public_name;
 use crate::node::machine::{self, CpuTimes};
 use crate::pod::state::PodStates;
 use crate::report::chain;

@@ -13,7 +13,7 @@ use minipod_proto::v1::Pod;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use super::publish::{File, Files, is_published, publish};
-use super::{Writing, fs_group, generated, memory_owner, own};
+use super::{WriteInputs, fs_group, generated, memory_owner, own};
 use crate::paths::PodPaths;
 
 /// The name of the volume's directory.
@@ -35,7 +35,7 @@ pub fn has_token_volume(pod: &Pod, paths: &PodPaths) -> bool {
 /// Creates the volume, unless the pod opts out of the token or has no service account. The token must stay off the
 /// disk. On most machines the pod's run directory (`paths.run`) is a tmpfs, so a plain directory there is enough.
 /// Otherwise the volume is among the [`generated`] files.
-pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Result<(), FileError> {
+pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: WriteInputs<'_>) -> Result<(), FileError> {
     if !mounts_token(pod.spec()) {
         return Ok(());
     }
@@ -54,7 +54,7 @@ pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Resul
 }
 
 /// Writes the pod's newest token into the volume. If the agent has not fetched a token yet, the volume keeps its files.
-pub(super) fn refresh(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Result<(), FileError> {
+pub(super) fn refresh(pod: &Pod, paths: &PodPaths, inputs: WriteInputs<'_>) -> Result<(), FileError> {
     let (facts, ..) = inputs;
     if !facts.tokens.contains_key(&TokenSpec::AUTOMATIC) {
         return Ok(());
@@ -72,7 +72,7 @@ pub fn remove(paths: &PodPaths) -> Result<(), FileError> {
     if dir.exists() { std::fs::remove_dir_all(&dir).map_err(file_error("remove", &dir)) } else { Ok(()) }
 }
 
-fn write(pod: &Pod, dir: &Path, (facts, writing, users): Writing<'_>) -> Result<(), FileError> {
+fn write(pod: &Pod, dir: &Path, (facts, writing, users): WriteInputs<'_>) -> Result<(), FileError> {
     let file = |name: &str, text: &str| (name.to_owned(), File { bytes: text.into(), mode: 0o644 });
     let mut files = Files::from([file("namespace", pod.namespace())]);
     if let Some(token) = facts.tokens.get(&TokenSpec::AUTOMATIC) {

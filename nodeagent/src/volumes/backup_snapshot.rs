@@ -1,4 +1,4 @@
-//! The snapshots of a [`Disk`] that backups read. Each has a shared lock on the disk's top directory. So without a
+//! The snapshots of a [`BtrfsDisk`] that backups read. Each has a shared lock on the disk's top directory. So without a
 //! lock, all of them are left over from an agent that has died.
 
 use std::fs::File;
@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use minipod_fs::{FileError, file_error};
 
-use super::disk::Disk;
+use super::disk::BtrfsDisk;
 
 const PREFIX: &str = "backup-";
 
 /// A snapshot that is deleted when this is dropped.
 #[derive(Debug)]
 pub struct BackupSnapshot {
-    disk: Disk,
+    disk: BtrfsDisk,
     name: String,
     _lock: File,
 }
@@ -24,7 +24,7 @@ impl BackupSnapshot {
     ///
     /// # Errors
     /// When btrfs fails.
-    pub fn make(disk: Disk, dir: &Path) -> Result<BackupSnapshot, FileError> {
+    pub fn make(disk: BtrfsDisk, dir: &Path) -> Result<BackupSnapshot, FileError> {
         static MADE: AtomicU64 = AtomicU64::new(0);
         let lock = File::open(&disk.top).and_then(|top| top.lock_shared().map(|()| top));
         let lock = lock.map_err(file_error("lock", &disk.top))?;
@@ -41,7 +41,7 @@ impl BackupSnapshot {
     }
 
     /// Deletes the snapshots that are left over, unless a backup reads the disk now.
-    pub fn sweep(disk: &Disk) {
+    pub fn sweep(disk: &BtrfsDisk) {
         let left = disk.subvolumes(PREFIX);
         if !left.is_empty() && File::open(&disk.top).is_ok_and(|top| top.try_lock().is_ok()) {
             left.iter().for_each(|name| delete(disk, name));
@@ -55,7 +55,7 @@ impl Drop for BackupSnapshot {
     }
 }
 
-fn delete(disk: &Disk, name: &str) {
+fn delete(disk: &BtrfsDisk, name: &str) {
     if let Err(error) = disk.delete_subvolume(name) {
         tracing::warn!(error = crate::report::chain(&error), "the snapshot for a backup stays");
     }
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn a_backup_snapshot_stays_only_while_a_backup_reads_it() {
         let claims = tempfile::tempdir().expect("a directory");
-        let disk = Disk::at(claims.path(), "id");
+        let disk = BtrfsDisk::at(claims.path(), "id");
         let live = disk.provide(1 << 20).and_then(|()| disk.create_subvolume("live")).expect("a disk (needs root)");
 
         // Earlier releases have put the time into the name. This one is in the future.

@@ -24,20 +24,20 @@ use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, open};
 use nix::sys::stat::{Mode, SFlag, fstat};
 use nix::unistd::{Gid, fchownat};
 
-use super::disk::Disk;
+use super::disk::BtrfsDisk;
 use super::removal::remove_tree;
 use super::{make_on_disk, memory_owner, open_mode, own};
 use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_LOCKED, CLAIM_OWNER, CLAIM_UID};
 use crate::manifest::Uid;
 use crate::paths::Paths;
-use crate::pod_facts::PodFacts;
+use crate::pod_context::PodContext;
 use minipod_fs::{FileError, file_error, ignore_absence};
 
 /// Prefixes of directories that the agent is creating (`DRAFT`) or removing (`GONE`). No namespace begins with a dot,
 /// so these names differ from those of claims.
-const DRAFT: &str = ".new-";
-const GONE: &str = ".gone-";
-/// The name of the first subvolume of a claim's [`Disk`].
+const CREATING_PREFIX: &str = ".new-";
+const DELETING_PREFIX: &str = ".gone-";
+/// The name of the first subvolume of a claim's [`BtrfsDisk`].
 pub(crate) const LIVE: &str = "live";
 
 /// Why a claim's directory cannot be removed.
@@ -64,7 +64,7 @@ pub(crate) fn file_name(namespace: &str, name: &str, id: &str) -> Option<String>
 /// The directory, below `claims`, of the claim that a volume of the pod names. `None` if the agent does not know the
 /// claim.
 #[must_use]
-pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, facts: &PodFacts) -> Option<PathBuf> {
+pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, facts: &PodContext) -> Option<PathBuf> {
     let known = facts.sources.get(&Reference::Claim(claim.to_owned()))?;
     // Another claim may happen to have the name of an ephemeral volume's claim.
     if is_ephemeral(pod, claim) && known.file(CLAIM_OWNER)?.as_slice() != pod.uid().as_bytes() {
@@ -77,28 +77,28 @@ pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, facts: &PodFacts) -> Opt
 /// Whether the claim has had a directory, here or on a former machine with this node's name. The agent never makes
 /// another one, because the pod would take the empty directory for its data.
 #[must_use]
-pub fn had_directory(claim: &str, facts: &PodFacts) -> bool {
+pub fn had_directory(claim: &str, facts: &PodContext) -> bool {
     let known = facts.sources.get(&Reference::Claim(claim.to_owned()));
     known.is_some_and(|known| known.file(CLAIM_HAD_DIRECTORY).is_some())
 }
 
-fn text_of(claim: &str, facts: &PodFacts, key: &str) -> Option<String> {
+fn text_of(claim: &str, facts: &PodContext, key: &str) -> Option<String> {
     String::from_utf8(facts.sources.get(&Reference::Claim(claim.to_owned()))?.file(key)?.clone()).ok()
 }
 
 /// Why no pod may begin to use the claim now.
 #[must_use]
-pub fn why_held(claim: &str, facts: &PodFacts) -> Option<String> {
+pub fn lock_reason(claim: &str, facts: &PodContext) -> Option<String> {
     text_of(claim, facts, CLAIM_LOCKED)
 }
 
-/// The enforced size of a claim that has a [`Disk`].
+/// The enforced size of a claim that has a [`BtrfsDisk`].
 #[must_use]
-pub fn disk_bytes(claim: &str, facts: &PodFacts) -> Option<u64> {
+pub fn disk_bytes(claim: &str, facts: &PodContext) -> Option<u64> {
     text_of(claim, facts, CLAIM_DISK_BYTES)?.parse().ok()
 }
 
-/// Creates the directory `dir` of a claim in a new [`Disk`], unless it exists. See [`prepare`] for the other arguments.
+/// Creates the directory `dir` of a claim in a new [`BtrfsDisk`], unless it exists. See [`prepare`] for the other arguments.
 ///
 /// # Errors
 /// When the node lacks the room or the programs for the disk.
@@ -109,7 +109,7 @@ pub fn create_on_disk(dir: &Path, size: u64, group: Option<u32>, creation_lock: 
     }
 
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
-    let disk = Disk::at(dir.parent().unwrap_or(dir), name.rsplit('_').next().unwrap_or_default());
+    let disk = BtrfsDisk::at(dir.parent().unwrap_or(dir), name.rsplit('_').next().unwrap_or_default());
     disk.provide(size)?;
     let live = disk.create_subvolume(LIVE)?;
     own(&live, memory_owner(None, group), open_mode(group))?;
@@ -156,7 +156,7 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
             Ok(_) => Some(dir.metadata().map_err(file_error("look at", dir))?.gid()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let name = dir.file_name().unwrap_or_default().to_string_lossy();
-                make_on_disk(dir, &dir.with_file_name(format!("{DRAFT}{name}")), group)?;
+                make_on_disk(dir, &dir.with_file_name(format!("{CREATING_PREFIX}{name}")), group)?;
                 None
             }
             Err(error) => return Err(file_error("look at", dir)(error)),
@@ -288,7 +288,7 @@ pub(crate) fn discard(dir: &Path) -> Result<(), FileError> {
         return std::fs::remove_file(dir).map_err(file_error("remove", dir));
     }
     // The inode makes the name unique, as long as the directory exists.
-    let gone = dir.with_file_name(format!("{GONE}{}", found.ino()));
+    let gone = dir.with_file_name(format!("{DELETING_PREFIX}{}", found.ino()));
     std::fs::rename(dir, &gone).map_err(file_error("put aside", dir))?;
     std::thread::spawn(move || delete_renamed(&gone));
     Ok(())
@@ -300,17 +300,17 @@ pub(crate) fn delete_unlinked_disks(
     uid: &str,
     is_obsolete: impl Fn(u64) -> bool,
 ) -> Result<(), FileError> {
-    let mut disks = Disk::all(claims);
+    let mut disks = BtrfsDisk::all(claims);
     disks.retain(|disk| matches!(split_copy_id(disk.id()), (owner, epoch) if owner == uid && is_obsolete(epoch)));
     if disks.is_empty() {
         return Ok(());
     }
     for entry in std::fs::read_dir(claims).map_err(file_error("list", claims))? {
-        let linked = Disk::of_directory(&entry.map_err(file_error("list", claims))?.path());
+        let linked = BtrfsDisk::of_directory(&entry.map_err(file_error("list", claims))?.path());
         disks.retain(|disk| Some(disk) != linked.as_ref());
     }
 
-    disks.iter().try_for_each(Disk::delete)
+    disks.iter().try_for_each(BtrfsDisk::delete)
 }
 
 /// The uids of the pods with a volume whose link `leads_there` selects.
@@ -337,7 +337,7 @@ pub fn sweep(paths: &Paths) {
     let claims = paths.claims();
     std::thread::spawn(move || {
         for entry in std::fs::read_dir(claims).into_iter().flatten().flatten() {
-            if entry.file_name().to_string_lossy().starts_with(GONE) {
+            if entry.file_name().to_string_lossy().starts_with(DELETING_PREFIX) {
                 delete_renamed(&entry.path());
             }
         }
@@ -366,7 +366,7 @@ mod tests {
         prepare().expect("prepare (needs root)");
         std::fs::write(link.join("file"), "kept").expect("write");
         prepare().expect("prepare again");
-        std::fs::create_dir(paths.claims().join(format!("{DRAFT}n_half_made"))).expect("made");
+        std::fs::create_dir(paths.claims().join(format!("{CREATING_PREFIX}n_half_made"))).expect("made");
 
         let listed = list(&paths.claims()).expect("listed").paths;
         assert_eq!(listed, [(UID.to_owned(), claim_path.to_string_lossy().into_owned())].into());
@@ -387,7 +387,7 @@ mod tests {
         }
 
         let longest = file_name(&"n".repeat(63), &"c".repeat(253), UID).expect("a name");
-        assert!(DRAFT.len() + longest.len() <= 255, "{longest}");
+        assert!(CREATING_PREFIX.len() + longest.len() <= 255, "{longest}");
     }
 
     #[test]

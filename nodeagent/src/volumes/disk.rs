@@ -31,14 +31,14 @@ const MOUNT_OPTIONS: &str = "loop,noatime,nodiscard";
 
 /// A disk, which need not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Disk {
+pub struct BtrfsDisk {
     /// The mount point.
     pub top: PathBuf,
 }
 
 /// Why this node cannot have disks.
 #[must_use]
-pub fn lack() -> Option<String> {
+pub fn unsupported_reason() -> Option<String> {
     if run(Command::new("btrfs").arg("version")).is_err() {
         Some("it lacks the program btrfs: install the package btrfs-progs".to_owned())
     } else if !Path::new("/dev/loop-control").exists() {
@@ -50,7 +50,7 @@ pub fn lack() -> Option<String> {
 
 /// Mounts the disks below `claims` after a boot. A disk that cannot be mounted makes its claim `Lost`.
 pub fn mount_all(claims: &Path) {
-    for disk in Disk::all(claims) {
+    for disk in BtrfsDisk::all(claims) {
         if let Err(error) = disk.mount() {
             tracing::error!(error = crate::report::chain(&error), "the disk of a claim cannot be mounted");
         }
@@ -87,26 +87,26 @@ pub(crate) fn btrfs(words: &str, paths: &[&Path]) -> io::Result<String> {
     run(Command::new("btrfs").args(words.split(' ')).args(paths))
 }
 
-impl Disk {
+impl BtrfsDisk {
     /// The disk with this id.
     #[must_use]
-    pub fn at(claims: &Path, id: &str) -> Disk {
-        Disk { top: claims.join(DISKS).join(id) }
+    pub fn at(claims: &Path, id: &str) -> BtrfsDisk {
+        BtrfsDisk { top: claims.join(DISKS).join(id) }
     }
 
     /// The disk that a claim's directory leads to; `None` for a plain directory.
     #[must_use]
-    pub fn of_directory(dir: &Path) -> Option<Disk> {
+    pub fn of_directory(dir: &Path) -> Option<BtrfsDisk> {
         let target = dir.read_link().ok()?;
         let id = target.strip_prefix(DISKS).ok()?.iter().next()?;
-        Some(Disk::at(dir.parent()?, id.to_str()?))
+        Some(BtrfsDisk::at(dir.parent()?, id.to_str()?))
     }
 
     /// The disks that exist.
     #[must_use]
-    pub fn all(claims: &Path) -> Vec<Disk> {
+    pub fn all(claims: &Path) -> Vec<BtrfsDisk> {
         let entries = std::fs::read_dir(claims.join(DISKS)).into_iter().flatten().flatten();
-        let disk = |name: &OsStr| Some(Disk::at(claims, name.to_str()?.strip_suffix(".img")?));
+        let disk = |name: &OsStr| Some(BtrfsDisk::at(claims, name.to_str()?.strip_suffix(".img")?));
         entries.filter_map(|entry| disk(&entry.file_name())).collect()
     }
 
@@ -137,7 +137,7 @@ impl Disk {
         Ok(run(findmnt.args(["--noheadings", "--first-only", "--output=SOURCE"]).arg(&self.top))?.trim().into())
     }
 
-    /// As [`Disk::provide`], but an existing disk that cannot grow keeps its size.
+    /// As [`BtrfsDisk::provide`], but an existing disk that cannot grow keeps its size.
     ///
     /// # Errors
     /// When the disk cannot be created or mounted.
@@ -174,7 +174,7 @@ impl Disk {
 
     /// Lets a nearly full disk grow by a step, at most to that of a claim of twice the size. Snapshots can fill a disk,
     /// because each keeps partly overwritten extents of its own.
-    pub fn make_room(&self, claim_bytes: u64) {
+    pub fn grow_if_nearly_full(&self, claim_bytes: u64) {
         let claim_bytes = claim_bytes.min(self.claim_bytes());
         if self.free_bytes().is_ok_and(|free_bytes| free_bytes < claim_bytes / 4) {
             // If the node has no room, the claim shows as nearly full, or its round fails.
@@ -221,7 +221,7 @@ impl Disk {
     ///
     /// # Errors
     /// When a file operation fails.
-    pub fn rename(&self, to: &Disk) -> Result<(), FileError> {
+    pub fn rename(&self, to: &BtrfsDisk) -> Result<(), FileError> {
         self.unmount()?;
         let renamed = std::fs::rename(self.file(), to.file()).and_then(|()| sync_parent(&to.file()));
         renamed.map_err(file_error("rename", &self.file()))?;

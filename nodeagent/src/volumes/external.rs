@@ -21,7 +21,7 @@ use crate::api::tokens::Tokens;
 use crate::kubelet_dirs::KubeletDirs;
 use crate::node::local::LocalNode;
 use crate::paths::{Paths, PodPaths};
-use crate::pod_facts::PodFacts;
+use crate::pod_context::PodContext;
 
 /// Makes the node's mounter, which uses the same connection as `tokens`.
 ///
@@ -56,7 +56,7 @@ pub fn is_external(pod: &Pod, volume: &Volume, find: impl FnOnce(&Reference) -> 
 ///
 /// # Errors
 /// When the volume is not what the pod needs.
-pub fn place(pod: &Pod, volume: &str, mounted: MountedVolume, facts: &PodFacts) -> Result<PathBuf, VolumeError> {
+pub fn place(pod: &Pod, volume: &str, mounted: MountedVolume, facts: &PodContext) -> Result<PathBuf, VolumeError> {
     check_mode(pod, volume, matches!(mounted, MountedVolume::Device(_)))?;
     match mounted {
         MountedVolume::Directory { path, .. } | MountedVolume::Device(path) => Ok(path),
@@ -76,7 +76,7 @@ pub fn change_group(pod: &Pod, dir: &Path, paths: &Paths, stop: &AtomicBool) -> 
     // An inline volume is new after a reboot, although the pod's link is old.
     let user = claims::pods_linked_to(paths, |target| target == dir).pop();
     let is_in_use = user.is_some_and(|user| user != pod.uid() || top.gid() == group);
-    if is_settled(pod, &top, group) || is_in_use {
+    if can_skip_group_change(pod, &top, group) || is_in_use {
         return Ok(());
     }
     claims::change_group_of_tree(dir, group, Files::All, stop).map_err(file_error("give to the pod's group", dir))
@@ -88,7 +88,7 @@ pub fn change_group(pod: &Pod, dir: &Path, paths: &Paths, stop: &AtomicBool) -> 
 /// When some file keeps its group.
 pub fn reapply_fs_group(pod: &Pod, dir: &Path) -> Result<(), FileError> {
     let Some(group) = fs_group(pod) else { return Ok(()) };
-    if dir.metadata().is_ok_and(|top| is_settled(pod, &top, group)) {
+    if dir.metadata().is_ok_and(|top| can_skip_group_change(pod, &top, group)) {
         return Ok(());
     }
     claims::change_group_of_tree(dir, group, Files::OfOtherGroups, &AtomicBool::new(false))
@@ -96,7 +96,7 @@ pub fn reapply_fs_group(pod: &Pod, dir: &Path) -> Result<(), FileError> {
 }
 
 /// Whether the pod asks only that the volume's top directory has its group, and that is so.
-fn is_settled(pod: &Pod, top: &Metadata, group: u32) -> bool {
+fn can_skip_group_change(pod: &Pod, top: &Metadata, group: u32) -> bool {
     let policy = pod.spec().security_context.as_ref().map(|context| context.fs_group_change_policy.as_str());
     policy == Some("OnRootMismatch") && top.gid() == group && top.mode() & 0o2070 == 0o2070
 }

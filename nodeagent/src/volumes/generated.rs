@@ -37,7 +37,7 @@ pub(super) fn make_dir(paths: &PodPaths, dir: &Path, users: Option<IdRange>) -> 
         minipod_fs::remove::tree(dir).map_err(file_error("remove", dir))?;
     }
 
-    let place = place_of(paths, dir)?;
+    let place = tmpfs_path_of(paths, dir)?;
     {
         let _guard = MOUNTING.lock().unwrap_or_else(PoisonError::into_inner);
         let top = top_of(paths);
@@ -54,7 +54,7 @@ pub(super) fn make_dir(paths: &PodPaths, dir: &Path, users: Option<IdRange>) -> 
 /// # Errors
 /// When a file cannot be removed.
 pub fn remove_dir(paths: &PodPaths, dir: &Path) -> Result<(), VolumeError> {
-    remove_tree(&place_of(paths, dir)?)
+    remove_tree(&tmpfs_path_of(paths, dir)?)
 }
 
 /// Removes all generated files of the pod. Unmounts the tmpfs if no other pod has files there.
@@ -79,7 +79,7 @@ fn top_of(paths: &PodPaths) -> &Path {
 }
 
 /// The directory in the tmpfs that stands for `dir`.
-fn place_of(paths: &PodPaths, dir: &Path) -> Result<PathBuf, FileError> {
+fn tmpfs_path_of(paths: &PodPaths, dir: &Path) -> Result<PathBuf, FileError> {
     let outside = |_| file_error("find the generated files of", dir)(io::ErrorKind::InvalidInput.into());
     Ok(paths.generated.join(dir.strip_prefix(&paths.data).map_err(outside)?))
 }

@@ -11,7 +11,7 @@ pub mod fill;
 pub mod generated;
 mod mounts;
 pub mod nested;
-mod pinned;
+mod preserved_mounts;
 pub mod projection;
 mod publish;
 pub mod quota;
@@ -30,17 +30,17 @@ use minipod_podshim::protocol::IdRange;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{HostPathVolumeSource, Pod, Volume};
 
-use crate::manifest::helpers::volumes_of;
 use crate::manifest::resources::Resources;
+use crate::manifest::sidecars::volumes_of;
 use crate::paths::PodPaths;
-use crate::pod_facts::PodFacts;
+use crate::pod_context::PodContext;
 use minipod_fs::{FileError, file_error};
 use projection::ProjectionError;
 use publish::Owner;
 
 pub use mounts::is_mount_point;
 use mounts::{mount_image, mount_memory};
-pub use sub_paths::missing_parts;
+pub use sub_paths::missing_sub_paths;
 
 /// A volume cannot be created, or the files of a pod cannot be removed.
 #[derive(Debug, thiserror::Error)]
@@ -123,7 +123,7 @@ pub enum VolumeError {
     },
     /// The claim's data is being moved or restored.
     #[error("volume {volume:?}: {why}")]
-    HeldClaim {
+    LockedClaim {
         /// The volume's name.
         volume: String,
         /// The reason.
@@ -151,7 +151,7 @@ pub enum VolumeError {
 #[derive(Debug, Clone, Copy)]
 pub struct VolumeInputs<'a> {
     /// Values for the files of volumes.
-    pub facts: &'a PodFacts,
+    pub facts: &'a PodContext,
     /// Locked while files are written.
     pub writing: &'a Mutex<()>,
     /// The directory with the data of all claims.
@@ -165,7 +165,7 @@ pub struct VolumeInputs<'a> {
 }
 
 /// The inputs for writing a volume's generated files: the fields `facts`, `writing` and `users` of [`VolumeInputs`].
-type Writing<'a> = (&'a PodFacts, &'a Mutex<()>, Option<IdRange>);
+type WriteInputs<'a> = (&'a PodContext, &'a Mutex<()>, Option<IdRange>);
 
 /// Whether the volume is in memory. In a pod with its own user namespace, only volumes on disk need an idmapped mount:
 /// their files have the owner ids that the pod sees. Files in memory already have the corresponding ids of the node.
@@ -223,8 +223,8 @@ pub fn prepare_each<'a>(
             if external::is_external(pod, volume, |claim| facts.sources.get(claim).cloned()) {
                 return Err(missing());
             }
-            if let Some(why) = claims::why_held(&claim, facts).filter(|_| dir.symlink_metadata().is_err()) {
-                return Err(VolumeError::HeldClaim { volume: volume.name.clone(), why });
+            if let Some(why) = claims::lock_reason(&claim, facts).filter(|_| dir.symlink_metadata().is_err()) {
+                return Err(VolumeError::LockedClaim { volume: volume.name.clone(), why });
             }
 
             let claim_dir = claims::claim_dir(all_claims, pod, &claim, facts);
@@ -249,7 +249,7 @@ pub fn prepare_each<'a>(
             generated::make_dir(paths, &dir, users)?;
             write_files(pod, volume, &dir, (facts, writing, users))?;
         } else {
-            prepare_empty_dir(volume, &dir, (fs_group(pod), users), || memory_room(pod, facts))?;
+            prepare_empty_dir(volume, &dir, (fs_group(pod), users), || default_tmpfs_size(pod, facts))?;
         }
     }
 
@@ -262,7 +262,7 @@ pub fn prepare_each<'a>(
 pub fn refresh(
     pod: &Pod,
     paths: &PodPaths,
-    facts: &PodFacts,
+    facts: &PodContext,
     (writing, users): (&Mutex<()>, Option<IdRange>),
 ) -> Vec<VolumeError> {
     let mut errors = Vec::new();
@@ -281,7 +281,7 @@ pub fn refresh(
 }
 
 /// Adds the owner to the options of a tmpfs: its root directory belongs to the root user of the pod.
-pub(crate) fn root_owns(options: &str, users: Option<IdRange>) -> String {
+pub(crate) fn with_root_owner(options: &str, users: Option<IdRange>) -> String {
     users.map_or_else(|| options.to_owned(), |users| format!("{options},uid={0},gid={0}", users.first))
 }
 
@@ -310,7 +310,7 @@ fn write_files(
     pod: &Pod,
     volume: &Volume,
     dir: &Path,
-    (facts, writing, users): Writing<'_>,
+    (facts, writing, users): WriteInputs<'_>,
 ) -> Result<(), VolumeError> {
     let wrong = |source| VolumeError::Projection { volume: volume.name.clone(), source };
     let mut files = projection::files(pod, volume, facts).map_err(wrong)?;
@@ -339,7 +339,7 @@ pub(crate) fn is_read_only(volume: &Volume) -> bool {
 }
 
 /// Checks a hostPath, and returns its place on the machine.
-fn prepare_host_path(volume: &str, source: &HostPathVolumeSource, facts: &PodFacts) -> Result<PathBuf, VolumeError> {
+fn prepare_host_path(volume: &str, source: &HostPathVolumeSource, facts: &PodContext) -> Result<PathBuf, VolumeError> {
     let path = facts.kubelet_dirs.prepare_host_path(&Path::new("/").join(&source.path))?;
     check_host_path(volume, &HostPathVolumeSource { path: path.to_string_lossy().into_owned(), ..source.clone() })?;
     Ok(path)
@@ -375,7 +375,7 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
 
 /// The default size of a volume in memory, in bytes: the pod's memory limit or the node's allocatable memory, whichever
 /// is less (KEP-1967).
-fn memory_room(pod: &Pod, facts: &PodFacts) -> Option<u64> {
+fn default_tmpfs_size(pod: &Pod, facts: &PodContext) -> Option<u64> {
     let of_pod = Resources::of_pod(pod.spec()).memory_limit_bytes;
     let of_node = facts.allocatable.get("memory").and_then(|memory| u64::try_from(memory.value_ceil()).ok());
     of_pod.into_iter().chain(of_node).filter(|bytes| *bytes > 0).min()
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_in_memory_has_the_room_of_who_has_least() {
+    fn a_memory_volume_gets_the_smallest_applicable_limit() {
         let quantity = |text: &str| text.parse::<Quantity>().expect("a quantity");
         for (limit, node, expected) in
             [("", "1Gi", Some(1 << 30)), ("64Mi", "1Gi", Some(64 << 20)), ("2Gi", "1Gi", Some(1 << 30)), ("", "", None)]
@@ -462,12 +462,16 @@ mod tests {
             pod.spec_mut().containers = vec![Container { resources: Some(resources), ..Container::default() }];
             let allocatable = [("memory".to_owned(), node)].into_iter().filter(|(_, node)| !node.is_empty());
             let allocatable = allocatable.map(|(name, node)| (name, quantity(node))).collect();
-            assert_eq!(memory_room(&pod, &PodFacts { allocatable, ..PodFacts::default() }), expected, "{limit} {node}");
+            assert_eq!(
+                default_tmpfs_size(&pod, &PodContext { allocatable, ..PodContext::default() }),
+                expected,
+                "{limit} {node}"
+            );
         }
     }
 
     fn prepare_for(pod: &Pod, paths: &PodPaths, users: Option<IdRange>) -> Result<(), VolumeError> {
-        let facts = PodFacts::default();
+        let facts = PodContext::default();
         let writing = Mutex::default();
         let images = BTreeMap::new();
         prepare(
@@ -690,7 +694,7 @@ mod tests {
             let content = std::sync::Arc::new(crate::api::sources::Content { data, ..Default::default() });
             let sources =
                 names.iter().map(|name| (Reference::ConfigMap((*name).to_owned()), content.clone())).collect();
-            PodFacts { sources, ..PodFacts::default() }
+            PodContext { sources, ..PodContext::default() }
         };
 
         let writing = Mutex::default();

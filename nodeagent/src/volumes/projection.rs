@@ -9,7 +9,7 @@ use minipod_proto::v1::{DownwardApiVolumeFile, KeyToPath, Pod, Volume};
 
 use super::publish::{File, Files};
 use crate::api::sources::KnownObjects;
-use crate::pod_facts::{PodFacts, field_ref, resource_field_ref};
+use crate::pod_context::{PodContext, field_ref, resource_field_ref};
 
 const DEFAULT_MODE: i32 = 0o644;
 /// The reason why the files of a volume cannot be computed.
@@ -62,7 +62,7 @@ pub fn is_projection(volume: &Volume) -> bool {
 ///
 /// # Errors
 /// When a value is missing and not optional, or when a path leads out of the volume.
-pub fn files(pod: &Pod, volume: &Volume, facts: &PodFacts) -> Result<Files, ProjectionError> {
+pub fn files(pod: &Pod, volume: &Volume, facts: &PodContext) -> Result<Files, ProjectionError> {
     let known = &facts.sources;
     let mut out = Files::new();
     if let Some(map) = &volume.config_map {
@@ -167,7 +167,7 @@ fn downward_files(
     pod: &Pod,
     items: &[DownwardApiVolumeFile],
     default_mode: i32,
-    facts: &PodFacts,
+    facts: &PodContext,
     out: &mut Files,
 ) -> Result<(), ProjectionError> {
     for item in items {
@@ -194,7 +194,7 @@ fn downward_files(
 
 /// The value of a pod's field. Labels and annotations have a line `key="value"` for each entry. All other fields have
 /// the same values as in environment variables.
-fn pod_field(pod: &Pod, path: &str, facts: &PodFacts) -> Option<String> {
+fn pod_field(pod: &Pod, path: &str, facts: &PodContext) -> Option<String> {
     let meta = pod.metadata.as_ref()?;
     let map = match path {
         "metadata.labels" => &meta.labels,
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
     use crate::api::sources::Content;
 
-    fn facts() -> PodFacts {
+    fn facts() -> PodContext {
         let map = Content {
             data: [("a".to_owned(), b"1".to_vec()), ("b".to_owned(), b"2".to_vec())].into(),
             binary: [("bin".to_owned(), vec![0xff])].into(),
@@ -260,7 +260,7 @@ mod tests {
         let secret = Content { data: [("key".to_owned(), b"s".to_vec())].into(), ..Content::default() };
         let sources =
             [(Reference::ConfigMap("map".into()), Arc::new(map)), (Reference::Secret("sec".into()), Arc::new(secret))];
-        PodFacts { sources: sources.into(), ..PodFacts::default() }
+        PodContext { sources: sources.into(), ..PodContext::default() }
     }
 
     fn pod(volume: &str) -> Pod {

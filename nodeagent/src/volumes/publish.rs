@@ -8,13 +8,13 @@ use std::path::Path;
 
 use minipod_fs::ignore_absence;
 
-use super::pinned;
+use super::preserved_mounts;
 
 /// Name of the symbolic link to the directory with the present files. The names that containers see are symbolic links
 /// through it, such as `key` → `..data/key`.
 const DATA: &str = "..data";
 /// Temporary name of a new `..data` link, until it is renamed over the old link.
-const DATA_DRAFT: &str = "..data_tmp";
+const DATA_TEMP: &str = "..data_tmp";
 
 /// A file of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,14 +53,14 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
     if let Some(current) = &current
         && read_all(&dir.join(current), Path::new(""))? == *files
     {
-        show_names(dir, files)?;
+        update_visible_links(dir, files)?;
         return Ok(false);
     }
 
     let fresh = fresh_dir(dir)?;
     let fresh_name = fresh.file_name().map(std::ffi::OsStr::to_owned).unwrap_or_default();
     let written = write_all(&fresh, files, owner).and_then(|()| {
-        let draft = dir.join(DATA_DRAFT);
+        let draft = dir.join(DATA_TEMP);
         ignore_absence(std::fs::remove_file(&draft))?;
         symlink(&fresh_name, &draft)?;
         std::fs::rename(&draft, &data)
@@ -70,7 +70,7 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
         return Err(error);
     }
 
-    show_names(dir, files)?;
+    update_visible_links(dir, files)?;
     // Removes the directory with the old files, and directories that a killed agent has left.
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
@@ -93,7 +93,7 @@ pub fn make_mount_point(dir: &Path, path: &Path, is_dir: bool) -> io::Result<()>
     if path.as_os_str().as_encoded_bytes().starts_with(b"..") {
         return Ok(());
     }
-    pinned::pin(dir, &dir.join(DATA), path, is_dir)
+    preserved_mounts::preserve(dir, &dir.join(DATA), path, is_dir)
 }
 
 /// Whether [`publish`] has written files into the directory.
@@ -169,9 +169,9 @@ fn read_all(root: &Path, below: &Path) -> io::Result<Files> {
 
 /// Creates a symbolic link through `..data` for the first component of each path, and removes links that are not needed
 /// any more. Mount points stay, and mirror the files of their name.
-fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
+fn update_visible_links(dir: &Path, files: &Files) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
-    for name in wanted.iter().filter(|name| !pinned::is_pinned(&dir.join(name))) {
+    for name in wanted.iter().filter(|name| !preserved_mounts::is_preserved(&dir.join(name))) {
         let target = Path::new(DATA).join(name);
         let place = dir.join(name);
         match symlink(&target, &place) {
@@ -192,8 +192,8 @@ fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
         let stale = name.to_str().is_none_or(|name| !name.starts_with("..") && !wanted.contains(name));
         if stale && entry.file_type()?.is_symlink() {
             std::fs::remove_file(entry.path())?;
-        } else if pinned::is_pinned(&entry.path()) {
-            pinned::mirror(dir, &dir.join(DATA).join(&name), &entry.path())?;
+        } else if preserved_mounts::is_preserved(&entry.path()) {
+            preserved_mounts::mirror(dir, &dir.join(DATA).join(&name), &entry.path())?;
         }
     }
 
@@ -203,7 +203,7 @@ fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
 /// Whether the volume in this directory has the path. An empty directory that was only created for a missing subPath
 /// does not count.
 #[must_use]
-pub fn shows(dir: &Path, path: &str) -> bool {
+pub fn contains(dir: &Path, path: &str) -> bool {
     dir.join(DATA).join(path).exists()
 }
 
@@ -276,7 +276,7 @@ mod tests {
 
         // Remains of a killed agent.
         std::fs::create_dir(dir.join("..1")).expect("mkdir");
-        symlink("nowhere", dir.join(DATA_DRAFT)).expect("symlink");
+        symlink("nowhere", dir.join(DATA_TEMP)).expect("symlink");
         assert!(publish(dir, &some(&[("a", "9", 0o400), ("z", "", 0o644)]), Owner::default()).expect("publish"));
         assert_eq!((read("a").as_deref(), read("z").as_deref(), read("d/e")), (Some("9"), Some(""), None));
 

@@ -1,4 +1,4 @@
-//! Enforces the size of a claim in a [`Disk`]. The size limits the blocks of the claim's files.
+//! Enforces the size of a claim in a [`BtrfsDisk`]. The size limits the blocks of the claim's files.
 //!
 //! A quota group of btrfs counts more than that: an extent counts whole as long as one of its pages is in use. For a
 //! database this *waste* reaches the size of its files. So a thread for each disk measures the waste, and adds it to
@@ -18,7 +18,7 @@ use minipod_fs::replace::{Fsync, ReadableBy, replace_and_keep_open};
 use minipod_fs::{FileError, file_error};
 use minipod_proto::claim_data::ceiling;
 
-use super::disk::{Disk, btrfs};
+use super::disk::{BtrfsDisk, btrfs};
 use crate::node::pressure::disk_usage::{Usage, measure};
 
 const LIMIT: &str = "limit";
@@ -26,12 +26,12 @@ const USED: &str = "used";
 /// Pause between two looks at the kernel's counters. The free part of a claim must hold the overwrites of this time.
 const TICK: Duration = Duration::from_millis(200);
 /// A small change is measured after this time at the earliest.
-const MIN_REST: Duration = Duration::from_secs(2);
+const MIN_SCAN_DELAY: Duration = Duration::from_secs(2);
 /// A measurement walks through all files. The rest after it is about ten times as long, and before a small change a
 /// hundred times.
-const REST_PER_FILE: Duration = Duration::from_micros(20);
+const SCAN_DELAY_PER_FILE: Duration = Duration::from_micros(20);
 /// Pause after an error.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The enforced size of a claim, and its use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,8 +60,8 @@ impl Quota {
     }
 
     fn read(dir: &Path, is_fresh: bool) -> Result<Option<Quota>, FileError> {
-        let Some(disk) = Disk::of_directory(dir) else { return Ok(None) };
-        let Some((subvolume, limit_bytes)) = noted_size(&disk) else { return Ok(None) };
+        let Some(disk) = BtrfsDisk::of_directory(dir) else { return Ok(None) };
+        let Some((subvolume, limit_bytes)) = saved_size(&disk) else { return Ok(None) };
         let noted = std::fs::read_to_string(disk.top.join(USED)).ok().and_then(|text| text.parse().ok());
         let charged = is_fresh.then(|| QuotaGroup::of(&disk, &subvolume).and_then(|group| group.charged_bytes()));
 
@@ -96,14 +96,14 @@ fn balance(size_bytes: u64, charged_bytes: u64, file_bytes: u64) -> Balance {
 }
 
 /// The claim's subvolume and its size. A promotion of an earlier release may have noted more than the disk holds.
-fn noted_size(disk: &Disk) -> Option<(PathBuf, u64)> {
+fn saved_size(disk: &BtrfsDisk) -> Option<(PathBuf, u64)> {
     let note = std::fs::read_to_string(disk.top.join(LIMIT)).ok()?;
     let (name, bytes) = note.split_once(' ')?;
     let size_bytes = bytes.parse::<u64>().ok()?.min(disk.claim_bytes());
     Some((disk.top.join(name), size_bytes)).filter(|(subvolume, _)| subvolume.exists())
 }
 
-fn write_note(disk: &Disk, name: &str, text: &str) -> io::Result<File> {
+fn write_state_file(disk: &BtrfsDisk, name: &str, text: &str) -> io::Result<File> {
     let draft = disk.top.join(format!("{name}.new"));
     replace_and_keep_open(&disk.top.join(name), &draft, text.as_bytes(), ReadableBy::Umask, Fsync::Nothing)
 }
@@ -119,11 +119,11 @@ fn limit_group(subvolume: &Path, bytes: u64) -> io::Result<()> {
 ///
 /// # Errors
 /// When btrfs fails.
-pub fn enforce(disk: &Disk, subvolume: &Path, size_bytes: u64) -> Result<(), FileError> {
+pub fn enforce(disk: &BtrfsDisk, subvolume: &Path, size_bytes: u64) -> Result<(), FileError> {
     let size_bytes = size_bytes.min(disk.claim_bytes());
     let set = || {
         let name = subvolume.canonicalize()?.file_name().unwrap_or_default().to_owned();
-        let present = noted_size(disk).filter(|(noted, _)| noted.ends_with(&name));
+        let present = saved_size(disk).filter(|(noted, _)| noted.ends_with(&name));
         if present.as_ref().is_some_and(|(_, bytes)| *bytes >= size_bytes) {
             return Ok(());
         }
@@ -132,7 +132,7 @@ pub fn enforce(disk: &Disk, subvolume: &Path, size_bytes: u64) -> Result<(), Fil
         // The waste of existing files is unknown until the next measurement.
         let is_empty = std::fs::read_dir(subvolume)?.next().is_none();
         limit_group(subvolume, if is_empty { balance(size_bytes, 0, 0).group_bytes } else { ceiling(size_bytes) })?;
-        write_note(disk, LIMIT, &format!("{} {size_bytes}", name.display()))?.sync_all()?;
+        write_state_file(disk, LIMIT, &format!("{} {size_bytes}", name.display()))?.sync_all()?;
         if present.is_none() { watch(disk) } else { Ok(()) }
     };
     set().map_err(file_error("limit the size of", subvolume))
@@ -140,20 +140,20 @@ pub fn enforce(disk: &Disk, subvolume: &Path, size_bytes: u64) -> Result<(), Fil
 
 /// Starts the threads of the disks below `claims`, at the agent's start.
 pub fn watch_all(claims: &Path) {
-    if let Err(error) = Disk::all(claims).iter().try_for_each(watch) {
+    if let Err(error) = BtrfsDisk::all(claims).iter().try_for_each(watch) {
         tracing::error!(%error, "the quotas of claims are not adjusted");
     }
 }
 
 /// Starts the thread of a disk that has a claim's subvolume. The thread ends with that subvolume.
-fn watch(disk: &Disk) -> io::Result<()> {
-    let Some((subvolume, _)) = noted_size(disk) else { return Ok(()) };
+fn watch(disk: &BtrfsDisk) -> io::Result<()> {
+    let Some((subvolume, _)) = saved_size(disk) else { return Ok(()) };
     let watcher = QuotaWatcher { disk: disk.clone(), subvolume };
     std::thread::Builder::new().name("quota".to_owned()).spawn(move || watcher.run()).map(drop)
 }
 
 struct QuotaWatcher {
-    disk: Disk,
+    disk: BtrfsDisk,
     subvolume: PathBuf,
 }
 
@@ -165,7 +165,7 @@ impl QuotaWatcher {
             {
                 tracing::warn!(path = %self.subvolume.display(), %error, "the quota of a claim is not adjusted");
             }
-            std::thread::sleep(RETRY_PAUSE);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 
@@ -173,7 +173,7 @@ impl QuotaWatcher {
         let group = QuotaGroup::of(&self.disk, &self.subvolume)?;
         // After a promotion, btrfs counts the existing extents in the background.
         while btrfs("quota rescan -s", &[&self.disk.top])?.contains("running") {
-            std::thread::sleep(MIN_REST);
+            std::thread::sleep(MIN_SCAN_DELAY);
         }
 
         let mut files = Usage::default();
@@ -182,25 +182,25 @@ impl QuotaWatcher {
         let mut last_size_bytes = 0;
         let mut walked_at = Instant::now();
 
-        while let Some((_, size_bytes)) = noted_size(&self.disk).filter(|(noted, _)| *noted == self.subvolume) {
-            self.disk.make_room(size_bytes);
+        while let Some((_, size_bytes)) = saved_size(&self.disk).filter(|(noted, _)| *noted == self.subvolume) {
+            self.disk.grow_if_nearly_full(size_bytes);
             let charged_bytes = group.charged_bytes()?;
             let change_bytes = charged_bytes.abs_diff(last_charged_bytes);
             let step_bytes = (size_bytes.saturating_sub(used_bytes) / 8).max(size_bytes / 200);
             let is_urgent = size_bytes != last_size_bytes || change_bytes > step_bytes;
-            let rest = REST_PER_FILE * u32::try_from(files.inodes).unwrap_or(u32::MAX);
+            let rest = SCAN_DELAY_PER_FILE * u32::try_from(files.inodes).unwrap_or(u32::MAX);
             if is_urgent && rest > TICK {
                 // Until the next walk through so many files has ended, the change counts as waste.
                 self.adjust(&group, balance(size_bytes, charged_bytes, files.bytes))?;
             }
 
             let rested = walked_at.elapsed();
-            if (is_urgent && rested >= rest) || (change_bytes > 0 && rested >= MIN_REST.max(rest * 10)) {
+            if (is_urgent && rested >= rest) || (change_bytes > 0 && rested >= MIN_SCAN_DELAY.max(rest * 10)) {
                 files = measure(&self.subvolume);
                 let next = balance(size_bytes, charged_bytes, files.bytes);
                 self.adjust(&group, next)?;
                 if std::mem::replace(&mut used_bytes, next.used_bytes) != next.used_bytes {
-                    write_note(&self.disk, USED, &used_bytes.to_string())?;
+                    write_state_file(&self.disk, USED, &used_bytes.to_string())?;
                 }
                 last_charged_bytes = charged_bytes;
                 last_size_bytes = size_bytes;
@@ -222,7 +222,7 @@ impl QuotaWatcher {
 struct QuotaGroup(PathBuf);
 
 impl QuotaGroup {
-    fn of(disk: &Disk, subvolume: &Path) -> io::Result<QuotaGroup> {
+    fn of(disk: &BtrfsDisk, subvolume: &Path) -> io::Result<QuotaGroup> {
         let id = btrfs("inspect-internal rootid", &[subvolume])?;
         let device = Path::new("devices").join(disk.device()?.file_name().unwrap_or_default());
         let mut all = std::fs::read_dir("/sys/fs/btrfs")?.flatten().map(|entry| entry.path());
@@ -268,7 +268,7 @@ mod tests {
     }
 
     /// Unmounts the disk also when the test fails.
-    struct Mounted(Disk);
+    struct Mounted(BtrfsDisk);
 
     impl Drop for Mounted {
         fn drop(&mut self) {
@@ -290,7 +290,7 @@ mod tests {
         static PAGE: [u8; 32 << 10] = [7; 32 << 10];
         let claims = tempfile::tempdir().expect("a directory");
         let dir = claims.path().join("claim");
-        let Mounted(disk) = &Mounted(Disk::at(claims.path(), "id"));
+        let Mounted(disk) = &Mounted(BtrfsDisk::at(claims.path(), "id"));
         // Earlier releases have made their disks in this way.
         let live = disk.provide(2 * DATA).and_then(|()| disk.create_subvolume("live")).expect("a disk (needs root)");
         btrfs("quota enable", &[&disk.top]).and_then(|_| limit_group(&live, 2 * DATA)).expect("limited");

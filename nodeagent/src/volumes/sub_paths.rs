@@ -7,20 +7,20 @@ use minipod_podshim::protocol::Mount;
 use minipod_proto::v1::{Pod, Volume};
 
 use super::projection::is_projection;
-use super::publish::{names, shows};
+use super::publish::{contains, names};
 use crate::paths::PodPaths;
 
 /// Returns a message for each mounted `subPath` that its volume does not contain. The message lists the names that the
 /// volume does contain. Checks only volumes with generated files (configMap, secret and so on), because containers fill
 /// other volumes themselves.
 #[must_use]
-pub fn missing_parts(pod: &Pod, paths: &PodPaths, mounts: &[Mount]) -> Vec<String> {
+pub fn missing_sub_paths(pod: &Pod, paths: &PodPaths, mounts: &[Mount]) -> Vec<String> {
     let mut missing = Vec::new();
     for volume in pod.spec().ordinary_volumes().filter(|volume| is_projection(volume)) {
         let dir = paths.volume(&volume.name);
         let parts = mounts.iter().filter(|mount| !mount.sub_path.is_empty() && Path::new(&mount.source) == dir);
         missing.extend(
-            parts.filter(|mount| !shows(&dir, &mount.sub_path)).map(|mount| describe(volume, mount, &names(&dir))),
+            parts.filter(|mount| !contains(&dir, &mount.sub_path)).map(|mount| describe(volume, mount, &names(&dir))),
         );
     }
     missing
@@ -50,7 +50,7 @@ mod tests {
     use crate::volumes::publish::{File, Files, Owner, publish};
 
     #[test]
-    fn a_slip_in_a_sub_path_is_told_with_what_there_is() {
+    fn a_missing_sub_path_is_reported_with_the_existing_names() {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(&dir.path().join("run"), &dir.path().join("data")).pod(&Uid("u".to_owned()));
         let map = ConfigMapVolumeSource { name: "greeting".into(), ..ConfigMapVolumeSource::default() };
@@ -71,7 +71,7 @@ mod tests {
             let source = paths.volume(name).to_string_lossy().into_owned();
             let sub_path = sub_path.to_owned();
             let mount = Mount { source, sub_path, target: "/etc/hello.ini".into(), ..Mount::default() };
-            missing_parts(&pod, &paths, &[mount]).pop()
+            missing_sub_paths(&pod, &paths, &[mount]).pop()
         };
         for good in ["hello.ini", "a", "a/b", "./hello.ini", ""] {
             assert_eq!(missing("words", good), None, "{good}");

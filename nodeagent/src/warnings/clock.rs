@@ -3,9 +3,9 @@
 use minipod_proto::v1::{ClockOffset, Time};
 
 /// A smaller difference harms nothing in the cluster. The warning ends at half of it.
-const OFF_SECONDS: i64 = 60;
+const SKEW_THRESHOLD_SECONDS: i64 = 60;
 /// A single answer may have waited in a queue, or while the machine was suspended.
-const ANSWERS_IN_A_ROW: u8 = 3;
+const CONSECUTIVE_SAMPLES: u8 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct ClockComparison {
@@ -16,7 +16,7 @@ pub(super) struct ClockComparison {
 impl ClockComparison {
     /// Updates the warning after an answer of `server`. The node's clock is `ahead_seconds` ahead of the answer's time.
     pub fn follow(&mut self, warning: &mut Option<ClockOffset>, server: &str, time: Time, ahead_seconds: i64) {
-        let limit = if warning.is_some() { OFF_SECONDS / 2 } else { OFF_SECONDS };
+        let limit = if warning.is_some() { SKEW_THRESHOLD_SECONDS / 2 } else { SKEW_THRESHOLD_SECONDS };
         let is_off = ahead_seconds.saturating_abs() >= limit;
         let is_known = match warning {
             Some(known) => is_off && known.server == server && is_close(known.ahead_seconds, ahead_seconds),
@@ -24,7 +24,7 @@ impl ClockComparison {
         };
         self.contradictions = if is_known { 0 } else { self.contradictions + 1 };
 
-        if self.contradictions == ANSWERS_IN_A_ROW {
+        if self.contradictions == CONSECUTIVE_SAMPLES {
             self.contradictions = 0;
             let since = warning.as_ref().and_then(|known| known.since).filter(|since| since.seconds <= time.seconds);
             *warning =
@@ -35,7 +35,7 @@ impl ClockComparison {
 
 /// A clock that drifts must not cause a write for each second.
 fn is_close(known_seconds: i64, seconds: i64) -> bool {
-    known_seconds.abs_diff(seconds) <= (known_seconds.unsigned_abs() / 10).max(OFF_SECONDS.unsigned_abs())
+    known_seconds.abs_diff(seconds) <= (known_seconds.unsigned_abs() / 10).max(SKEW_THRESHOLD_SECONDS.unsigned_abs())
 }
 
 #[cfg(test)]

@@ -27,25 +27,25 @@ const MEASURE_EVERY: Duration = Duration::from_secs(30);
 
 /// Keeps the node's warnings.
 #[derive(Debug)]
-pub struct WarningFinder {
+pub struct WarningMonitor {
     host: Arc<PodHost>,
     /// The kubeconfig file with the node's certificate.
-    login: PathBuf,
+    kubeconfig_path: PathBuf,
     evictions: Vec<Threshold>,
     disks: Disks,
     clock: Mutex<ClockComparison>,
     reported: Mutex<NodeWarnings>,
 }
 
-impl WarningFinder {
+impl WarningMonitor {
     /// Goes on with the warnings of the previous agent, so that a restart ends no problem.
     #[must_use]
-    pub fn load(host: Arc<PodHost>, login: PathBuf, evictions: Vec<Threshold>) -> Self {
+    pub fn load(host: Arc<PodHost>, kubeconfig_path: PathBuf, evictions: Vec<Threshold>) -> Self {
         let saved = std::fs::read(host.paths.warnings()).unwrap_or_default();
         let saved = NodeWarnings::decode(&saved[..]).unwrap_or_default();
         let finder = Self {
             host,
-            login,
+            kubeconfig_path,
             evictions,
             disks: Disks::default(),
             clock: Mutex::default(),
@@ -62,14 +62,16 @@ impl WarningFinder {
         let ahead_seconds = if server_time_ms == 0 { 0 } else { now_ms.saturating_sub(server_time_ms) / 1_000 };
         let time = Time::from_unix_ms(server_time_ms);
         self.change(|warnings| lock(&self.clock).follow(&mut warnings.clock, server, time, ahead_seconds));
-        self.check_login_again();
+        self.recheck_certificate();
     }
 
     /// Ends a warning about the login without waiting for the next measurement. The API server hides that warning while
     /// the node is lost or its clock is wrong, and would raise an alarm at the end of such a fault.
-    pub fn check_login_again(&self) {
+    pub fn recheck_certificate(&self) {
         self.change(|warnings| {
-            warnings.login_end = warnings.login_end.and_then(|_| overdue_login(&self.login, minipod_clock::now()));
+            warnings.login_end = warnings
+                .login_end
+                .and_then(|_| overdue_certificate_expiry(&self.kubeconfig_path, minipod_clock::now()));
         });
     }
 
@@ -86,7 +88,7 @@ impl WarningFinder {
     fn measure(&self) {
         let watched = self.file_systems();
         let now = minipod_clock::now();
-        let login_end = overdue_login(&self.login, now);
+        let login_end = overdue_certificate_expiry(&self.kubeconfig_path, now);
         self.change(|warnings| {
             warnings.file_systems = space::full_file_systems(&watched, &warnings.file_systems, now.into());
             warnings.login_end = login_end;
@@ -144,14 +146,14 @@ impl WarningFinder {
 
 /// The certificate in a kubeconfig file.
 #[must_use]
-pub fn login_certificate(path: &Path) -> Option<Certificate> {
-    let own = Kubeconfig::read(path).ok()?.login(None, path).ok()?.certificate?;
+pub fn client_certificate(path: &Path) -> Option<Certificate> {
+    let own = Kubeconfig::read(path).ok()?.kubeconfig_path(None, path).ok()?.certificate?;
     Certificate::from_pem(&own.certificate).ok()
 }
 
 /// The end of the login in a kubeconfig file, if its renewal has failed for a quarter of the time that there is for it.
-fn overdue_login(path: &Path, now: SystemTime) -> Option<Time> {
-    let certificate = login_certificate(path)?;
+fn overdue_certificate_expiry(path: &Path, now: SystemTime) -> Option<Time> {
+    let certificate = client_certificate(path)?;
     let for_renewal = certificate.not_after.duration_since(certificate.renew_at()).ok()?;
     (now > certificate.renew_at() + for_renewal / 4).then(|| certificate.not_after.into())
 }

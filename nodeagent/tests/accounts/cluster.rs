@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use crate::support::{Node, bin_dir, binary};
 
 /// The API server's default address without TLS.
-pub const PLAIN: &str = "http://127.0.0.1:7650";
+pub const PLAINTEXT_URL: &str = "http://127.0.0.1:7650";
 /// A script that gives the node an address and a default route, on a veth pair with the ends `up0` and `wire`.
 const UPLINK: &str = "ip link set lo up; ip link add up0 type veth peer name wire; ip link set wire up; \
     ip link set up0 up; ip address add 192.168.77.1/24 dev up0; ip route add default via 192.168.77.2";

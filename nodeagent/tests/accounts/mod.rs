@@ -5,7 +5,7 @@ mod cluster;
 
 use crate::support;
 use crate::support::{on_a_node, scripts};
-use cluster::{Cluster, PLAIN, Process, identities, manifest, until};
+use cluster::{Cluster, PLAINTEXT_URL, Process, identities, manifest, until};
 use minipod_proto::Resource as _;
 use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::{CreateTokenRequest, PodTokenRequest, ReviewTokenRequest};
@@ -31,10 +31,10 @@ fn create_account(cluster: &Cluster, name: &str, fields: &str) {
 }
 
 #[test]
-fn a_pod_calls_the_api_with_exactly_the_rights_of_its_role() {
+fn a_pod_calls_the_api_with_exactly_the_permissions_of_its_role() {
     on_a_node(|| async {
         let mut cluster = Cluster::new(&["--advertise=192.168.77.2:6443"]).await;
-        let _scheduler = Process::start("minipod-scheduler", &["--server", PLAIN]);
+        let _scheduler = Process::start("minipod-scheduler", &["--server", PLAINTEXT_URL]);
         cluster.leave_server();
         cluster.join();
         let commands = include_str!("../../../docs/guides/service-accounts.md").split("```").nth(1).expect("commands");
@@ -190,15 +190,15 @@ fn pods_forwards_probes_and_ordinary_users_get_nothing_at_the_plain_port() {
         let mut cluster = Cluster::new(&["--secure-listen=127.0.0.1:6443", "--service-cidr=10.96.0.0/12"]).await;
         cluster.join();
         let list = |server: &str| format!("env -u MINIPOD_KUBECONFIG -u HOME minictl --server={server} get pods");
-        cluster.ok(&list(PLAIN));
+        cluster.ok(&list(PLAINTEXT_URL));
         for (pod, spec) in [("on-host", "hostNetwork: true"), ("on-bridge", "")] {
             cluster.run_client(pod, spec);
             cluster.ok(&format!("minictl exec {pod} -- sh -c 'grep 10.96.0.1 /tmp/kubeconfig && minictl get pods'"));
         }
-        cluster.refused(&format!("minictl exec on-host -- {}", list(PLAIN)), "process is in a pod");
+        cluster.refused(&format!("minictl exec on-host -- {}", list(PLAINTEXT_URL)), "process is in a pod");
         // User 1234 may not be allowed to enter the directories above `minictl`, so the script goes there first.
         let as_user = "cd $(dirname $(which minictl)); setpriv --reuid=1234 env PATH=.:/usr/bin";
-        cluster.refused(&format!("{as_user} {}", list(PLAIN)), "runs as user 1234");
+        cluster.refused(&format!("{as_user} {}", list(PLAINTEXT_URL)), "runs as user 1234");
 
         let login = format!("--kubeconfig={}", cluster.admin().display());
         let _forward = Process::start("minictl", &[&login, "port-forward", "on-host", "7000:7650"]);
@@ -248,9 +248,9 @@ fn an_agent_follows_a_new_api_server_until_its_node_is_deleted() {
 fn pods_run_without_a_secure_port() {
     on_a_node(|| async {
         let mut cluster = Cluster::new(&["--secure-listen=off"]).await;
-        cluster.node.server = Some(PLAIN.to_owned());
+        cluster.node.server = Some(PLAINTEXT_URL.to_owned());
         cluster.node.start(&[]);
-        let minictl = format!("env -u MINIPOD_KUBECONFIG minictl --server={PLAIN}");
+        let minictl = format!("env -u MINIPOD_KUBECONFIG minictl --server={PLAINTEXT_URL}");
         cluster.until(&format!("echo '{}' | {minictl} create -f -", manifest("p", "", "")));
         assert!(!cluster.until(&format!("{minictl} exec p -- env")).contains("KUBERNETES"));
     });

@@ -55,9 +55,9 @@ async fn until_offered(node: &Node, wanted: &str) {
     node.api.wait_for(wanted, || offered().filter(|it| it == wanted), || format!("{:?}", offered())).await;
 }
 
-async fn until_told(node: &Node, uid: &str, text: &str) {
-    let told = || node.api.told(uid, "Failed").concat();
-    node.api.wait_for(text, || told().find(text), told).await;
+async fn wait_event_message(node: &Node, uid: &str, text: &str) {
+    let event_messages = || node.api.event_messages(uid, "Failed").concat();
+    node.api.wait_for(text, || event_messages().find(text), told).await;
 }
 
 #[test]
@@ -85,10 +85,10 @@ fn allocations_survive_restarts_of_container_plugin_agent_and_machine() {
         kill_9(node.pid(first, "app"));
         assert_eq!(shown(&node, first, 1).await, "bc: b c");
         node.api.put(app(second, 2, SHOW)).await;
-        until_told(&node, second, "resource example.com/thing: its device plugin does not run").await;
+        wait_event_message(&node, second, "resource example.com/thing: its device plugin does not run").await;
         plugin.set_healthy("abc");
         plugin.start();
-        until_told(&node, second, "wants 2 of these devices, and the node has 1").await;
+        wait_event_message(&node, second, "wants 2 of these devices, and the node has 1").await;
         node.api.delete(second, 0).await;
         node.wait_finished(second).await;
         node.wait(first, "the restart", |status| container(status, "app").restart_count == 1).await;
@@ -107,7 +107,7 @@ fn allocations_survive_restarts_of_container_plugin_agent_and_machine() {
         fs::write(node.data_dir().join("devices.json"), "{").expect("damaged");
         node.start(&[]);
         node.api.put(app(third, 3, SHOW)).await;
-        until_told(&node, third, "wants 3 of these devices, and the node has 1").await;
+        wait_event_message(&node, third, "wants 3 of these devices, and the node has 1").await;
         node.api.delete(first, 0).await;
         assert_eq!(shown(&node, third, 0).await, "abc: a b c");
     });
@@ -140,7 +140,7 @@ fn a_plugin_may_fail_hang_or_end_at_each_call() {
                     Fault::Hang => format!("has not answered {method} within 1s"),
                     Fault::End => format!("{method} of the device plugin failed"),
                 };
-                until_told(&node, &uid, &message).await;
+                wait_event_message(&node, &uid, &message).await;
                 assert_eq!(node.log(&uid, "app", 0), "");
 
                 plugin.set_fault(method, None);
@@ -155,11 +155,11 @@ fn a_plugin_may_fail_hang_or_end_at_each_call() {
 }
 
 /// The node's stand-ins for devices. The plugin grants the directory `dri`, and `ro` for reading.
-const STAND_INS: &str = "/var/lib/kubelet/stand-ins";
+const FAKE_DEVICES_DIR: &str = "/var/lib/kubelet/stand-ins";
 
 fn directory_and_mounts(_: &[String]) -> ContainerResponse {
     let device = |name: &str, target: &str, permissions: &str| DeviceSpec {
-        host_path: format!("{STAND_INS}/{name}"),
+        host_path: format!("{FAKE_DEVICES_DIR}/{name}"),
         container_path: target.into(),
         permissions: permissions.into(),
     };
@@ -168,9 +168,9 @@ fn directory_and_mounts(_: &[String]) -> ContainerResponse {
     ContainerResponse {
         devices: vec![device("dri", "/dev/dri", "rw"), device("ro", "", "r")],
         mounts: vec![
-            mount(format!("{STAND_INS}/dri/by-path/pci"), "/dev/dri/by-path/pci"),
-            mount(STAND_INS.into(), "all"),
-            mount(format!("{STAND_INS}/missing"), "/all/dri/sub"),
+            mount(format!("{FAKE_DEVICES_DIR}/dri/by-path/pci"), "/dev/dri/by-path/pci"),
+            mount(FAKE_DEVICES_DIR.into(), "all"),
+            mount(format!("{FAKE_DEVICES_DIR}/missing"), "/all/dri/sub"),
             mount("/dev/urandom".into(), "/dev/random"),
         ],
         ..ContainerResponse::default()
@@ -182,7 +182,7 @@ fn a_granted_device_opens_on_each_path_and_no_other_does() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         let plugin = Plugin::new(&node, false, directory_and_mounts);
-        let dir = node.data_dir().join(&STAND_INS[1..]);
+        let dir = node.data_dir().join(&FAKE_DEVICES_DIR[1..]);
         for name in ["dri/by-path", "dri/sub"] {
             fs::create_dir_all(dir.join(name)).expect("a directory");
         }
@@ -195,7 +195,7 @@ fn a_granted_device_opens_on_each_path_and_no_other_does() {
         until_offered(&node, "3/3").await;
         let script = format!(
             "exec 2>/dev/null; echo $(for d in /dev/dri/render /dev/dri/sub/card /dev/dri/by-path/pci /dev/random \
-             /all/dri/by-path/pci {STAND_INS}/ro /all/ro /all/other; do \
+             /all/dri/by-path/pci {FAKE_DEVICES_DIR}/ro /all/ro /all/other; do \
              (: <>$d && echo rw) || (: <$d && echo r) || echo no; done; ls /all/dri/sub)"
         );
         node.api.put(app("uid-paths", 1, &script)).await;
@@ -273,6 +273,6 @@ fn only_the_plugin_selects_cdi_devices() {
         }
 
         node.api.put(app("uid-unknown-gpu", 1, SHOW)).await;
-        until_told(&node, "uid-unknown-gpu", "CDI device \"nvidia.com/gpu=b\": no spec in").await;
+        wait_event_message(&node, "uid-unknown-gpu", "CDI device \"nvidia.com/gpu=b\": no spec in").await;
     });
 }

@@ -70,7 +70,8 @@ impl Tunnel {
     }
 
     pub async fn next(&mut self) -> Option<Frame> {
-        let message = tokio::time::timeout(super::PATIENCE, self.incoming.message()).await.expect("tunnel is silent");
+        let message =
+            tokio::time::timeout(super::WAIT_TIMEOUT, self.incoming.message()).await.expect("tunnel is silent");
         message.inspect_err(|status| eprintln!("a tunnel broke: {status:?}")).ok()??.frame
     }
 }
@@ -198,7 +199,7 @@ impl FakeApi {
     }
 
     /// The messages of all events with this reason.
-    pub fn told(&self, uid: &str, reason: &str) -> Vec<String> {
+    pub fn event_messages(&self, uid: &str, reason: &str) -> Vec<String> {
         let state = self.state.lock().expect("lock");
         let matching = state.events.iter().filter(|event| event.uid == uid && event.reason == reason);
         matching.map(|event| event.message.clone()).collect()
@@ -234,7 +235,7 @@ impl FakeApi {
         mut get: impl FnMut() -> Option<T>,
         describe: impl Fn() -> String,
     ) -> T {
-        let deadline = Instant::now() + super::PATIENCE;
+        let deadline = Instant::now() + super::WAIT_TIMEOUT;
         loop {
             if let Some(value) = get() {
                 return value;
@@ -263,7 +264,7 @@ impl FakeApi {
         self.send_to_agent(ToAgent::OpenStream(open)).await;
 
         // In an emulated machine, the agent can need seconds to connect while sixty programs start.
-        tokio::time::timeout(super::PATIENCE, receiver).await.expect("a tunnel in time").expect("tunnel")
+        tokio::time::timeout(super::WAIT_TIMEOUT, receiver).await.expect("a tunnel in time").expect("tunnel")
     }
 
     /// The text of a log, and the error message if the log could not be read.

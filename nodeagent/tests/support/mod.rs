@@ -6,7 +6,7 @@
 
 pub mod certificates;
 pub mod fake_api;
-pub mod liar;
+pub mod fake_registry;
 #[path = "../../../tests/src/port.rs"]
 pub mod port;
 pub mod registry;
@@ -31,7 +31,7 @@ use nix::unistd::Pid;
 use fake_api::FakeApi;
 
 /// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The addresses of the node's pods.
 pub const POD_CIDR: &str = "10.231.7.0/24";
@@ -264,7 +264,7 @@ impl Node {
     /// Waits until the agent has reported this event. The agent sends events separately, so they can arrive before or
     /// after the status.
     pub async fn wait_event(&self, uid: &str, reason: &str) {
-        let told = || self.api.events(uid).iter().any(|told| told == reason).then_some(());
+        let event_messages = || self.api.events(uid).iter().any(|told| told == reason).then_some(());
         self.api.wait_for(&format!("the event {reason} of {uid}"), told, || self.agent_log()).await;
     }
 
@@ -325,7 +325,7 @@ impl Node {
 
     /// Everything on the machine that belongs to the pod: processes, mounts, network links, cgroups and files. Its
     /// kept logs do not count.
-    pub fn traces_of(&self, uid: &str) -> Vec<String> {
+    pub fn leftovers_of(&self, uid: &str) -> Vec<String> {
         let mut found = Vec::new();
         for pid in entries(Path::new("/proc")) {
             let read = |name: &str| fs::read(pid.join(name)).unwrap_or_default();
@@ -370,9 +370,9 @@ impl Node {
 
     /// Waits until nothing of the pod remains. The kernel needs some time to remove namespaces.
     pub async fn wait_gone(&self, uid: &str) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let traces = self.traces_of(uid);
+            let traces = self.leftovers_of(uid);
             if traces.is_empty() {
                 return;
             }
@@ -516,7 +516,7 @@ pub fn requirements(cpu: &str, memory: &str) -> Option<ResourceRequirements> {
 }
 
 /// The resources that the node reports for a container.
-pub fn in_force(status: &PodStatus, name: &str) -> Option<ResourceRequirements> {
+pub fn applied_resources(status: &PodStatus, name: &str) -> Option<ResourceRequirements> {
     container(status, name).resources.clone()
 }
 

@@ -98,7 +98,7 @@ impl Registry {
         let registry = Registry { child, host, dir };
         let start = Instant::now();
         while TcpStream::connect(&registry.host).is_err() {
-            assert!(start.elapsed() < super::PATIENCE, "the registry does not come up: {}", registry.log());
+            assert!(start.elapsed() < super::WAIT_TIMEOUT, "the registry does not come up: {}", registry.log());
             std::thread::sleep(Duration::from_millis(20));
         }
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use self::spec::{ContainerEdits, Spec};
 use super::api::ContainerResponse;
-use super::{Edits, nvidia};
+use super::{DeviceEdits, nvidia};
 
 /// The CDI devices that a plugin's answer names.
 pub(super) fn names_in(response: &ContainerResponse) -> Vec<String> {
@@ -21,7 +21,7 @@ pub(super) fn names_in(response: &ContainerResponse) -> Vec<String> {
 }
 
 /// Adds the edits of the devices, and once those of each spec that has one of them. Blocks.
-pub(super) fn resolve(dirs: &[PathBuf], names: &[String], edits: &mut Edits) -> Result<(), String> {
+pub(super) fn resolve(dirs: &[PathBuf], names: &[String], edits: &mut DeviceEdits) -> Result<(), String> {
     if names.is_empty() {
         return Ok(());
     }

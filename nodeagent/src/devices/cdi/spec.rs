@@ -6,7 +6,7 @@ use minipod_podshim::protocol::{self, DeviceNumber, MountKind, Propagation};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::devices::Edits;
+use crate::devices::DeviceEdits;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -74,7 +74,7 @@ struct Hook {
 }
 
 impl ContainerEdits {
-    pub(super) fn add_to(&self, edits: &mut Edits) -> Result<(), String> {
+    pub(super) fn add_to(&self, edits: &mut DeviceEdits) -> Result<(), String> {
         if let Some(field) = self.unsupported.keys().next() {
             return Err(format!(
                 "containerEdits has {field:?}: want env, deviceNodes, mounts, hooks or additionalGids"

@@ -8,14 +8,14 @@ fn spec(edits: &str) -> String {
     )
 }
 
-fn resolved(files: &[(&str, &str)], names: &str) -> Result<Edits, String> {
+fn resolved(files: &[(&str, &str)], names: &str) -> Result<DeviceEdits, String> {
     let top = tempfile::tempdir().expect("a directory");
     for (name, content) in files {
         let path = top.path().join(name);
         fs::create_dir_all(path.with_file_name("")).and_then(|()| fs::write(path, content)).expect("a file");
     }
     let names: Vec<String> = names.split(' ').map(|name| format!("a.com/b={name}")).collect();
-    let mut edits = Edits::default();
+    let mut edits = DeviceEdits::default();
     resolve(&["etc", "run"].map(|dir| top.path().join(dir)), &names, &mut edits).map(|()| edits)
 }
 

@@ -13,7 +13,7 @@ use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_podshim::protocol::Limits;
 use minipod_proto::v1::NodeGateway;
 
-use super::ports::{self, Ports, Use};
+use super::ports::{self, PortState, Ports};
 use super::table::Table;
 use super::{files, process};
 use crate::clock::boot_ms;
@@ -33,7 +33,7 @@ const RETRY_MS: u64 = 5_000;
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 /// The node's ports at which a gateway listens.
-pub(in crate::node) fn ports_of(gateway: &daemon::Running) -> Vec<u16> {
+pub(in crate::node) fn ports_of(gateway: &daemon::RunningDaemon) -> Vec<u16> {
     ports::parse(gateway.settings.split(' ').next().unwrap_or_default())
 }
 
@@ -43,7 +43,7 @@ pub struct Launcher {
     dir: PathBuf,
     cgroup_root: String,
     policies: Arc<NodePolicies>,
-    resident: NodeDaemon,
+    node_daemon: NodeDaemon,
     ports: Ports,
     /// The version of the table that the files have.
     saved: u64,
@@ -56,8 +56,8 @@ impl Launcher {
     #[must_use]
     pub fn new(paths: &Paths, cgroup_root: String, policies: Arc<NodePolicies>) -> Self {
         let dir = paths.gateway();
-        let resident = NodeDaemon::new(dir.join(files::LOCK));
-        Self { dir, cgroup_root, policies, resident, ports: Ports::default(), saved: 0, failure: None }
+        let node_daemon = NodeDaemon::new(dir.join(files::LOCK));
+        Self { dir, cgroup_root, policies, node_daemon, ports: Ports::default(), saved: 0, failure: None }
     }
 
     /// Makes the gateway run with this table and with the agent's program. An error says why no gateway runs.
@@ -67,11 +67,11 @@ impl Launcher {
         let mut wanted = lock(table).ports();
         wanted.retain(|port| {
             let now = if network.forwards_tcp(*port) {
-                Use::Other("a pod has it as its hostPort".to_owned())
+                PortState::Other("a pod has it as its hostPort".to_owned())
             } else if held.contains(port) {
-                Use::Own
+                PortState::Own
             } else {
-                ports::look_at(*port)
+                ports::probe(*port)
             };
             self.ports.decide(*port, now, boot_ms()).map_err(|why| problems.push(why)).is_ok()
         });
@@ -135,7 +135,7 @@ impl Launcher {
         let variables: Vec<_> = std::env::vars_os().filter(is_for_traces).collect();
         let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(&variables);
         let settings = format!("{} {address} {digest:x}", ports::to_text(ports));
-        if self.resident.runs_with(&settings)? {
+        if self.node_daemon.runs_with(&settings)? {
             return Ok(());
         }
 
@@ -149,7 +149,7 @@ impl Launcher {
         command.envs(variables).arg(&self.dir).arg(ports::to_text(ports));
         command.arg(format!("/proc/{}/fd/{}", std::process::id(), netns.as_fd().as_raw_fd()));
         command.args(cgroup.directories().into_iter().map(|(_, dir)| dir));
-        self.resident.start(command, &settings)?;
+        self.node_daemon.start(command, &settings)?;
         tracing::info!(?ports, %address, "the gateway runs");
         Ok(())
     }
@@ -175,7 +175,7 @@ impl Launcher {
         // The cgroup also has the former gateways that still serve connections.
         let cgroup = self.cgroup()?;
         cgroup.kill_until_empty()?;
-        self.resident.collect_exit_codes();
+        self.node_daemon.collect_exit_codes();
         cgroup.remove_when_empty()?;
         if let Some(network) = attached {
             self.policies.release(GATEWAY_UID);

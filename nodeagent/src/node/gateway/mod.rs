@@ -38,9 +38,9 @@ use crate::paths::Paths;
 /// How often the agent checks that the gateway runs, and whether a port has become free.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for each part of the gateway's answer to a question.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The agent does not trust the gateway, which runs without root.
-const MAX_ANSWER_BYTES: u64 = 64 << 20;
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 /// The characters of the gateway's own problem that the node's status shows.
 const PROBLEM_CHARS: usize = 200;
 
@@ -97,7 +97,7 @@ impl NodeGateway {
                 let dir = access_log::directory(dirs);
                 let copy = move || {
                     // The node's status already says why no gateway answers.
-                    let lines = ask(&paths, &serde_json::to_vec(&GatewayQuery::LogLines)?).unwrap_or_default();
+                    let lines = send_query(&paths, &serde_json::to_vec(&GatewayQuery::LogLines)?).unwrap_or_default();
                     access_log::append(&dir, &lines, access_log::FILE_BYTES).map(|()| !lines.is_empty())
                 };
 
@@ -136,7 +136,7 @@ impl NodeGateway {
 
     /// Adds the problem that the gateway reports, because its process has no log. This call blocks.
     fn with_own_problem(&self, mut status: v1::NodeGateway) -> v1::NodeGateway {
-        let answer = ask_for_text(&self.paths, &GatewayQuery::Problem);
+        let answer = query_text(&self.paths, &GatewayQuery::Problem);
         let cause: String = answer.chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS).collect();
         if !cause.is_empty() {
             let separator = if status.problem.is_empty() { "" } else { "; " };
@@ -190,24 +190,24 @@ pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) 
 ///
 /// # Errors
 /// When no gateway runs, or it does not answer.
-pub fn ask(paths: &Paths, question: &[u8]) -> io::Result<Vec<u8>> {
+pub fn send_query(paths: &Paths, question: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = UnixStream::connect(paths.gateway().join(files::CONTROL))?;
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-    stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
     stream.write_all(&[question, b"\n"].concat())?;
     let mut answer = Vec::new();
-    stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer)?;
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut answer)?;
     Ok(answer)
 }
 
 /// The gateway's metrics in the format of Prometheus; empty if no gateway answers. This call blocks.
 #[must_use]
 pub fn metrics(paths: &Paths) -> String {
-    ask_for_text(paths, &GatewayQuery::Metrics)
+    query_text(paths, &GatewayQuery::Metrics)
 }
 
 /// Empty if no gateway answers.
-fn ask_for_text(paths: &Paths, question: &GatewayQuery) -> String {
+fn query_text(paths: &Paths, question: &GatewayQuery) -> String {
     let question = serde_json::to_vec(question).unwrap_or_default();
-    ask(paths, &question).ok().and_then(|answer| String::from_utf8(answer).ok()).unwrap_or_default()
+    send_query(paths, &question).ok().and_then(|answer| String::from_utf8(answer).ok()).unwrap_or_default()
 }

@@ -13,7 +13,7 @@ const FREE_FOR_MS: u64 = 60_000;
 
 /// The state of a port on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Use {
+pub(super) enum PortState {
     /// The gateway listens there.
     Own,
     Free,
@@ -29,26 +29,26 @@ pub(super) struct Ports {
 
 impl Ports {
     /// Whether the gateway may listen at a port. An error says why not.
-    pub fn decide(&mut self, port: u16, now: Use, now_ms: u64) -> Result<(), String> {
+    pub fn decide(&mut self, port: u16, now: PortState, now_ms: u64) -> Result<(), String> {
         match now {
-            Use::Other(holder) => {
+            PortState::Other(holder) => {
                 self.last_taken_ms.insert(port, now_ms);
                 Err(format!("port {port}: {holder}"))
             }
-            Use::Free if self.last_taken_ms.get(&port).is_some_and(|at_ms| now_ms < at_ms + FREE_FOR_MS) => {
+            PortState::Free if self.last_taken_ms.get(&port).is_some_and(|at_ms| now_ms < at_ms + FREE_FOR_MS) => {
                 Err(format!("port {port}: the gateway takes it when it has been free for a minute"))
             }
-            Use::Free | Use::Own => Ok(()),
+            PortState::Free | PortState::Own => Ok(()),
         }
     }
 }
 
 /// Tests whether a program listens at a port. The test's socket does not listen, so it gets no connection.
-pub(super) fn look_at(port: u16) -> Use {
+pub(super) fn probe(port: u16) -> PortState {
     match bind(port) {
-        Ok(_) => Use::Free,
-        Err(Errno::EADDRINUSE) => Use::Other("another program of the node listens there".to_owned()),
-        Err(error) => Use::Other(format!("the agent cannot open it: {}", error.desc())),
+        Ok(_) => PortState::Free,
+        Err(Errno::EADDRINUSE) => PortState::Other("another program of the node listens there".to_owned()),
+        Err(error) => PortState::Other(format!("the agent cannot open it: {}", error.desc())),
     }
 }
 
@@ -90,16 +90,16 @@ mod tests {
 
     #[test]
     fn a_program_that_restarts_keeps_its_port() {
-        let other = || Use::Other("nginx".to_owned());
+        let other = || PortState::Other("nginx".to_owned());
         let mut ports = Ports::default();
         let steps = [
-            (443, Use::Free, 0),
+            (443, PortState::Free, 0),
             (80, other(), 0),
-            (80, Use::Free, 59_000),
+            (80, PortState::Free, 59_000),
             (80, other(), 59_500),
-            (80, Use::Free, 61_000),
-            (80, Use::Free, 119_500),
-            (443, Use::Own, 119_500),
+            (80, PortState::Free, 61_000),
+            (80, PortState::Free, 119_500),
+            (443, PortState::Own, 119_500),
         ];
         let granted = steps.map(|(port, now, now_ms)| ports.decide(port, now, now_ms).is_ok());
         assert_eq!(granted, [true, false, false, false, false, true, true]);
@@ -109,6 +109,6 @@ mod tests {
     fn a_listener_at_one_address_has_its_port() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        assert_eq!(look_at(port), Use::Other("another program of the node listens there".to_owned()));
+        assert_eq!(probe(port), PortState::Other("another program of the node listens there".to_owned()));
     }
 }

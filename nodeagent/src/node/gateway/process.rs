@@ -62,7 +62,7 @@ fn run(dir: &Path, ports: &[u16], netns: &Path, cgroups: &[OsString]) -> Outcome
     // This moves only the calling thread, so it must come before the first other thread.
     setns(fs::File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
     let _exporter = start_traces(dir)?;
-    give_up_root(dir)?;
+    drop_privileges(dir)?;
 
     let root = Path::new("/");
     let tracer = trace::is_on().then(tracer);
@@ -146,7 +146,7 @@ fn tracer() -> Tracer {
 }
 
 /// The C library applies the new ids to all threads. The process loses all capabilities with them.
-fn give_up_root(dir: &Path) -> Outcome {
+fn drop_privileges(dir: &Path) -> Outcome {
     unistd::chroot(dir)?;
     unistd::chdir("/")?;
     unistd::setgroups(&[])?;

@@ -2,9 +2,9 @@
 //! assigns to the node's pods. It also passes on the other nodes and the stage of encryption. `upkeep.rs` repairs and
 //! probes the open network.
 
+mod maintenance;
 #[cfg(test)]
 pub(super) mod tests;
-mod upkeep;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,9 +18,9 @@ use minipod_component_base::ip;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use tokio::sync::{Notify, watch};
 
-use super::encryption::{DampedReport, translated_address};
+use super::encryption::{DebouncedReport, translated_address};
 use super::lock;
-use super::problems::{Part, Problems};
+use super::problems::{ReadinessProblems, Subsystem};
 use crate::net::encryption::{Peer, Stage};
 use crate::net::{ApiForward, Cidr, NetConfig, NetError, Network, OtherNode, Reachability};
 use crate::report::chain;
@@ -44,14 +44,14 @@ pub struct OtherNodes {
 
 /// The address ranges that the cluster assigns to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ranges {
+pub struct PodCidrs {
     /// The node's pod CIDR.
     pub node: Cidr,
     /// The CIDR of all pods in the cluster. `None` if the API server has an older version and does not send it.
     pub cluster: Option<Cidr>,
 }
 
-impl Ranges {
+impl PodCidrs {
     /// Reads the ranges from the API server's answer. An empty `cluster` means that the API server has sent no cluster
     /// CIDR.
     ///
@@ -64,14 +64,14 @@ impl Ranges {
 }
 
 /// The format on disk: one range per line.
-impl fmt::Display for Ranges {
+impl fmt::Display for PodCidrs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.node)?;
         self.cluster.map_or(Ok(()), |cluster| writeln!(f, "{cluster}"))
     }
 }
 
-impl FromStr for Ranges {
+impl FromStr for PodCidrs {
     type Err = NetError;
 
     fn from_str(text: &str) -> Result<Self, NetError> {
@@ -84,7 +84,7 @@ impl FromStr for Ranges {
 #[derive(Debug)]
 pub struct NodeNetwork {
     /// The problems that keep the node from being ready. The other parts of the node record theirs here too.
-    pub problems: Problems,
+    pub problems: ReadinessProblems,
     /// The network's settings. The ranges in it are not used.
     config: NetConfig,
     /// The file in which the ranges are saved. So after a restart of the agent, pods can start without an API server.
@@ -93,7 +93,7 @@ pub struct NodeNetwork {
     /// The node's next ranges. They replace the current ranges when no pod has an address in the current pod CIDR any
     /// more. The lock is held while the ranges change, so that two networks are never open at the same time: each would
     /// know only the addresses and ports of its own pods.
-    next: tokio::sync::Mutex<Option<Ranges>>,
+    next: tokio::sync::Mutex<Option<PodCidrs>>,
     /// The address that other nodes use for this node.
     node_ip: Mutex<Option<IpAddr>>,
     /// The rule that forwards the API calls of pods to one API server.
@@ -104,7 +104,7 @@ pub struct NodeNetwork {
     stage: Mutex<Option<Stage>>,
     /// The address from which the API server gets this node's packets, if the machine does not have that address.
     seen_address: Mutex<Option<IpAddr>>,
-    encryption: Mutex<DampedReport>,
+    encryption: Mutex<DebouncedReport>,
     /// Whether the node is in the stage Sending or On.
     is_encrypted: watch::Sender<bool>,
     /// Held from reading the network's state until it is recorded, so that an older state cannot replace a newer one.
@@ -128,7 +128,7 @@ impl NodeNetwork {
     #[must_use]
     pub fn new(config: NetConfig, file: PathBuf) -> Self {
         Self {
-            problems: Problems::default(),
+            problems: ReadinessProblems::default(),
             node_ip: Mutex::new(config.node_ip),
             api: Mutex::new(config.api),
             config,
@@ -203,7 +203,7 @@ impl NodeNetwork {
     /// The ranges that an earlier run of the agent has saved. The agent requests the same pod CIDR from the API server
     /// again.
     #[must_use]
-    pub fn saved_ranges(&self) -> Option<Ranges> {
+    pub fn saved_ranges(&self) -> Option<PodCidrs> {
         std::fs::read_to_string(&self.file).ok()?.parse().ok()
     }
 
@@ -222,14 +222,14 @@ impl NodeNetwork {
     ///
     /// # Errors
     /// When the network cannot be set up.
-    pub async fn use_ranges(&self, ranges: Ranges) -> Result<(), String> {
+    pub async fn use_ranges(&self, ranges: PodCidrs) -> Result<(), String> {
         let mut next = self.next.lock().await;
         let result = self.change(&mut next, ranges).await;
         *lock(&self.open_problem) = result.as_ref().err().cloned().unwrap_or_default();
         result
     }
 
-    async fn change(&self, next: &mut Option<Ranges>, ranges: Ranges) -> Result<(), String> {
+    async fn change(&self, next: &mut Option<PodCidrs>, ranges: PodCidrs) -> Result<(), String> {
         let known = self.now.borrow().clone();
         let is_new = match known {
             Some((node, network)) if node == ranges.node => {
@@ -268,7 +268,7 @@ impl NodeNetwork {
                 .await
                 .map_err(|error| error.to_string())?
                 .map_err(|error| format!("set up the pod network: {}", chain(&error)))?;
-            self.problems.note(Part::Firewall, network.rules_outcome());
+            self.problems.note(Subsystem::Firewall, network.rules_outcome());
             self.observe(Arc::clone(&network)).await;
             self.now.send_replace(Some((ranges.node, network)));
             self.apply_routes().await;
@@ -285,7 +285,7 @@ impl NodeNetwork {
         Ok(())
     }
 
-    fn save(&self, ranges: Ranges) -> std::io::Result<()> {
+    fn save(&self, ranges: PodCidrs) -> std::io::Result<()> {
         let draft = self.file.with_extension("draft");
         replace(&self.file, &draft, ranges.to_string().as_bytes(), ReadableBy::Umask, Fsync::Nothing)
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use nix::sched::{CloneFlags, unshare};
 use tokio::time::{sleep, timeout};
 
-use super::upkeep::REPAIR_EVERY;
+use super::maintenance::REPAIR_EVERY;
 use super::*;
 use crate::net::encryption::EncryptionReport;
 use crate::net::{Netns, Tunnel};
@@ -42,7 +42,7 @@ fn another_range_comes_when_the_pods_of_the_old_one_are_gone() {
 
 async fn changes_its_range() {
     let dir = tempfile::tempdir().expect("a directory");
-    let ranges = |node: &str| Ranges::parse(node, "10.99.0.0/16").expect("ranges");
+    let ranges = |node: &str| PodCidrs::parse(node, "10.99.0.0/16").expect("ranges");
     let config = config_of_test(dir.path());
     let node = || NodeNetwork::new(config.clone(), dir.path().join("pod-cidr"));
     let network = node();
@@ -80,13 +80,13 @@ fn ip(arguments: &[&str]) -> String {
 
 async fn until(what: &str, is_so: impl Fn() -> bool) {
     // Far less than the time between two regular repairs, so that a regular repair cannot hide a failure.
-    let patience = REPAIR_EVERY / 3;
+    let max_wait = REPAIR_EVERY / 3;
     let waiting = async {
         while !is_so() {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    assert!(timeout(patience, waiting).await.is_ok(), "not within {patience:?}: {what}; routes: {}", ip(&["route"]));
+    assert!(timeout(max_wait, waiting).await.is_ok(), "not within {max_wait:?}: {what}; routes: {}", ip(&["route"]));
 }
 
 /// The kernel removes routes together with their link, and does not restore them.
@@ -103,7 +103,7 @@ fn routes_come_back_with_their_link() {
             let dir = tempfile::tempdir().expect("a directory");
             let config = config_of_test(dir.path());
             let network = NodeNetwork::new(config, dir.path().join("pod-cidr"));
-            network.use_ranges(Ranges::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges")).await.expect("taken");
+            network.use_ranges(PodCidrs::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges")).await.expect("taken");
 
             let pod_cidr = "10.99.2.0/24".parse().expect("a range");
             let nodes = vec![OtherNode { name: "b".into(), pod_cidr, address: Some([192, 168, 77, 2].into()) }];
@@ -121,7 +121,7 @@ fn routes_come_back_with_their_link() {
             };
             tokio::select! {
                 biased;
-                () = network.keep_repaired() => {}
+                () = network.run_repairs() => {}
                 () = flap => {}
             }
         });
@@ -138,7 +138,7 @@ fn changes_of_links_do_not_postpone_the_repair() {
             ip(&["link", "add", "up0", "type", "veth", "peer", "name", "wire"]);
             let dir = tempfile::tempdir().expect("a directory");
             let network = NodeNetwork::new(config_of_test(dir.path()), dir.path().join("pod-cidr"));
-            let ranges = Ranges::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges");
+            let ranges = PodCidrs::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges");
             network.use_ranges(ranges).await.expect("taken");
 
             let nft = |command| std::process::Command::new("nft").arg(command).output().expect("run nft").status;
@@ -150,7 +150,7 @@ fn changes_of_links_do_not_postpone_the_repair() {
             };
             tokio::select! {
                 biased;
-                () = network.keep_repaired_every(Duration::from_secs(1)) => {}
+                () = network.run_repairs_every(Duration::from_secs(1)) => {}
                 () = until("the table is back", is_back) => {}
             }
         });
@@ -166,13 +166,13 @@ fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
         runtime.block_on(async {
             let dir = tempfile::tempdir().expect("a directory");
             let network = NodeNetwork::new(config_of_test(dir.path()), dir.path().join("pod-cidr"));
-            network.use_ranges(Ranges::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges")).await.expect("taken");
+            network.use_ranges(PodCidrs::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges")).await.expect("taken");
             network.note_encryption(EncryptionReport { wanted: Stage::On, ..EncryptionReport::default() });
             let nft = |command| std::process::Command::new("nft").arg(command).output().expect("run nft").status;
             assert!(nft("flush ruleset").success());
 
             tokio::select! {
-                () = network.keep_rules() => {}
+                () = network.run_rule_checks() => {}
                 () = until("the table is back", || nft("list table ip minipod_mptest0").success()) => {}
             }
         });
@@ -181,7 +181,7 @@ fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
 }
 
 #[test]
-fn a_broken_plain_network_names_the_address_that_packets_come_from() {
+fn a_broken_unencrypted_network_reports_the_observed_source_address() {
     let network = NodeNetwork::new(config_of_test(Path::new("/nowhere")), PathBuf::new());
     *lock(&network.seen_address) = Some([203, 0, 113, 9].into());
     *lock(&network.reach) = Reachability::Broken("no answer".to_owned());
@@ -200,17 +200,21 @@ fn a_missing_device_makes_a_node_unready_only_while_the_cluster_needs_it() {
     {
         let problem = Some("install wireguard-go".to_owned());
         network.note_encryption(EncryptionReport { wanted, problem, ..EncryptionReport::default() });
-        assert_eq!(network.problems.lack().map(|lack| lack.reason), reason, "{wanted:?}");
+        assert_eq!(
+            network.problems.not_ready_reason().map(|not_ready_reason| not_ready_reason.reason),
+            reason,
+            "{wanted:?}"
+        );
     }
 }
 
 #[test]
 fn ranges_are_kept_as_lines() {
     for text in ["10.42.1.0/24\n10.42.0.0/16\n", "10.42.1.0/24\n"] {
-        assert_eq!(text.parse::<Ranges>().expect("ranges").to_string(), text);
+        assert_eq!(text.parse::<PodCidrs>().expect("ranges").to_string(), text);
     }
-    assert_eq!("10.42.1.0/24".parse::<Ranges>().expect("of a former version").cluster, None);
+    assert_eq!("10.42.1.0/24".parse::<PodCidrs>().expect("of a former version").cluster, None);
     for text in ["", "x", "10.42.1.0/24\nx"] {
-        assert!(text.parse::<Ranges>().is_err(), "{text:?}");
+        assert!(text.parse::<PodCidrs>().is_err(), "{text:?}");
     }
 }

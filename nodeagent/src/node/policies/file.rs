@@ -31,7 +31,7 @@ struct Record {
 
 /// Whether the agent knows the policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Knowledge {
+pub(super) enum SyncState {
     /// No API server has sent policies, as none of version 0.1.0 does.
     Never,
     /// The file is damaged, or could not be written.
@@ -40,17 +40,17 @@ pub(super) enum Knowledge {
 }
 
 /// Reads the file into `known`, which must have the pods already.
-pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> Knowledge {
+pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
     let bytes = match fs::read(paths.network_policies()) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             // Version 0.1.1 has one file for Services and policies.
             let old = fs::read(paths.network_rules()).ok().and_then(|bytes| NetworkRules::decode(&*bytes).ok());
-            let Some(old) = old.filter(|old| old.is_complete) else { return Knowledge::Never };
+            let Some(old) = old.filter(|old| old.is_complete) else { return SyncState::Never };
             known.take(old);
-            return Knowledge::Complete;
+            return SyncState::Complete;
         }
-        Err(_) => return Knowledge::Lost,
+        Err(_) => return SyncState::Lost,
     };
     let mut rest = bytes.as_slice();
     let mut last = None;
@@ -63,7 +63,7 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> Knowledge {
         last = Some(record);
     }
 
-    let Some(last) = last else { return Knowledge::Lost };
+    let Some(last) = last else { return SyncState::Lost };
     let mut kept: BTreeMap<String, Isolation> = BTreeMap::new();
     for uid in last.kept_ingress {
         kept.entry(uid).or_default().ingress = true;
@@ -73,7 +73,7 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> Knowledge {
     }
 
     known.restore(&kept);
-    Knowledge::Complete
+    SyncState::Complete
 }
 
 /// The record of a message that has led to the state `known`.
@@ -96,19 +96,19 @@ pub(super) enum Write {
 pub(super) struct Writer {
     path: PathBuf,
     /// The bytes that may still be appended; `None` if the next write must replace the file.
-    room: Option<usize>,
+    appendable_bytes: Option<usize>,
     has_failed: bool,
 }
 
 impl Writer {
     pub(super) fn new(paths: &Paths) -> Self {
-        Self { path: paths.network_policies(), room: None, has_failed: false }
+        Self { path: paths.network_policies(), appendable_bytes: None, has_failed: false }
     }
 
     /// Decides how to save the state `known`. `changes` has the records since the last write.
     pub(super) fn prepare(&self, changes: Vec<u8>, known: &KnownPolicies) -> Write {
-        match self.room {
-            Some(room) if changes.len() <= room => Write::Changes(changes),
+        match self.appendable_bytes {
+            Some(appendable_bytes) if changes.len() <= appendable_bytes => Write::Changes(changes),
             _ => Write::Whole(record(known.complete(), known)),
         }
     }
@@ -116,18 +116,18 @@ impl Writer {
     /// After an error the file is empty, because old policies must not replace the kernel's newer rules.
     pub(super) fn write(&mut self, write: &Write) {
         let draft = self.path.with_extension("draft");
-        let room = match write {
+        let appendable_bytes = match write {
             Write::Changes(bytes) if bytes.is_empty() => return,
             Write::Changes(bytes) => OpenOptions::new()
                 .append(true)
                 .open(&self.path)
                 .and_then(|mut file| file.write_all(bytes))
-                .map(|()| self.room.unwrap_or(0).saturating_sub(bytes.len())),
+                .map(|()| self.appendable_bytes.unwrap_or(0).saturating_sub(bytes.len())),
             Write::Whole(bytes) => replace(&self.path, &draft, bytes, ReadableBy::Umask, Fsync::Nothing)
                 .map(|()| bytes.len().max(MIN_CHANGES_BYTES)),
         };
 
-        if let Err(error) = &room {
+        if let Err(error) = &appendable_bytes {
             if !self.has_failed {
                 tracing::warn!(%error, "the NetworkPolicies are not saved: after a restart, new pods need an API server");
             }
@@ -136,8 +136,8 @@ impl Writer {
             let _ = fs::write(&self.path, []);
         }
 
-        self.has_failed = room.is_err();
-        self.room = room.ok();
+        self.has_failed = appendable_bytes.is_err();
+        self.appendable_bytes = appendable_bytes.ok();
     }
 }
 
@@ -188,7 +188,7 @@ mod tests {
         fs::write(paths.network_policies(), bytes).expect("written");
 
         let mut again = with_a_pod();
-        assert_eq!(read(&paths, &mut again), Knowledge::Complete);
+        assert_eq!(read(&paths, &mut again), SyncState::Complete);
         assert_eq!(again.complete(), known.complete());
         assert_eq!(again.kept().collect::<Vec<_>>(), [("u", Isolation { ingress: false, egress: true })]);
     }
@@ -198,17 +198,17 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(dir.path(), dir.path());
         let mut known = KnownPolicies::default();
-        assert_eq!(read(&paths, &mut known), Knowledge::Never);
+        assert_eq!(read(&paths, &mut known), SyncState::Never);
         let policy = PodPolicy { key: "n/p".into(), pods: vec!["10.0.0.2".into()], ..PodPolicy::default() };
         let old = NetworkRules { policies: vec![policy], is_complete: true, ..NetworkRules::default() };
         fs::write(paths.network_rules(), old.encode_to_vec()).expect("written");
-        assert_eq!(read(&paths, &mut known), Knowledge::Complete);
+        assert_eq!(read(&paths, &mut known), SyncState::Complete);
         assert_eq!(known.complete(), old);
 
         // The write fails.
         fs::create_dir(paths.network_policies().with_extension("draft")).expect("a directory");
         let mut writer = Writer::new(&paths);
         writer.write(&writer.prepare(Vec::new(), &known));
-        assert_eq!(read(&paths, &mut KnownPolicies::default()), Knowledge::Lost);
+        assert_eq!(read(&paths, &mut KnownPolicies::default()), SyncState::Lost);
     }
 }

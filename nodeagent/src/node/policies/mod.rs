@@ -17,10 +17,10 @@ use minipod_proto::v1::{NetworkRules, ObjectMeta, Pod};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use self::file::{Knowledge, Writer};
+use self::file::{SyncState, Writer};
 use super::lock;
 use super::network::NodeNetwork;
-use super::problems::Part;
+use super::problems::Subsystem;
 use crate::net::{KnownPolicies, Network, PolicyRules};
 use crate::paths::Paths;
 
@@ -58,7 +58,7 @@ pub struct NodePolicies {
 #[derive(Debug)]
 struct State {
     known: KnownPolicies,
-    knowledge: Knowledge,
+    sync_state: SyncState,
     /// The pods that were on the node when the agent started, until the network is open and tells their addresses.
     adopted: Vec<Pod>,
     /// The records that the file lacks.
@@ -75,10 +75,10 @@ impl NodePolicies {
             known.note_pod(pod);
         }
 
-        let knowledge = file::read(paths, &mut known);
+        let sync_state = file::read(paths, &mut known);
         Self {
             network,
-            state: Mutex::new(State { known, knowledge, adopted, unsaved: Vec::new() }),
+            state: Mutex::new(State { known, sync_state, adopted, unsaved: Vec::new() }),
             rules: Mutex::new(rules),
             file: Mutex::new(Writer::new(paths)),
             changed: Notify::new(),
@@ -100,7 +100,7 @@ impl NodePolicies {
 
         let mut state = self.state();
         if own.is_complete {
-            state.knowledge = Knowledge::Complete;
+            state.sync_state = SyncState::Complete;
         }
 
         state.known.take(own.clone());
@@ -132,8 +132,8 @@ impl NodePolicies {
         let mut state = self.state();
         state.known.note_gone(|uid| !uids.contains(uid));
         // An API server that has policies sends them before the pods.
-        if state.knowledge == Knowledge::Lost {
-            state.knowledge = Knowledge::Never;
+        if state.sync_state == SyncState::Lost {
+            state.sync_state = SyncState::Never;
         }
         drop(state);
         pods.iter().for_each(|pod| self.note_pod(pod));
@@ -173,7 +173,7 @@ impl NodePolicies {
     pub fn admit(&self, network: &Network, pod: &Pod, address: Ipv4Addr) -> Result<(), String> {
         let mut state = self.state();
         let is_new = state.known.address(pod.uid()) != Some(address);
-        if is_new && state.knowledge == Knowledge::Lost {
+        if is_new && state.sync_state == SyncState::Lost {
             return Err("the node has lost its copy of the NetworkPolicies, and waits for an API server".to_owned());
         }
         if !state.known.assign_address(pod, address) {
@@ -206,16 +206,16 @@ impl NodePolicies {
             if checks {
                 check_at = Instant::now() + CHECK_EVERY;
             }
-            self.follow_apart(checks).await;
+            self.reconcile_in_background(checks).await;
         }
     }
 
     /// Makes the node follow the present state.
     pub async fn apply(self: &Arc<Self>) {
-        self.follow_apart(false).await;
+        self.reconcile_in_background(false).await;
     }
 
-    async fn follow_apart(self: &Arc<Self>, checks: bool) {
+    async fn reconcile_in_background(self: &Arc<Self>, checks: bool) {
         let Some(network) = self.network.now() else { return self.save().await };
         let this = Arc::clone(self);
         let work = move || {
@@ -240,7 +240,7 @@ impl NodePolicies {
         };
 
         let outcome = rules.apply(plan).map_err(|error| error.to_string());
-        self.network.problems.note(Part::Policies, outcome.clone());
+        self.network.problems.note(Subsystem::Policies, outcome.clone());
         outcome
     }
 
@@ -249,7 +249,7 @@ impl NodePolicies {
     fn write_file<T>(&self, derive: impl FnOnce(&mut KnownPolicies) -> T) -> Option<T> {
         let mut file = lock(&self.file);
         let mut state = self.state();
-        if state.knowledge != Knowledge::Complete {
+        if state.sync_state != SyncState::Complete {
             return None;
         }
 

@@ -8,12 +8,12 @@ use minipod_proto::resources::{EPHEMERAL_STORAGE, amount_text};
 use minipod_proto::v1::{Pod, PodSpec, Volume};
 
 use crate::manifest::CRITICAL_PRIORITY;
-use crate::manifest::helpers::volumes_of;
 use crate::manifest::resources::pod_limit;
+use crate::manifest::sidecars::volumes_of;
 
 /// A pod's disk use.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DiskUse {
+pub struct PodDiskUsage {
     /// Bytes by container: the writable layers of its runs, and its logs.
     pub containers: BTreeMap<String, u64>,
     /// Bytes by volume, for emptyDir volumes on disk.
@@ -22,7 +22,7 @@ pub struct DiskUse {
     pub inodes: u64,
 }
 
-impl DiskUse {
+impl PodDiskUsage {
     /// Bytes of all containers and volumes.
     #[must_use]
     pub fn total_bytes(&self) -> u64 {
@@ -57,7 +57,7 @@ pub fn is_limited(pod: &Pod) -> bool {
 /// The reason to evict the pod, in the kubelet's words. `None` if it is within its limits. Neither the limits nor
 /// the files of helpers count, because another team's helper must not end the app.
 #[must_use]
-pub fn judge(pod: &Pod, usage: &DiskUse) -> Option<String> {
+pub fn eviction_reason(pod: &Pod, usage: &PodDiskUsage) -> Option<String> {
     let mut own = PodSpec { volumes: volumes_of(pod.spec(), None).cloned().collect(), ..pod.spec().clone() };
     own.init_containers.retain(|container| pod.spec().helper_run_as(&container.name).is_none());
     let mut usage = usage.clone();
@@ -66,7 +66,7 @@ pub fn judge(pod: &Pod, usage: &DiskUse) -> Option<String> {
     exceeded_limit(&own, &usage)
 }
 
-fn exceeded_limit(spec: &PodSpec, usage: &DiskUse) -> Option<String> {
+fn exceeded_limit(spec: &PodSpec, usage: &PodDiskUsage) -> Option<String> {
     let over = |used: u64, limit: &Quantity| i128::from(used) > i128::from(limit.value_ceil());
     for volume in spec.volumes.iter().filter(|volume| is_disk(volume)) {
         let limit = volume.empty_dir.as_ref().and_then(|source| source.size_limit.parse::<Quantity>().ok());
@@ -121,22 +121,22 @@ mod tests {
         Pod { spec: Some(spec), ..Pod::default() }
     }
 
-    fn usage(containers: &[(&str, u64)], volumes: &[(&str, u64)]) -> DiskUse {
+    fn usage(containers: &[(&str, u64)], volumes: &[(&str, u64)]) -> PodDiskUsage {
         let map = |pairs: &[(&str, u64)]| pairs.iter().map(|(name, used)| ((*name).to_owned(), *used)).collect();
-        DiskUse { containers: map(containers), volumes: map(volumes), inodes: 0 }
+        PodDiskUsage { containers: map(containers), volumes: map(volumes), inodes: 0 }
     }
 
     #[test]
-    fn a_helper_evicts_no_app() {
+    fn an_injected_sidecar_never_causes_an_eviction() {
         for app_limit in ["", "1Ki"] {
             let mut pod = pod(&[("app", app_limit), ("helper", "1")], &[("buffer", "", "1")]);
             let used = usage(&[("app", 1000), ("helper", 2000)], &[("buffer", 2000)]);
-            assert!(judge(&pod, &used).is_some(), "as the pod's own container");
+            assert!(eviction_reason(&pod, &used).is_some(), "as the pod's own container");
             let spec = pod.spec_mut();
             spec.init_containers.extend(spec.containers.pop());
             let volumes = spec.volumes.clone();
             spec.helpers.push(PodHelper { run_name: "helper".into(), volumes, ..PodHelper::default() });
-            assert_eq!(judge(&pod, &used), None);
+            assert_eq!(eviction_reason(&pod, &used), None);
         }
     }
 
@@ -156,7 +156,7 @@ mod tests {
             // The size of a volume in memory is limited by its file system.
             (&[], &[("m", 2 * MIB)], ""),
         ] {
-            let got = judge(&limited, &usage(containers, volumes));
+            let got = eviction_reason(&limited, &usage(containers, volumes));
             assert_eq!(got.unwrap_or_default(), want, "{containers:?} {volumes:?}");
         }
 
@@ -167,6 +167,6 @@ mod tests {
 
         let free = pod(&[("a", "")], &[("v", "", ""), ("m", "Memory", "1Mi")]);
         assert!(!is_limited(&free));
-        assert_eq!(judge(&free, &usage(&[("a", u64::MAX)], &[("v", u64::MAX)])), None);
+        assert_eq!(eviction_reason(&free, &usage(&[("a", u64::MAX)], &[("v", u64::MAX)])), None);
     }
 }

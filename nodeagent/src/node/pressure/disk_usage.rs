@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_lies_in_a_directory_counts_once_and_what_does_not_lie_there_not_at_all() {
+    fn files_count_once_and_only_inside_the_directory() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path_of = |name: &str| dir.path().join(name);
         let empty = measure(dir.path());

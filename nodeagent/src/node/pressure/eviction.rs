@@ -35,7 +35,7 @@ pub struct SignalValue {
 
 /// The used and the requested amount of a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Use {
+pub struct ResourceUsage {
     /// The measured amount.
     pub used: u64,
     /// The requested amount; 0 without a request.
@@ -44,7 +44,7 @@ pub struct Use {
 
 /// A pod's use of the node's resources, and what else its eviction depends on.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct PodUse {
+pub struct PodUsage {
     /// `namespace/name`. It breaks ties between pods that are otherwise equal.
     pub name: String,
     /// `spec.priority`.
@@ -52,15 +52,15 @@ pub struct PodUse {
     /// `terminationGracePeriodSeconds`, in milliseconds.
     pub grace_ms: u64,
     /// Memory, in bytes.
-    pub memory: Use,
+    pub memory: ResourceUsage,
     /// Disk space of writable layers, logs and emptyDirs, in bytes.
-    pub disk: Use,
+    pub disk: ResourceUsage,
     /// Number of files.
     pub inodes: u64,
     /// Number of processes and threads.
     pub tasks: u64,
     /// For each container: its name, its use of memory, and its use of disk space.
-    pub containers: Vec<(String, Use, Use)>,
+    pub containers: Vec<(String, ResourceUsage, ResourceUsage)>,
 }
 
 /// The state that [`observe`] keeps from one measurement to the next.
@@ -92,7 +92,7 @@ impl Resource {
 
 /// The node's pressure conditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Conditions {
+pub struct PressureConditions {
     /// MemoryPressure.
     pub memory: bool,
     /// DiskPressure.
@@ -101,7 +101,7 @@ pub struct Conditions {
     pub pids: bool,
 }
 
-impl Conditions {
+impl PressureConditions {
     /// The names of the conditions that are set.
     #[must_use]
     pub fn names(self) -> Vec<&'static str> {
@@ -191,7 +191,7 @@ pub fn observe(
     history: &mut ThresholdHistory,
     values: &BTreeMap<Signal, SignalValue>,
     now_ms: u64,
-) -> (Conditions, Option<CrossedThreshold>) {
+) -> (PressureConditions, Option<CrossedThreshold>) {
     let mut due: Vec<CrossedThreshold> = Vec::new();
     for (index, threshold) in rules.thresholds.iter().enumerate() {
         let Some(measured) = value_below(threshold, values) else {
@@ -207,8 +207,11 @@ pub fn observe(
 
     let last = |shortage| history.last_crossed_ms.get(&shortage);
     let is_set = |shortage| last(shortage).is_some_and(|at_ms| now_ms - at_ms < rules.transition_ms.max(1));
-    let conditions =
-        Conditions { memory: is_set(Resource::Memory), disk: is_set(Resource::Disk), pids: is_set(Resource::Pids) };
+    let conditions = PressureConditions {
+        memory: is_set(Resource::Memory),
+        disk: is_set(Resource::Disk),
+        pids: is_set(Resource::Pids),
+    };
 
     // Memory comes first. For the same signal the hard threshold comes before the soft one.
     due.sort_by_key(|crossed| (crossed.threshold.signal, crossed.threshold.grace_ms.is_some()));
@@ -217,19 +220,19 @@ pub fn observe(
 
 /// The pod to evict for a crossed threshold. `None` if `pods` is empty or has only critical pods.
 #[must_use]
-pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, PodUse>) -> Option<Eviction> {
+pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, PodUsage>) -> Option<Eviction> {
     let signal = crossed.threshold.signal;
-    let of = |pod: &PodUse| match signal {
+    let of = |pod: &PodUsage| match signal {
         Signal::MemoryAvailable => pod.memory,
         Signal::NodefsAvailable | Signal::ImagefsAvailable => pod.disk,
-        Signal::NodefsInodesFree | Signal::ImagefsInodesFree => Use { used: pod.inodes, requested: 0 },
-        Signal::PidAvailable => Use { used: pod.tasks, requested: 0 },
+        Signal::NodefsInodesFree | Signal::ImagefsInodesFree => ResourceUsage { used: pod.inodes, requested: 0 },
+        Signal::PidAvailable => ResourceUsage { used: pod.tasks, requested: 0 },
     };
 
-    let mut candidates: Vec<(&Uid, &PodUse)> =
+    let mut candidates: Vec<(&Uid, &PodUsage)> =
         pods.iter().filter(|(_, pod)| pod.priority < CRITICAL_PRIORITY).collect();
     candidates.sort_by_key(|(_, pod)| {
-        let Use { used, requested } = of(pod);
+        let ResourceUsage { used, requested } = of(pod);
         // `false` sorts first, so pods above their request are evicted first. Pods cannot request inodes or process
         // ids, so for these only the priority and the use decide.
         let is_within_request = used <= requested && !matches!(signal.resource(), "inodes" | "pids");
@@ -245,7 +248,7 @@ pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, Po
 }
 
 /// The eviction's message. It has the kubelet's words, because people search for them.
-fn message(crossed: &CrossedThreshold, pod: &PodUse) -> String {
+fn message(crossed: &CrossedThreshold, pod: &PodUsage) -> String {
     let CrossedThreshold { threshold, value } = crossed;
     let resource = threshold.signal.resource();
     let text = |amount: u64| match resource {
@@ -258,7 +261,7 @@ fn message(crossed: &CrossedThreshold, pod: &PodUse) -> String {
         format!("The node was low on resource: {resource}. Threshold quantity: {limit}, available: {left}. ");
 
     for (name, memory, disk) in &pod.containers {
-        let Use { used, requested } = match resource {
+        let ResourceUsage { used, requested } = match resource {
             "memory" => *memory,
             "ephemeral-storage" => *disk,
             _ => continue,
@@ -278,12 +281,12 @@ fn message(crossed: &CrossedThreshold, pod: &PodUse) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::thresholds::{Amount, Graces, Limits, thresholds};
+    use super::super::thresholds::{Amount, EvictionLimits, GracePeriods, thresholds};
     use super::*;
 
     fn rules(hard: &str, soft: &str, graces: &str) -> Rules {
-        let (hard, soft): (Limits, Limits) = (hard.parse().expect("hard"), soft.parse().expect("soft"));
-        let graces: Graces = graces.parse().expect("graces");
+        let (hard, soft): (EvictionLimits, EvictionLimits) = (hard.parse().expect("hard"), soft.parse().expect("soft"));
+        let graces: GracePeriods = graces.parse().expect("graces");
         let thresholds = thresholds(&hard, &soft, &graces).expect("complete");
         Rules { thresholds, transition_ms: 300_000, max_pod_grace_ms: 20_000 }
     }
@@ -347,16 +350,16 @@ mod tests {
     fn a_signal_that_was_not_measured_is_not_short() {
         let rules = rules("imagefs.available<100%", "", "");
         let (conditions, crossed) = observe(&rules, &mut ThresholdHistory::default(), &values(0, 0), 0);
-        assert_eq!((conditions, crossed), (Conditions::default(), None));
+        assert_eq!((conditions, crossed), (PressureConditions::default(), None));
     }
 
-    fn pod(name: &str, priority: i32, memory: (u64, u64), disk: (u64, u64), inodes: u64) -> (Uid, PodUse) {
-        let of = |(used, requested)| Use { used, requested };
+    fn pod(name: &str, priority: i32, memory: (u64, u64), disk: (u64, u64), inodes: u64) -> (Uid, PodUsage) {
+        let of = |(used, requested)| ResourceUsage { used, requested };
         let memory = of(memory);
         let disk = of(disk);
         let containers = vec![("app".to_owned(), memory, disk)];
         let tasks = 10 - inodes.min(10);
-        let pod = PodUse { name: name.into(), priority, grace_ms: 30_000, memory, disk, inodes, tasks, containers };
+        let pod = PodUsage { name: name.into(), priority, grace_ms: 30_000, memory, disk, inodes, tasks, containers };
         (Uid(name.into()), pod)
     }
 
@@ -368,7 +371,7 @@ mod tests {
             value: SignalValue { available: 5, capacity: 1000 },
         };
 
-        let pods: BTreeMap<Uid, PodUse> = [
+        let pods: BTreeMap<Uid, PodUsage> = [
             pod("within-low", -5, (10, 50), (70, 80), 9),
             pod("over-high", 10, (80, 50), (10, 80), 1),
             pod("over-little", 0, (60, 50), (0, 0), 7),
@@ -397,7 +400,7 @@ mod tests {
         let mut rules = rules("", "memory.available<10%", "memory.available=0s");
         let (_, crossed) = observe(&rules, &mut ThresholdHistory::default(), &values(50, 500), 0);
         let (uid, one) = pod("a", 0, (3 << 20, 1 << 20), (0, 0), 0);
-        let pods: BTreeMap<Uid, PodUse> = [(uid, one)].into();
+        let pods: BTreeMap<Uid, PodUsage> = [(uid, one)].into();
         let eviction = choose(&rules, &crossed.expect("short"), &pods).expect("one");
         assert_eq!(
             eviction.message,
@@ -413,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_evicted_is_waited_for() {
+    fn the_agent_waits_for_evicted_pods() {
         // The agent waits for two evicted pods. One has a grace period of 60 s. The other one is evicted a second
         // later, without a grace period.
         let mut ending = PendingEvictions::default();

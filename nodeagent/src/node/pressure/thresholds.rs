@@ -104,9 +104,9 @@ impl Amount {
 
 /// Thresholds as `SIGNAL<AMOUNT`, separated by commas: `memory.available<100Mi,nodefs.available<10%`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Limits(pub Vec<(Signal, Amount)>);
+pub struct EvictionLimits(pub Vec<(Signal, Amount)>);
 
-impl FromStr for Limits {
+impl FromStr for EvictionLimits {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -149,9 +149,9 @@ fn parse_amount(text: &str) -> Result<Amount, String> {
 /// Grace periods as `SIGNAL=DURATION`, separated by commas: `memory.available=1m30s`. The map's values are
 /// milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Graces(pub BTreeMap<Signal, u64>);
+pub struct GracePeriods(pub BTreeMap<Signal, u64>);
 
-impl FromStr for Graces {
+impl FromStr for GracePeriods {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -183,7 +183,11 @@ pub struct Threshold {
 ///
 /// # Errors
 /// When a soft threshold has no grace period.
-pub fn thresholds(hard: &Limits, soft: &Limits, graces: &Graces) -> Result<Vec<Threshold>, String> {
+pub fn thresholds(
+    hard: &EvictionLimits,
+    soft: &EvictionLimits,
+    graces: &GracePeriods,
+) -> Result<Vec<Threshold>, String> {
     let mut all: Vec<Threshold> =
         hard.0.iter().map(|(signal, amount)| Threshold { signal: *signal, amount: *amount, grace_ms: None }).collect();
     for (signal, amount) in &soft.0 {
@@ -200,7 +204,7 @@ mod tests {
 
     #[test]
     fn limits_are_read_and_checked() {
-        let limits: Limits =
+        let limits: EvictionLimits =
             "memory.available<100Mi, nodefs.available<12.5%,nodefs.inodesFree<5%".parse().expect("good");
         assert_eq!(
             limits.0,
@@ -211,8 +215,8 @@ mod tests {
             ]
         );
         assert_eq!(limits.0[1].1.of(8_000), 1_000);
-        assert_eq!("".parse(), Ok(Limits::default()));
-        assert_eq!("imagefs.available<0%".parse(), Ok(Limits::default()), "nothing is never short");
+        assert_eq!("".parse(), Ok(EvictionLimits::default()));
+        assert_eq!("imagefs.available<0%".parse(), Ok(EvictionLimits::default()), "nothing is never short");
 
         for bad in [
             "memory.available",
@@ -222,22 +226,22 @@ mod tests {
             "nodefs.available<-1",
             "memory.available<1Gi,memory.available<2Gi",
         ] {
-            assert!(bad.parse::<Limits>().is_err(), "{bad}");
+            assert!(bad.parse::<EvictionLimits>().is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn soft_ones_want_a_grace() {
-        let (hard, soft): (Limits, Limits) =
+    fn soft_thresholds_require_a_grace_period() {
+        let (hard, soft): (EvictionLimits, EvictionLimits) =
             ("memory.available<1Gi".parse().expect("good"), "memory.available<2Gi".parse().expect("good"));
-        let graces: Graces = "memory.available=1m30s".parse().expect("good");
+        let graces: GracePeriods = "memory.available=1m30s".parse().expect("good");
         let all = thresholds(&hard, &soft, &graces).expect("complete");
         assert_eq!(all.iter().map(|one| one.grace_ms).collect::<Vec<_>>(), [None, Some(90_000)]);
 
-        let error = thresholds(&hard, &soft, &Graces::default()).expect_err("incomplete");
+        let error = thresholds(&hard, &soft, &GracePeriods::default()).expect_err("incomplete");
         assert!(error.contains("memory.available is missing"), "{error}");
         for bad in ["memory.available", "memory.available=", "memory.available=1m5", "x=5s", "memory.available=5y"] {
-            assert!(bad.parse::<Graces>().is_err(), "{bad}");
+            assert!(bad.parse::<GracePeriods>().is_err(), "{bad}");
         }
     }
 }

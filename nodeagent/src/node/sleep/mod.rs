@@ -23,21 +23,21 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 
 pub use self::ignored::{Groups, Ignoring};
-use self::pods::Sleepers;
-pub use self::pods::{Rest, RestState, SleepConfig};
-use self::waiting::{ASK_EVERY, Ask, Caller, Effects, Waiting};
+use self::pods::IdleTracker;
+pub use self::pods::{IdleState, IdleStatus, SleepConfig};
+use self::waiting::{Caller, Effects, PendingWake, WAKE_RETRY_INTERVAL, WaitingConnections};
 use super::lock;
-use crate::freezer::{Freezer, Frozen};
+use crate::freezer::{Freezer, FrozenPods};
 use crate::net::WaitingPorts;
 use crate::net::sleep::{Packet, PacketQueue, PacketStage, PacketVerdict, SleepRules, use_of};
 use crate::report::chain;
 
 /// The shortest pause before the kernel's sets change. Then nft does not slow down the answer that has woken a pod.
-const SETTLE: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 /// How often the agent checks that no other program has deleted the table, without which no pod would wake.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The pause after a failure, such as a kernel without the queue.
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The sleep on this node.
 #[derive(Debug)]
@@ -46,11 +46,11 @@ pub struct NodeSleep {
     freezer: Freezer,
     /// Locked before `sleepers`, which is never locked while nft runs.
     rules: Mutex<SleepRules>,
-    sleepers: Mutex<Sleepers>,
-    sleepers_changed: Notify,
-    waiting: Mutex<Waiting>,
-    /// The questions that [`NodeSleep::keep_asking`] has not sent yet.
-    asks: Mutex<Vec<Ask>>,
+    tracker: Mutex<IdleTracker>,
+    tracker_changed: Notify,
+    waiting: Mutex<WaitingConnections>,
+    /// The questions that [`NodeSleep::run_wake_requests`] has not sent yet.
+    wakes: Mutex<Vec<PendingWake>>,
     waiting_changed: Notify,
     queue: OnceLock<PacketQueue>,
     /// Held while the queue is opened.
@@ -59,15 +59,15 @@ pub struct NodeSleep {
 
 /// A user's request in a pod. The pod stays awake until this is dropped.
 #[derive(Debug)]
-pub struct Visit<'a> {
+pub struct AwakeGuard<'a> {
     sleep: &'a NodeSleep,
     uid: &'a str,
-    visitor: String,
+    request_kind: String,
 }
 
-impl Drop for Visit<'_> {
+impl Drop for AwakeGuard<'_> {
     fn drop(&mut self) {
-        lock(&self.sleep.sleepers).end_visit(self.uid, &self.visitor, Instant::now());
+        lock(&self.sleep.tracker).end_request(self.uid, &self.request_kind, Instant::now());
     }
 }
 
@@ -79,10 +79,10 @@ impl NodeSleep {
             bridge: bridge.to_owned(),
             freezer,
             rules: Mutex::new(SleepRules::new(bridge)),
-            sleepers: Mutex::default(),
-            sleepers_changed: Notify::new(),
+            tracker: Mutex::default(),
+            tracker_changed: Notify::new(),
             waiting: Mutex::default(),
-            asks: Mutex::default(),
+            wakes: Mutex::default(),
             waiting_changed: Notify::new(),
             queue: OnceLock::new(),
             opening: Mutex::default(),
@@ -90,29 +90,29 @@ impl NodeSleep {
     }
 
     /// Lets a pod rest when nobody uses it, until [`NodeSleep::keep_awake`].
-    pub fn allow(&self, uid: &str, wish: SleepConfig) -> watch::Receiver<Rest> {
-        let rest = lock(&self.sleepers).add(uid, wish, Instant::now());
-        self.sleepers_changed.notify_one();
-        rest
+    pub fn allow(&self, uid: &str, config: SleepConfig) -> watch::Receiver<IdleStatus> {
+        let status = lock(&self.tracker).add(uid, config, Instant::now());
+        self.tracker_changed.notify_one();
+        status
     }
 
     /// Thaws a pod, and forgets it.
     pub fn keep_awake(&self, uid: &str) {
-        let frozen = lock(&self.sleepers).remove(uid, Instant::now());
+        let frozen = lock(&self.tracker).remove(uid, Instant::now());
         self.thaw(frozen);
     }
 
     /// Wakes a pod for a user's request. `visitor` names that in the pod's condition.
-    pub fn visit<'a>(&'a self, uid: &'a str, visitor: &str) -> Visit<'a> {
-        let frozen = lock(&self.sleepers).begin_visit(uid, visitor, Instant::now());
+    pub fn wake_for_request<'a>(&'a self, uid: &'a str, request_kind: &str) -> AwakeGuard<'a> {
+        let frozen = lock(&self.tracker).begin_request(uid, request_kind, Instant::now());
         self.thaw(frozen);
-        Visit { sleep: self, uid, visitor: visitor.to_owned() }
+        AwakeGuard { sleep: self, uid, request_kind: request_kind.to_owned() }
     }
 
     /// Takes the present addresses of the clients that pods ignore.
     pub fn set_groups(&self, groups: Groups) {
-        if lock(&self.sleepers).set_groups(groups) {
-            self.sleepers_changed.notify_one();
+        if lock(&self.tracker).set_groups(groups) {
+            self.tracker_changed.notify_one();
         }
     }
 
@@ -122,19 +122,19 @@ impl NodeSleep {
     /// An error of nft or netlink.
     pub fn use_of(&self, uid: &str) -> io::Result<PodUse> {
         let has_table = lock(&self.rules).is_intact();
-        let sleepers = lock(&self.sleepers);
-        let watch = sleepers.watch_of(uid, Instant::now());
-        let visits = sleepers.visitors(uid);
-        let ignored = sleepers.watched().ignored;
-        drop(sleepers);
+        let tracker = lock(&self.tracker);
+        let watch = tracker.activity_window(uid, Instant::now());
+        let active_requests = tracker.request_kinds(uid);
+        let ignored = tracker.watched().ignored;
+        drop(tracker);
         let found = watch.filter(|_| has_table).map(|(pod, time)| use_of(&self.bridge, pod, time, &ignored));
-        Ok(PodUse { visits, ..found.transpose()?.unwrap_or_default() })
+        Ok(PodUse { active_requests, ..found.transpose()?.unwrap_or_default() })
     }
 
     /// Thaws all pods for the end of the agent, because nobody would wake them. Blocks.
     pub fn end(&self) {
         let mut rules = lock(&self.rules);
-        let all = std::mem::take(&mut *lock(&self.sleepers));
+        let all = std::mem::take(&mut *lock(&self.tracker));
         drop(all);
         if let Err(error) = rules.stop_rejecting() {
             tracing::warn!(%error, "the thawed pods refuse ignored connections until the next agent runs");
@@ -167,8 +167,8 @@ impl NodeSleep {
 
     /// Gives `send` a request for each caller that waits, with the caller's address. Refuses the connections that have
     /// waited too long. Never returns.
-    pub async fn keep_asking(&self, send: impl Fn(WakeRequest, Ipv4Addr)) {
-        let mut ticks = tokio::time::interval(ASK_EVERY / 4);
+    pub async fn run_wake_requests(&self, send: impl Fn(WakeRequest, Ipv4Addr)) {
+        let mut ticks = tokio::time::interval(WAKE_RETRY_INTERVAL / 4);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let is_busy = lock(&self.waiting).is_busy();
@@ -182,8 +182,8 @@ impl NodeSleep {
                 () = self.waiting_changed.notified() => {}
             }
 
-            let asks = std::mem::take(&mut *lock(&self.asks));
-            for Ask { service, caller, is_node } in asks {
+            let wakes = std::mem::take(&mut *lock(&self.wakes));
+            for PendingWake { service, caller, is_node } in wakes {
                 let client = caller.address.to_string();
                 let request = WakeRequest {
                     service: service.to_string(),
@@ -198,7 +198,7 @@ impl NodeSleep {
     }
 
     /// Lets the pods rest whose time has come. Never returns.
-    pub async fn keep_pods(self: &Arc<Self>) {
+    pub async fn run_idle_detection(self: &Arc<Self>) {
         let this = Arc::clone(self);
         if let Ok(Err(error)) = spawn_blocking(move || lock(&this.rules).remove_old()).await {
             tracing::warn!(%error, "the packet rules for the sleeping pods of the last agent stay");
@@ -206,24 +206,24 @@ impl NodeSleep {
 
         loop {
             let look_at = {
-                let sleepers = lock(&self.sleepers);
-                let check_at = (!sleepers.is_empty()).then(|| Instant::now() + CHECK_EVERY);
-                check_at.into_iter().chain(sleepers.next_look()).min()
+                let tracker = lock(&self.tracker);
+                let check_at = (!tracker.is_empty()).then(|| Instant::now() + CHECK_EVERY);
+                check_at.into_iter().chain(tracker.next_check()).min()
             };
 
             // Both arms are cancel safe: `Notify` keeps a wake-up.
             tokio::select! {
-                () = self.sleepers_changed.notified() => {}
+                () = self.tracker_changed.notified() => {}
                 () = tokio::time::sleep_until(look_at.unwrap_or_else(Instant::now).into()), if look_at.is_some() => {}
             }
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(DEBOUNCE).await;
 
             let this = Arc::clone(self);
             // An error means that the agent is ending.
             if let Ok(Err(error)) = spawn_blocking(move || this.round()).await {
-                let frozen = lock(&self.sleepers).wake_all(Some(&chain(&error)), Instant::now());
+                let frozen = lock(&self.tracker).wake_all(Some(&chain(&error)), Instant::now());
                 self.thaw(frozen);
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -232,17 +232,17 @@ impl NodeSleep {
     fn round(self: &Arc<Self>) -> io::Result<()> {
         let mut rules = lock(&self.rules);
         if !rules.is_intact() {
-            if lock(&self.sleepers).is_empty() {
+            if lock(&self.tracker).is_empty() {
                 return Ok(());
             }
             // The kernel has neither noted the last use of the pods, nor held their packets.
-            let frozen = lock(&self.sleepers).wake_all(None, Instant::now());
+            let frozen = lock(&self.tracker).wake_all(None, Instant::now());
             drop(frozen);
             self.open_queue()?;
         }
 
         let follow = |rules: &mut SleepRules| {
-            let watched = lock(&self.sleepers).watched();
+            let watched = lock(&self.tracker).watched();
             rules.apply(&watched)
         };
 
@@ -251,18 +251,18 @@ impl NodeSleep {
         for _ in 0..2 {
             follow(&mut rules)?;
             let now = Instant::now();
-            let due = lock(&self.sleepers).due(now);
+            let due = lock(&self.tracker).due(now);
             if due.is_empty() {
                 return Ok(());
             }
-            let looks = rules.look(&due)?;
-            unused = lock(&self.sleepers).judge(&looks, now);
+            let checks = rules.check(&due)?;
+            unused = lock(&self.tracker).evaluate(&checks, now);
         }
 
         for (uid, depth) in unused {
             let frozen = (depth == Depth::Freeze).then(|| self.freezer.freeze(std::slice::from_ref(&uid)));
             let frozen = frozen.transpose().map_err(|error| chain(&error));
-            let needless = lock(&self.sleepers).rest(&uid, frozen, Instant::now());
+            let needless = lock(&self.tracker).mark_idle(&uid, frozen, Instant::now());
             drop(needless);
         }
 
@@ -288,7 +288,7 @@ impl NodeSleep {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
                     tracing::warn!(%error, "read the packet queue");
-                    std::thread::sleep(ASK_EVERY);
+                    std::thread::sleep(WAKE_RETRY_INTERVAL);
                 }
             }
         }
@@ -301,32 +301,32 @@ impl NodeSleep {
             return self.waiting_changed.notify_one();
         }
 
-        let woken = lock(&self.sleepers).wake_address(*packet.to.ip(), *packet.from.ip(), Instant::now());
+        let woken = lock(&self.tracker).wake_address(*packet.to.ip(), *packet.from.ip(), Instant::now());
         if let Some(frozen) = woken {
             self.thaw(frozen);
         }
 
         // The kernel completes a connection and keeps its data also for a process that is still frozen.
-        self.perform(Effects { verdicts: vec![(packet.id, PacketVerdict::Pass)], asks: Vec::new() });
+        self.perform(Effects { verdicts: vec![(packet.id, PacketVerdict::Pass)], wakes: Vec::new() });
     }
 
     fn perform(&self, effects: Effects) {
         if let Some(Err(error)) = self.queue.get().map(|queue| queue.decide(effects.verdicts)) {
             tracing::warn!(%error, "release held packets");
         }
-        if !effects.asks.is_empty() {
-            lock(&self.asks).extend(effects.asks);
+        if !effects.wakes.is_empty() {
+            lock(&self.wakes).extend(effects.wakes);
             self.waiting_changed.notify_one();
         }
     }
 
     /// Ends freezes on a thread of their own: the processes run at once, but the rest of a thaw takes milliseconds.
-    fn thaw(&self, frozen: impl IntoIterator<Item = Frozen>) {
-        let frozen: Vec<Frozen> = frozen.into_iter().collect();
+    fn thaw(&self, frozen: impl IntoIterator<Item = FrozenPods>) {
+        let frozen: Vec<FrozenPods> = frozen.into_iter().collect();
         if !frozen.is_empty() {
             // Without a thread, the closure is dropped here, which thaws the pods too.
             let _ = std::thread::Builder::new().name("thaw".to_owned()).spawn(move || drop(frozen));
         }
-        self.sleepers_changed.notify_one();
+        self.tracker_changed.notify_one();
     }
 }

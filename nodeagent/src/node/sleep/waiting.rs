@@ -15,9 +15,9 @@ use crate::net::sleep::{Packet, PacketStage, PacketVerdict};
 pub const MAX_HELD: usize = 8_192;
 pub const MAX_HELD_FOR_SERVICE: usize = 2_048;
 /// The node asks about a caller again after this time, because a request or its effect may be lost.
-pub const ASK_EVERY: Duration = Duration::from_secs(1);
+pub const WAKE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The callers of one Service about which the node asks in that time.
-const MAX_ASKED: usize = 32;
+const MAX_WAKE_REQUESTS: usize = 32;
 
 /// A client, and the port of a Service that it calls. NetworkPolicies judge all its connections alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +28,7 @@ pub struct Caller {
 
 /// A question for the API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ask {
+pub struct PendingWake {
     pub service: Arc<str>,
     pub caller: Caller,
     pub is_node: bool,
@@ -38,20 +38,20 @@ pub struct Ask {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     pub verdicts: Vec<(u32, PacketVerdict)>,
-    pub asks: Vec<Ask>,
+    pub wakes: Vec<PendingWake>,
 }
 
 /// The two ends of a connection.
 type Flow = (SocketAddrV4, SocketAddrV4);
 
 #[derive(Debug)]
-struct Held {
+struct HeldPacket {
     packet: Packet,
     since: Instant,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct SentWake {
     at: Instant,
     /// The verdict for the packets of a caller that wakes nothing.
     denial: Option<PacketVerdict>,
@@ -59,38 +59,38 @@ struct Asked {
 
 /// The connections that wait for one Service.
 #[derive(Debug, Default)]
-struct Line {
-    held: BTreeMap<Flow, Held>,
-    asked: BTreeMap<Caller, Asked>,
+struct ServiceQueue {
+    held: BTreeMap<Flow, HeldPacket>,
+    sent_wakes: BTreeMap<Caller, SentWake>,
 }
 
 /// The connections that wait on this node.
 #[derive(Debug)]
-pub struct Waiting {
+pub struct WaitingConnections {
     ports: Arc<WaitingPorts>,
     /// Whether the kernel's rules may be newer than `ports`.
     is_changing: bool,
     /// By the Service's key. The empty key has the packets whose Service is not known until the change ends.
-    lines: BTreeMap<Arc<str>, Line>,
+    queues: BTreeMap<Arc<str>, ServiceQueue>,
 }
 
-impl Default for Waiting {
+impl Default for WaitingConnections {
     /// The kernel may have the rules of an earlier agent.
     fn default() -> Self {
-        Self { ports: Arc::default(), is_changing: true, lines: BTreeMap::new() }
+        Self { ports: Arc::default(), is_changing: true, queues: BTreeMap::new() }
     }
 }
 
-impl Waiting {
-    /// Whether [`Waiting::tick`] has work.
+impl WaitingConnections {
+    /// Whether [`WaitingConnections::tick`] has work.
     pub fn is_busy(&self) -> bool {
-        !self.lines.is_empty()
+        !self.queues.is_empty()
     }
 
     /// Takes the first packet of a connection.
     pub fn arrive(&mut self, packet: Packet, now: Instant) -> Effects {
         let mut effects = Effects::default();
-        self.place(Held { packet, since: now }, now, &mut effects);
+        self.place(HeldPacket { packet, since: now }, now, &mut effects);
         effects
     }
 
@@ -104,11 +104,11 @@ impl Waiting {
         self.ports = ports;
         self.is_changing = false;
         let mut moved = Vec::new();
-        for (service, line) in &mut self.lines {
+        for (service, queue) in &mut self.queues {
             let has_moved = |to| self.ports.get(to).is_none_or(|port| port.service != *service);
-            moved.extend(line.held.extract_if(.., |(_, to), _| has_moved(*to)).map(|(_, held)| held));
+            moved.extend(queue.held.extract_if(.., |(_, to), _| has_moved(*to)).map(|(_, held)| held));
             // The workload may stop again before the next tick.
-            line.asked.retain(|_, asked| asked.denial.is_some() || !line.held.is_empty());
+            queue.sent_wakes.retain(|_, sent_wakes| sent_wakes.denial.is_some() || !queue.held.is_empty());
         }
 
         moved.sort_by_key(|held| held.since);
@@ -122,36 +122,36 @@ impl Waiting {
     /// Ends the wait of a caller that wakes nothing. [`PacketVerdict::Drop`] is for one that the NetworkPolicies do not
     /// allow, and [`PacketVerdict::Pass`] refuses one that the workload ignores.
     pub fn deny(&mut self, service: &str, caller: Caller, verdict: PacketVerdict, now: Instant) -> Effects {
-        let Some(line) = self.lines.get_mut(service) else { return Effects::default() };
-        line.asked.insert(caller, Asked { at: now, denial: Some(verdict) });
+        let Some(queue) = self.queues.get_mut(service) else { return Effects::default() };
+        queue.sent_wakes.insert(caller, SentWake { at: now, denial: Some(verdict) });
         let is_denied = |flow: &Flow| caller_of(&self.ports, *flow) == Some(caller);
-        let denied = line.held.extract_if(.., |flow, _| is_denied(flow));
-        Effects { verdicts: denied.map(|(_, held)| (held.packet.id, verdict)).collect(), asks: Vec::new() }
+        let denied = queue.held.extract_if(.., |flow, _| is_denied(flow));
+        Effects { verdicts: denied.map(|(_, held)| (held.packet.id, verdict)).collect(), wakes: Vec::new() }
     }
 
     /// Refuses the connections that have waited too long, and asks again about the others.
     pub fn tick(&mut self, now: Instant) -> Effects {
         let mut effects = Effects::default();
-        for (service, line) in &mut self.lines {
+        for (service, queue) in &mut self.queues {
             let timeout =
                 |to| self.ports.get(to).map_or(Duration::from_secs(MAX_WAKE_TIMEOUT_S.into()), |it| it.timeout);
-            let late = line.held.extract_if(.., |(_, to), held| now >= held.since + timeout(*to));
+            let late = queue.held.extract_if(.., |(_, to), held| now >= held.since + timeout(*to));
             effects.verdicts.extend(late.map(|(_, held)| (held.packet.id, PacketVerdict::Pass)));
-            line.asked.retain(|_, asked| now < asked.at + ASK_EVERY);
+            queue.sent_wakes.retain(|_, sent_wakes| now < sent_wakes.at + WAKE_RETRY_INTERVAL);
 
             // The oldest first, so that a flood of new callers does not keep one from its turn.
-            let mut held: Vec<(Instant, Packet)> = line.held.values().map(|it| (it.since, it.packet)).collect();
+            let mut held: Vec<(Instant, Packet)> = queue.held.values().map(|it| (it.since, it.packet)).collect();
             held.sort_by_key(|(since, _)| *since);
             for (_, packet) in held {
-                effects.asks.extend(line.ask(service, &self.ports, packet, now));
+                effects.wakes.extend(queue.request_wake(service, &self.ports, packet, now));
             }
         }
 
-        self.lines.retain(|_, line| !line.held.is_empty() || !line.asked.is_empty());
+        self.queues.retain(|_, queue| !queue.held.is_empty() || !queue.sent_wakes.is_empty());
         effects
     }
 
-    fn place(&mut self, mut held: Held, now: Instant, effects: &mut Effects) {
+    fn place(&mut self, mut held: HeldPacket, now: Instant, effects: &mut Effects) {
         let packet = held.packet;
         let flow = (packet.from, packet.to);
         let service = match self.ports.get(packet.to) {
@@ -159,36 +159,36 @@ impl Waiting {
             None if self.is_changing => Arc::from(""),
             None => return effects.verdicts.push((packet.id, PacketVerdict::Repeat)),
         };
-        let line = self.lines.entry(Arc::clone(&service)).or_default();
-        let asked = caller_of(&self.ports, flow).and_then(|caller| line.asked.get(&caller));
-        let denial = asked.and_then(|asked| asked.denial);
+        let queue = self.queues.entry(Arc::clone(&service)).or_default();
+        let sent_wakes = caller_of(&self.ports, flow).and_then(|caller| queue.sent_wakes.get(&caller));
+        let denial = sent_wakes.and_then(|sent_wakes| sent_wakes.denial);
 
         // A repeated packet replaces the first one, which the kernel may have dropped.
-        if let Some(first) = line.held.remove(&flow) {
+        if let Some(first) = queue.held.remove(&flow) {
             held.since = held.since.min(first.since);
             effects.verdicts.push((first.packet.id, PacketVerdict::Drop));
-        } else if denial.is_some() || line.held.len() >= MAX_HELD_FOR_SERVICE {
+        } else if denial.is_some() || queue.held.len() >= MAX_HELD_FOR_SERVICE {
             // A flood of packets must not keep other callers from waking the workload.
-            effects.asks.extend(line.ask(&service, &self.ports, packet, now));
+            effects.wakes.extend(queue.request_wake(&service, &self.ports, packet, now));
             return effects.verdicts.push((packet.id, denial.unwrap_or(PacketVerdict::Drop)));
         }
 
-        line.held.insert(flow, held);
-        effects.asks.extend(line.ask(&service, &self.ports, packet, now));
-        if self.lines.values().map(|line| line.held.len()).sum::<usize>() > MAX_HELD {
-            effects.verdicts.extend(self.make_room(&service, flow).map(|held| (held.packet.id, PacketVerdict::Drop)));
+        queue.held.insert(flow, held);
+        effects.wakes.extend(queue.request_wake(&service, &self.ports, packet, now));
+        if self.queues.values().map(|queue| queue.held.len()).sum::<usize>() > MAX_HELD {
+            effects.verdicts.extend(self.evict_one(&service, flow).map(|held| (held.packet.id, PacketVerdict::Drop)));
         }
     }
 
     /// Removes a connection of the namespace that has the most. The new connection goes first.
-    fn make_room(&mut self, service: &str, new: Flow) -> Option<Held> {
+    fn evict_one(&mut self, service: &str, new: Flow) -> Option<HeldPacket> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        for (key, line) in &self.lines {
-            *counts.entry(namespace_of(key)).or_default() += line.held.len();
+        for (key, queue) in &self.queues {
+            *counts.entry(namespace_of(key)).or_default() += queue.held.len();
         }
-        let weight = |key: &str, line: &Line| (counts[namespace_of(key)], key == service, line.held.len());
-        let key = Arc::clone(self.lines.iter().max_by_key(|(key, line)| weight(key, line))?.0);
-        let held = &mut self.lines.get_mut(&key)?.held;
+        let weight = |key: &str, queue: &ServiceQueue| (counts[namespace_of(key)], key == service, queue.held.len());
+        let key = Arc::clone(self.queues.iter().max_by_key(|(key, queue)| weight(key, queue))?.0);
+        let held = &mut self.queues.get_mut(&key)?.held;
         if *key == *service { held.remove(&new) } else { held.pop_last().map(|(_, held)| held) }
     }
 }
@@ -197,14 +197,20 @@ fn namespace_of(service: &str) -> &str {
     service.split_once('/').map_or("", |(namespace, _)| namespace)
 }
 
-impl Line {
-    fn ask(&mut self, service: &Arc<str>, ports: &WaitingPorts, packet: Packet, now: Instant) -> Option<Ask> {
+impl ServiceQueue {
+    fn request_wake(
+        &mut self,
+        service: &Arc<str>,
+        ports: &WaitingPorts,
+        packet: Packet,
+        now: Instant,
+    ) -> Option<PendingWake> {
         let caller = caller_of(ports, (packet.from, packet.to))?;
-        if self.asked.len() >= MAX_ASKED || self.asked.contains_key(&caller) {
+        if self.sent_wakes.len() >= MAX_WAKE_REQUESTS || self.sent_wakes.contains_key(&caller) {
             return None;
         }
-        self.asked.insert(caller, Asked { at: now, denial: None });
-        Some(Ask { service: Arc::clone(service), caller, is_node: packet.stage == PacketStage::FromNode })
+        self.sent_wakes.insert(caller, SentWake { at: now, denial: None });
+        Some(PendingWake { service: Arc::clone(service), caller, is_node: packet.stage == PacketStage::FromNode })
     }
 }
 
@@ -232,8 +238,8 @@ mod tests {
         Arc::new(services.iter().map(|number| (frontend(*number), port(number))).collect())
     }
 
-    fn asleep(services: &[u8], now: Instant) -> Waiting {
-        let mut waiting = Waiting::default();
+    fn asleep(services: &[u8], now: Instant) -> WaitingConnections {
+        let mut waiting = WaitingConnections::default();
         waiting.end_change(ports(services), now);
         waiting
     }
@@ -245,7 +251,7 @@ mod tests {
     }
 
     fn summary(effects: Effects) -> (Vec<(u32, PacketVerdict)>, Vec<u8>) {
-        (effects.verdicts, effects.asks.iter().map(|ask| ask.caller.address.octets()[3]).collect())
+        (effects.verdicts, effects.wakes.iter().map(|ask| ask.caller.address.octets()[3]).collect())
     }
 
     #[test]
@@ -262,7 +268,7 @@ mod tests {
             (vec![(4, PacketVerdict::Repeat)], vec![]),
             "a late one"
         );
-        assert_eq!(summary(waiting.tick(now + ASK_EVERY)), (vec![], vec![7]));
+        assert_eq!(summary(waiting.tick(now + WAKE_RETRY_INTERVAL)), (vec![], vec![7]));
     }
 
     #[test]
@@ -291,7 +297,7 @@ mod tests {
         for verdict in [PacketVerdict::Drop, PacketVerdict::Pass] {
             let now = Instant::now();
             let mut waiting = asleep(&[1], now);
-            let caller = waiting.arrive(packet(1, 7, 1), now).asks[0].caller;
+            let caller = waiting.arrive(packet(1, 7, 1), now).wakes[0].caller;
             waiting.arrive(packet(2, 8, 1), now);
             assert_eq!(waiting.deny("team-0/1", caller, verdict, now).verdicts, [(1, verdict)]);
             assert_eq!(summary(waiting.arrive(packet(3, 7, 1), now)), (vec![(3, verdict)], vec![]));
@@ -300,16 +306,16 @@ mod tests {
     }
 
     #[test]
-    fn held_packets_and_questions_have_limits() {
+    fn held_packets_and_wake_requests_have_limits() {
         let now = Instant::now();
         let services = [1, 2, 3, 4, 5];
         let mut waiting = asleep(&services, now);
         let flood = |service| {
             let all = (0..3_000).map(|id| waiting.arrive(packet(id, (id % 200) as u8, service), now));
-            all.fold((3_000, 0), |(held, asks), it| (held - it.verdicts.len(), asks + it.asks.len()))
+            all.fold((3_000, 0), |(held, wakes), it| (held - it.verdicts.len(), wakes + it.wakes.len()))
         };
-        let full = (MAX_HELD_FOR_SERVICE, MAX_ASKED);
-        assert_eq!(services.map(flood), [full, full, full, full, (0, MAX_ASKED)]);
+        let full = (MAX_HELD_FOR_SERVICE, MAX_WAKE_REQUESTS);
+        assert_eq!(services.map(flood), [full, full, full, full, (0, MAX_WAKE_REQUESTS)]);
     }
 
     #[test]

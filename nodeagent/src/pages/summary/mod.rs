@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use minipod_proto::Resource;
 
-use super::Pages;
+use super::KubeletPages;
 use super::cpu_rates::{CpuRates, MIN_WINDOW};
 use crate::api::time;
 use crate::clock::{boot_ms, wall_ms};
@@ -26,7 +26,7 @@ struct Measured {
 }
 
 impl Measured {
-    fn now(pages: &Pages, reader: &mut Reader) -> Measured {
+    fn now(pages: &KubeletPages, reader: &mut Reader) -> Measured {
         let node = NodeStats::now();
         let mut pods = pods::measure(&pages.host.states, reader);
         for pod in &mut pods {
@@ -43,7 +43,7 @@ impl Measured {
     }
 }
 
-pub(super) fn page(pages: &Pages, reader: &mut Reader, only_cpu_and_memory: bool) -> serde_json::Result<String> {
+pub(super) fn page(pages: &KubeletPages, reader: &mut Reader, only_cpu_and_memory: bool) -> serde_json::Result<String> {
     let mut rates = pages.cpu_rates.lock().unwrap_or_else(PoisonError::into_inner);
     let mut measured = Measured::now(pages, reader);
     if !measured.update(&mut rates) {

@@ -10,7 +10,7 @@ use crate::clock::wall_ms;
 use crate::node::machine::FileSystem;
 use crate::node::pressure::disk_limits::is_disk;
 use crate::node::pressure::disk_usage::Usage;
-use crate::pages::Pages;
+use crate::pages::KubeletPages;
 use crate::paths::Paths;
 use crate::stats::disks::ClaimName;
 use crate::stats::pods::PodStats;
@@ -36,7 +36,7 @@ fn of_pod(paths: &Paths, pod: &PodStats) -> Vec<PathBuf> {
 }
 
 /// `pods` and their containers have the order of the summary.
-pub(super) fn add(summary: &mut Summary, pages: &Pages, pods: &[PodStats]) {
+pub(super) fn add(summary: &mut Summary, pages: &KubeletPages, pods: &[PodStats]) {
     let paths = &pages.host.paths;
     let Some(disk) = FileSystem::of(&paths.pods_data()) else { return };
     let claims = pages.disks.claims(&pages.host.states, paths);

@@ -10,7 +10,7 @@ use minipod_proto::v1::{Container, EnvVarSource, FileKeySelector, Pod};
 use super::expand::expand;
 use super::{ConfigError, env_file, service_links};
 use crate::api::sources::KnownObjects;
-use crate::pod_facts::{PodFacts, field_ref, resource_field_ref};
+use crate::pod_context::{PodContext, field_ref, resource_field_ref};
 
 /// The PATH of a container if neither the image nor the manifest sets one.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -33,7 +33,7 @@ pub fn environment(
     pod: &Pod,
     container: &Container,
     image_env: &[String],
-    facts: &PodFacts,
+    facts: &PodContext,
 ) -> Result<Environment, ConfigError> {
     let mut out = Environment::default();
     // The position of each name in `out.all`. A search through the list would take too long, because an image or a
@@ -83,7 +83,7 @@ fn resolve_value_from(
     container: &Container,
     name: &str,
     source: &EnvVarSource,
-    facts: &PodFacts,
+    facts: &PodContext,
 ) -> Result<Option<String>, ConfigError> {
     if let Some(field) = &source.field_ref {
         return field_ref(pod, &field.field_path, facts)
@@ -129,7 +129,7 @@ fn resolve_value_from(
 
 /// Reads a value from a file that a previously started container has written (`fileKeyRef`, KEP-3721). If the file
 /// exists it must be valid, even if the reference is optional.
-fn from_file(name: &str, file: &FileKeySelector, facts: &PodFacts) -> Result<Option<String>, ConfigError> {
+fn from_file(name: &str, file: &FileKeySelector, facts: &PodContext) -> Result<Option<String>, ConfigError> {
     let volume = file.volume_name.clone();
     let path = file.path.clone();
     let wrong = |why: String| ConfigError::EnvFile { variable: name.to_owned(), volume, path, why };
@@ -272,8 +272,8 @@ mod tests {
         }
     }
 
-    fn facts() -> PodFacts {
-        PodFacts {
+    fn facts() -> PodContext {
+        PodContext {
             node_name: "node-a".into(),
             host_ip: "192.0.2.1".into(),
             pod_ip: "10.0.0.5".into(),
@@ -281,7 +281,7 @@ mod tests {
             allocatable: [("cpu".to_owned(), Quantity::from_units(2))].into(),
             sources: sources(),
             volumes: BTreeMap::new(),
-            ..PodFacts::default()
+            ..PodContext::default()
         }
     }
 
@@ -360,7 +360,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join("env"), "A='a $(V)'\n").expect("written");
         std::fs::write(dir.path().join("bad"), "A=a\n").expect("written");
-        let facts = PodFacts { volumes: [("v".to_owned(), dir.path().to_owned())].into(), ..facts() };
+        let facts = PodContext { volumes: [("v".to_owned(), dir.path().to_owned())].into(), ..facts() };
         let value = |path: &str, key: &str, optional| {
             let file = FileKeySelector { volume_name: "v".into(), path: path.into(), key: key.into(), optional };
             let value_from = Some(EnvVarSource { file_key_ref: Some(file), ..EnvVarSource::default() });
@@ -383,7 +383,7 @@ mod tests {
     fn some_hundred_thousand_variables_are_built_at_once() {
         let image: Vec<String> = (0..300_000).map(|number| format!("A{}=x", number / 2)).collect();
         let began = std::time::Instant::now();
-        let built = environment(&pod(), &Container::default(), &image, &PodFacts::default()).expect("built");
+        let built = environment(&pod(), &Container::default(), &image, &PodContext::default()).expect("built");
         // Every container has PATH and HOSTNAME.
         assert_eq!(built.all.len(), 150_002);
         assert!(began.elapsed() < std::time::Duration::from_secs(20), "{:?}", began.elapsed());

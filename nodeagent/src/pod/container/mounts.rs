@@ -127,7 +127,7 @@ pub(super) fn all(
     let files = pod.spec().helper_run_as(&container.name).into_iter().flat_map(|injected| injected.files.keys());
     for (index, target) in files.enumerate() {
         others.retain(|other| other.target != *target);
-        others.push(bind(&paths.helper_files(&container.name).join(index.to_string()), target, true));
+        others.push(bind(&paths.sidecar_files(&container.name).join(index.to_string()), target, true));
     }
 
     if let Some(dir) = &input.facts.account_volume

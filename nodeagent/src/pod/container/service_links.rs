@@ -62,7 +62,7 @@ mod tests {
 
     use super::*;
     use crate::pod::container::env::environment;
-    use crate::pod_facts::PodFacts;
+    use crate::pod_context::PodContext;
 
     fn service(name: &str, cluster_ip: &str) -> Arc<ServiceRoute> {
         let port = |name: &str, protocol: &str, port| Port {
@@ -85,7 +85,7 @@ mod tests {
         let services = vec![service("a-b", "10.43.0.9"), service("headless", "None"), service("external", "")];
         let variable = |name: &str, value: &str| EnvVar { name: name.into(), value: value.into(), value_from: None };
         let env = vec![variable("URL", "$(A_B_PORT)/x"), variable("A_B_SERVICE_PORT", "own")];
-        let facts = PodFacts { services, ..PodFacts::default() };
+        let facts = PodContext { services, ..PodContext::default() };
         let made = environment(&Pod::default(), &Container { env, ..Container::default() }, &[], &facts);
         let found: Vec<String> =
             made.expect("made").own.iter().map(|(name, value)| format!("{name}={value}")).collect();

@@ -22,8 +22,8 @@ use super::process::{arguments, capabilities, user};
 use crate::image::{ImageConfig, ResolvedUser};
 use crate::manifest::resources::Resources;
 use crate::paths::{PodPaths, path_text};
-use crate::pod_facts::PodFacts;
-use crate::volumes::root_owns;
+use crate::pod_context::PodContext;
+use crate::volumes::with_root_owner;
 
 pub use super::process::stop_signal;
 
@@ -62,7 +62,7 @@ pub struct Input<'a> {
     /// The directories of the image's layers, the topmost first.
     pub lowers: Vec<PathBuf>,
     /// Facts that environment variables can refer to.
-    pub facts: &'a PodFacts,
+    pub facts: &'a PodContext,
     /// The pod's directories.
     pub paths: &'a PodPaths,
     /// The log file of this run.
@@ -128,7 +128,7 @@ pub fn sandbox(
 ) -> SandboxSpec {
     let spec = pod.spec();
     let shared_memory = match memory {
-        SharedMemory::Sandbox => root_owns(SHARED_MEMORY, users),
+        SharedMemory::Sandbox => with_root_owner(SHARED_MEMORY, users),
         SharedMemory::Node | SharedMemory::Mounted => String::new(),
     };
 
@@ -331,7 +331,7 @@ pub(super) mod tests {
             image: &image,
             image_user: &ResolvedUser { uid: 0, gid: 0, groups: vec![], home: "/root".into() },
             lowers: vec!["/l/2".into(), "/l/1".into()],
-            facts: &PodFacts::default(),
+            facts: &PodContext::default(),
             paths: &Paths::new(Path::new("/run/m"), Path::new("/var/m")).pod(&Uid("u".into())),
             log: LogSpec { path: "/var/m/logs/x/web/3.log".into(), ..LogSpec::default() },
             attempt: 3,

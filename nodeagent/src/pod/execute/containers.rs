@@ -15,14 +15,14 @@ use minipod_proto::v1::Container;
 
 use super::sandbox::{blame_limit, hostnames, shared_memory};
 use super::{Job, StepError, StepOutput, container, set_mode, shim, threads};
-use crate::devices::Edits;
+use crate::devices::DeviceEdits;
 use crate::image::{ImageError, ImageRecord};
 use crate::manifest::resources::Resources;
 use crate::pod::container::{ConfigError, process, spec};
 use crate::pod::failpoints::failpoint;
 use crate::pod::log_retention;
 use crate::pod::record::ProcessSettings;
-use crate::pod_facts::PodFacts;
+use crate::pod_context::PodContext;
 use crate::volumes::removal::remove_tree;
 use crate::{apparmor, seccomp, volumes};
 use minipod_fs::{FileError, file_error};
@@ -50,7 +50,7 @@ pub(super) fn make_run_dirs(job: &Job, name: &str, attempt: u32) -> Result<(), F
 /// When the directory cannot be written to.
 pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
     // Sets each mode explicitly, because the agent's umask restricts the modes of new files.
-    let permit = |place: &Path, mode| std::fs::set_permissions(place, std::fs::Permissions::from_mode(mode));
+    let permit = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode));
     let mut dirs = Vec::from(["", "dev", "proc", "sys", "etc"].map(Path::new));
     if has_token {
         // The token's path is below /var/run, which in most images is a symbolic link to /run. So both places get the
@@ -76,27 +76,11 @@ pub(super) fn prepare_run(
     job: &Job,
     name: &str,
     attempt: u32,
-    devices: &Edits,
+    devices: &DeviceEdits,
 ) -> Result<(ContainerSpec, Box<ProcessSettings>), StepError> {
     let container = container(job, name)?;
     let image = job.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
-    let pod_spec = job.pod.spec();
-    let gets_token = match pod_spec.ephemeral_container(name) {
-        // As in Kubernetes, a debug container gets the token only if it mounts the volume.
-        Some(debug) => debug.volume_mounts.iter().any(|mount| pod_spec.is_token_volume(&mount.name)),
-        None => pod_spec.helper_run_as(name).is_none_or(|injected| injected.service_account_token),
-    };
-
-    let has_links = pod_spec.additions.as_ref().is_some_and(|additions| additions.service_links);
-    let facts = PodFacts {
-        account_volume: volumes::account::find(&job.paths()).filter(|_| gets_token),
-        pod_ip: if job.record.pod_ip.is_empty() { job.host.node.ip().to_string() } else { job.record.pod_ip.clone() },
-        device_variables: devices.variables.clone(),
-        hostname: hostnames(job)?.uts,
-        services: if has_links { job.host.services.of_namespace(job.pod.namespace()) } else { Vec::new() },
-        volumes: volumes::empty_dirs(&job.pod, &job.paths()),
-        ..job.host.facts(&job.pod)
-    };
+    let facts = container_facts(job, name, devices)?;
 
     let images = &job.host.images.store;
     let user = images
@@ -106,8 +90,9 @@ pub(super) fn prepare_run(
     let pod_paths = job.paths();
     let log = job.host.paths.log_file(&job.pod, &job.uid, name, attempt);
     let choice = seccomp::choice(&job.pod, &container, job.host.security.seccomp_default);
-    let set = process::capabilities(container.security_context.as_deref())?;
-    let filter = job.host.security.seccomp.filter(&choice, set).map_err(ConfigError::from)?;
+    let capabilities = process::capabilities(container.security_context.as_deref())?;
+    let filter = job.host.security.seccomp.filter(&choice, capabilities).map_err(ConfigError::from)?;
+
     let can_set = shim(job)?.knows_apparmor();
     let profile =
         apparmor::profile(&job.pod, &container, &job.host.security.apparmor, can_set).map_err(ConfigError::from)?;
@@ -131,7 +116,7 @@ pub(super) fn prepare_run(
         attempt,
         seccomp_filter: filter.to_vec(),
         apparmor_profile: profile,
-        users: job.host.security.hold_users(&job.pod, &job.uid)?,
+        users: job.host.security.reserve_users(&job.pod, &job.uid)?,
         memory: shared_memory(job),
         node_memory_bytes: job.host.node.machine.memory_bytes(),
         open_files: job.host.settings.open_files,
@@ -146,7 +131,8 @@ pub(super) fn prepare_run(
     if let Some(debug) = job.pod.spec().ephemeral_container(name) {
         spec.pid_of.clone_from(&debug.target_container_name);
     }
-    for missing in volumes::missing_parts(&job.pod, &pod_paths, &spec.mounts) {
+
+    for missing in volumes::missing_sub_paths(&job.pod, &pod_paths, &spec.mounts) {
         job.warn(name, "SubPathMissing", missing);
     }
 
@@ -164,8 +150,31 @@ pub(super) fn prepare_run(
     Ok((spec, process))
 }
 
+/// Collects the values that the container's environment variables and mounts can refer to.
+fn container_facts(job: &Job, name: &str, devices: &DeviceEdits) -> Result<PodContext, StepError> {
+    let pod_spec = job.pod.spec();
+    let gets_token = match pod_spec.ephemeral_container(name) {
+        // As in Kubernetes, a debug container gets the token only if it mounts the volume.
+        Some(debug) => debug.volume_mounts.iter().any(|mount| pod_spec.is_token_volume(&mount.name)),
+        None => pod_spec.helper_run_as(name).is_none_or(|injected| injected.service_account_token),
+    };
+
+    let has_links = pod_spec.additions.as_ref().is_some_and(|additions| additions.service_links);
+    let account_volume = volumes::account::find(&job.paths());
+
+    Ok(PodContext {
+        account_volume: if gets_token { account_volume } else { None },
+        pod_ip: if job.record.pod_ip.is_empty() { job.host.node.ip().to_string() } else { job.record.pod_ip.clone() },
+        device_variables: devices.variables.clone(),
+        hostname: hostnames(job)?.uts,
+        services: if has_links { job.host.services.of_namespace(job.pod.namespace()) } else { Vec::new() },
+        volumes: volumes::empty_dirs(&job.pod, &job.paths()),
+        ..job.host.facts(&job.pod)
+    })
+}
+
 /// Asks the device plugins for the container's devices, if it needs any.
-pub(super) async fn obtain_devices(job: &Job, name: &str) -> Result<Option<Box<Edits>>, StepError> {
+pub(super) async fn obtain_devices(job: &Job, name: &str) -> Result<Option<Box<DeviceEdits>>, StepError> {
     let container = container(job, name)?;
     if !job.host.devices.concerns(job.pod.spec(), &container) {
         return Ok(None);
@@ -178,7 +187,7 @@ pub(super) async fn start_container(
     job: Job,
     name: &str,
     attempt: u32,
-    devices: Option<Box<Edits>>,
+    devices: Option<Box<DeviceEdits>>,
 ) -> Result<StepOutput, StepError> {
     if let Some(injected) = job.pod.spec().helper_run_as(name) {
         Box::pin(super::sidecars::prepare_network(&job, injected)).await?;
@@ -193,13 +202,14 @@ pub(super) async fn start_container(
     failpoint("start-container:before-request");
 
     let argument_count = spec.argv.len();
-    let started = shim(&job)?.start(spec).await;
-    let written = container(&job, name)?;
-    let started = started.map_err(|error| error.without_values(&written, argument_count));
-    let started = started.map_err(|error| match blame_limit(&job, error) {
-        error if error.is_about_sub_path() => StepError::Config(crate::report::chain(&error)),
-        error if error.is_containers_fault() => StepError::NotStarted { container: name.to_owned(), source: error },
-        error => StepError::Shim(error),
+    let result = shim(&job)?.start(spec).await;
+    let declared = container(&job, name)?;
+    let started = result.map_err(|error| error.without_values(&declared, argument_count)).map_err(|error| {
+        match blame_limit(&job, error) {
+            error if error.is_about_sub_path() => StepError::Config(crate::report::chain(&error)),
+            error if error.is_containers_fault() => StepError::NotStarted { container: name.to_owned(), source: error },
+            error => StepError::Shim(error),
+        }
     })?;
     for warning in started.warnings {
         let message = format!("Container {name} has not all that it asks for: {warning}");
@@ -241,11 +251,17 @@ fn forget_old_attempts(job: &Job, name: &str, attempt: u32) {
 /// The entries of `dir` whose names begin with the number of a run before `attempt`, such as `3`, `3.log` and
 /// `3.log.1`.
 fn older_than(dir: &Path, attempt: u32) -> Vec<PathBuf> {
-    let is_older = |path: &PathBuf| {
-        let name = path.file_name().and_then(|name| name.to_str());
-        name.and_then(|name| name.split('.').next()?.parse::<u32>().ok()).is_some_and(|number| number < attempt)
-    };
-    std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).filter(is_older).collect()
+    std::fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| attempt_of(path).is_some_and(|number| number < attempt))
+        .collect()
+}
+
+fn attempt_of(path: &Path) -> Option<u32> {
+    path.file_name()?.to_str()?.split('.').next()?.parse().ok()
 }
 
 pub(super) async fn kill_container(job: &Job, name: &str, grace_ms: u64) -> Result<StepOutput, StepError> {

@@ -21,8 +21,9 @@ use crate::volumes::{VolumeError, fs_group, is_in_memory};
 pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
     let uploaded = volumes_to_fill(&job.pod, FillSource::Upload);
     if !uploaded.is_empty() && !has_run(&job.pod) {
-        let sign = job.paths().takes_uploads();
-        blocking(move || Ok(std::fs::write(&sign, b"").map_err(file_error("create", &sign))?)).await?;
+        let marker = job.paths().upload_ready_marker();
+        blocking(move || Ok(std::fs::write(&marker, b"").map_err(file_error("create", &marker))?)).await?;
+
         for volume in uploaded {
             if lacks_content(job, volume).await? {
                 let namespace = job.pod.namespace().to_owned();
@@ -41,7 +42,8 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
             let obtained = obtain_image(job, &container.image, &container.image_pull_policy, &container.name);
             let (image, _) = unless_cancelled(job, Box::pin(obtained)).await?;
             let layers = job.host.images.store.lower_dirs(&image);
-            let users: Option<IdRange> = job.host.security.users_of(&job.uid).filter(|_| is_in_memory(volume));
+            let pod_users = job.host.security.users_of(&job.uid);
+            let users: Option<IdRange> = if is_in_memory(volume) { pod_users } else { None };
             let group = fs_group(&job.pod).map(|group| stored_id(users, group));
             let dir = job.paths().volume(&volume.name);
             let mount_point = job.paths().fill_image();

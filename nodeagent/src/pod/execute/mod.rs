@@ -25,10 +25,10 @@ use minipod_proto::v1::{Container, Pod};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::api::events::{Severity, container_event};
-use crate::devices::Edits;
+use crate::devices::DeviceEdits;
 use crate::image::ImageRecord;
-use crate::manifest::helpers::volumes_of;
 use crate::manifest::resources::Resources;
+use crate::manifest::sidecars::volumes_of;
 use crate::manifest::{Uid, any_container};
 use crate::net::PodNetwork;
 use crate::paths::PodPaths;
@@ -175,7 +175,7 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     outcome
 }
 
-async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Result<StepOutput, StepError> {
+async fn perform_now(job: Job, step: &Step, devices: Option<Box<DeviceEdits>>) -> Result<StepOutput, StepError> {
     match step {
         Step::EnsurePodDir => blocking(move || create_pod_dirs(&job)).await,
         Step::SpawnShim => {
@@ -279,7 +279,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
             claims: &host.paths.claims(),
             images: &lowers,
             external: &external,
-            users: host.security.hold_users(&job.pod, &job.uid)?,
+            users: host.security.reserve_users(&job.pod, &job.uid)?,
         };
 
         let paths = job.paths();

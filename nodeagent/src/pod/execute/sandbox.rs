@@ -31,13 +31,16 @@ pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput
     }
 
     let names = hostnames(job)?;
-    let users = job.host.security.hold_users(&job.pod, &job.uid)?;
+    let users = job.host.security.reserve_users(&job.pod, &job.uid)?;
     let mut spec =
         spec::sandbox(&job.pod, &names.uts, attempt, (shared_memory(job), users), job.host.settings.pids_limit);
     spec.has_deadline = job.host.leases.is_needed_by(&job.pod);
 
     let shim = shim(job)?;
-    let prepared_netns = shim.take_network().filter(|_| users.is_none() && !spec.host_network).map(Arc::new);
+    let prepared_netns = match shim.take_network() {
+        Some(netns) if users.is_none() && !spec.host_network => Some(Arc::new(netns)),
+        _ => None,
+    };
     let attach = async {
         let prepared_netns = prepared_netns.clone()?;
         // This does the work of the step `AttachNetwork`, so it has the same failpoints.
@@ -100,10 +103,16 @@ async fn attach_network_to(job: &Job, netns: Arc<Netns>) -> Result<PodNetwork, S
     let mappings = port_mappings(&job.pod).map_err(StepError::Config)?;
 
     // After a reboot, the gateway may be faster than a pod that had the port before. It then gives way.
-    let has_run =
-        job.pod.status().container_statuses.iter().any(|it| !it.container_id.is_empty() || it.restart_count > 0);
-    for mapping in mappings.iter().filter(|_| !has_run) {
-        check_host_port(&job.host.paths, &network, mapping).map_err(StepError::NodeNetwork)?;
+    let has_run = job
+        .pod
+        .status()
+        .container_statuses
+        .iter()
+        .any(|status| !status.container_id.is_empty() || status.restart_count > 0);
+    if !has_run {
+        for mapping in &mappings {
+            check_host_port(&job.host.paths, &network, mapping).map_err(StepError::NodeNetwork)?;
+        }
     }
 
     let policies = Arc::clone(&job.host.policies);
@@ -118,18 +127,18 @@ async fn attach_network_to(job: &Job, netns: Arc<Netns>) -> Result<PodNetwork, S
 
 /// The ports of the node that the pod requests (`hostPort`).
 pub(super) fn port_mappings(pod: &Pod) -> Result<Vec<PortMapping>, String> {
-    let mapping = |port: &ContainerPort| {
-        let number = |number: i32| u16::try_from(number).map_err(|_| format!("port {number}: want 1 to 65535"));
-        let host_ip = match port.host_ip.as_str() {
-            "" | "0.0.0.0" | "::" => None,
-            text => {
-                Some(text.parse().map_err(|_| format!("hostIP {text:?}: want an IPv4 address, pods have no other"))?)
-            }
-        };
-        let protocol = Protocol::parse(&port.protocol).ok_or_else(|| format!("protocol {:?}", port.protocol))?;
-        Ok(PortMapping { protocol, host_ip, host_port: number(port.host_port)?, port: number(port.container_port)? })
+    pod.spec().host_ports().map(port_mapping).collect()
+}
+
+fn port_mapping(port: &ContainerPort) -> Result<PortMapping, String> {
+    let number = |number: i32| u16::try_from(number).map_err(|_| format!("port {number}: want 1 to 65535"));
+    let host_ip = match port.host_ip.as_str() {
+        "" | "0.0.0.0" | "::" => None,
+        text => Some(text.parse().map_err(|_| format!("hostIP {text:?}: want an IPv4 address, pods have no other"))?),
     };
-    pod.spec().host_ports().map(mapping).collect()
+    let protocol = Protocol::parse(&port.protocol).ok_or_else(|| format!("protocol {:?}", port.protocol))?;
+
+    Ok(PortMapping { protocol, host_ip, host_port: number(port.host_port)?, port: number(port.container_port)? })
 }
 
 /// The pod's host names.

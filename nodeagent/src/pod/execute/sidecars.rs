@@ -73,11 +73,14 @@ async fn obtain_pinned_image(
     let cluster = &job.host.images.cluster;
 
     // A webhook may have given this pod another image than the others.
-    let pin = injected.pinned_image.clone().filter(|pin| pin.name == *tag);
-    let pin = pin.or_else(|| job.record.containers.get(&injected.run_name)?.sidecar_image());
+    let known_pin = injected
+        .pinned_image
+        .clone()
+        .filter(|pin| pin.name == *tag)
+        .or_else(|| job.record.containers.get(&injected.run_name)?.sidecar_image());
 
     // A digest in the spec counts more than the report of another node.
-    let pin = pin.filter(|_| !tag.contains("sha256:"));
+    let pin = if tag.contains("sha256:") { None } else { known_pin };
     let (reference, policy) = match (&pin, Reference::parse(tag)) {
         (Some(pin), _) if policy != "Always" && cluster.id_of(tag).is_some_and(|id| id.as_str() == pin.id) => {
             (tag.clone(), policy)
@@ -107,7 +110,7 @@ async fn obtain_pinned_image(
 
 /// No run of the version is alive meanwhile, so nobody sees half a file.
 fn write_files(job: &Job, injected: &PodHelper) -> Result<(), StepError> {
-    let dir = job.paths().helper_files(&injected.run_name);
+    let dir = job.paths().sidecar_files(&injected.run_name);
     for (index, content) in injected.files.values().enumerate() {
         let file = dir.join(index.to_string());
         std::fs::create_dir_all(&dir)
@@ -126,8 +129,9 @@ fn dry_run_start(job: &Job, injected: &PodHelper) -> Result<bool, StepError> {
     let Some(predecessor) = predecessor.filter(|it| it.run.as_ref().is_some_and(Run::is_running)) else {
         return Ok(false);
     };
-    let attempt = record_of(injected).and_then(|it| it.run.as_ref()).map_or(0, |run| run.attempt + 1);
-    let (_, process) = prepare_run(job, &injected.run_name, attempt, &crate::devices::Edits::default())?;
+
+    let attempt = record_of(injected).and_then(|record| record.run.as_ref()).map_or(0, |run| run.attempt + 1);
+    let (_, process) = prepare_run(job, &injected.run_name, attempt, &crate::devices::DeviceEdits::default())?;
     Ok(predecessor.process.as_ref().is_some_and(|old| old.uid != process.uid))
 }
 
@@ -159,10 +163,21 @@ pub(super) async fn prepare_network(job: &Job, injected: &PodHelper) -> Result<(
 
 /// Leaves out the ports that the gateway or WireGuard has, and then returns the reason.
 fn forward_ports(job: &Job) -> Result<Option<String>, StepError> {
-    let Some(network) = job.host.network.now().filter(|_| !job.pod.spec().host_network) else { return Ok(None) };
+    let Some(network) = job.host.network.now() else { return Ok(None) };
+    if job.pod.spec().host_network {
+        return Ok(None);
+    }
+
     let mut mappings = port_mappings(&job.pod).map_err(StepError::Config)?;
     let mut refusal = None;
-    mappings.retain(|it| check_host_port(&job.host.paths, &network, it).map_err(|why| refusal = Some(why)).is_ok());
+    mappings.retain(|mapping| match check_host_port(&job.host.paths, &network, mapping) {
+        Ok(_) => true,
+        Err(why) => {
+            refusal = Some(why);
+            false
+        }
+    });
+
     network.change_ports(&job.uid.0, &mappings).map_err(StepError::Network)?;
     Ok(refusal)
 }
@@ -177,12 +192,19 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
     blocking(move || {
         let spec = job.pod.spec();
         let paths = job.paths();
-        let facts = job.record.containers.get(&name).and_then(|it| it.injected.clone()).unwrap_or_default();
-        let volumes = facts.volumes.iter().filter(|volume| spec.volumes.iter().all(|it| it.name != **volume));
-        let is_needed =
-            |log: &String| spec.helpers.iter().any(|it| it.run_name == *log || it.previous_run_name == *log);
-        let logs = facts.earlier_logs.iter().chain([&name]).filter(|log| !is_needed(log));
-        let logs = logs.map(|log| job.host.paths.log_dir(&job.pod, &job.uid, log));
+        let saved = job.record.containers.get(&name).and_then(|record| record.injected.clone()).unwrap_or_default();
+        let volumes =
+            saved.volumes.iter().filter(|volume| spec.volumes.iter().all(|declared| declared.name != **volume));
+        let is_needed = |log: &String| {
+            spec.helpers.iter().any(|version| version.run_name == *log || version.previous_run_name == *log)
+        };
+        let logs = saved
+            .earlier_logs
+            .iter()
+            .chain([&name])
+            .filter(|log| !is_needed(log))
+            .map(|log| job.host.paths.log_dir(&job.pod, &job.uid, log));
+
         job.host.devices.release(&job.uid, Some(&name));
         for volume in volumes {
             crate::volumes::generated::remove_dir(&paths, &paths.volume(volume))?;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backoff::Backoff;
 pub use crate::manifest::resources::Resources;
-pub use crate::node::admission::Refusal;
+pub use crate::node::admission::PodRejection;
 
 /// The kind of a container, which decides when it starts and ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -273,7 +273,7 @@ pub struct PodSpecView {
     /// Set when the machine shuts down: the end of the containers' grace period.
     pub shutdown_ms: Option<u64>,
     /// Set when the node refuses the pod. The pod then never starts, but a pod that has already started keeps running.
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<PodRejection>,
     /// Whether the pod uses the node's network instead of its own.
     pub host_network: bool,
     /// CPU and memory that the whole pod should have.

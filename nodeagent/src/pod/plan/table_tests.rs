@@ -79,7 +79,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
                     "pressure" => super::EVICTED,
                     other => panic!("unknown reason {other}"),
                 };
-                spec.refusal = Some(Refusal { reason, message: "the node has not what it needs".into() });
+                spec.refusal = Some(PodRejection { reason, message: "the node has not what it needs".into() });
             }
             ("hostnet", _) => spec.host_network = true,
             ("all", options) => spec.resources = resources(options),

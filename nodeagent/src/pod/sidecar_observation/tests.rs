@@ -3,7 +3,7 @@
 use minipod_proto::v1::{Container, PodHelperStatus, Probe};
 
 use super::*;
-use crate::manifest::helpers::use_run_names;
+use crate::manifest::sidecars::use_versioned_names;
 use crate::pod::plan::backoff::{record_exit, record_start};
 use crate::pod::plan::model::Ended;
 use crate::pod::probe::{self, Gate, Outcome, ProbeEffect};
@@ -88,7 +88,7 @@ impl Timeline {
             });
         }
 
-        use_run_names(&mut pod);
+        use_versioned_names(&mut pod);
         let observed = ObservedPod { shim: Shim::Up, ..ObservedPod::default() };
         Self { spec: Some(pod_spec_view(&pod)), pod, observed, ..Self::default() }
     }

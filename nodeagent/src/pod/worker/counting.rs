@@ -14,7 +14,7 @@ impl Worker {
             Some(Kind::Init | Kind::Sidecar) | None => "init_container",
         };
         let series = (container_type, ended.exit_code, ended.reason.clone());
-        *self.host.metrics.counts().container_ends.entry(series).or_default() += 1;
+        *self.host.metrics.counts().container_exits.entry(series).or_default() += 1;
     }
 
     /// Counts an attempt to create the pod's sandbox.

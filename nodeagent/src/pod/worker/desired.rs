@@ -12,7 +12,7 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::{grace_ms, same_but_status};
 use crate::pod::plan::EVICTED;
 use crate::pod::plan::backoff::forget;
-use crate::pod::plan::model::{Deletion, Image, ObservedPod, PodSpecView, Refusal, Step};
+use crate::pod::plan::model::{Deletion, Image, ObservedPod, PodRejection, PodSpecView, Step};
 use crate::pod::record;
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::security::sysctls;
@@ -72,13 +72,10 @@ impl Worker {
         self.spec.refusal = self.refusal();
 
         // The deadline is computed once, on the boot clock, so that a later change of the wall clock does not move it.
-        let deadline_ms = || {
-            let seconds = deadline_s.and_then(|seconds| u64::try_from(seconds).ok())?;
-            // A start in the future comes from a clock that was ahead.
-            let end_wall_ms = self.record.start_wall_ms.min(now_wall_ms).saturating_add(seconds.saturating_mul(1000));
-            Some(now_ms.saturating_add(end_wall_ms).saturating_sub(now_wall_ms))
+        self.spec.deadline_ms = match old.deadline_ms {
+            Some(deadline_ms) if same_deadline => Some(deadline_ms),
+            _ => self.active_deadline_ms(now_ms, now_wall_ms),
         };
-        self.spec.deadline_ms = old.deadline_ms.filter(|_| same_deadline).or_else(deadline_ms);
 
         if changed && self.observed.dir && !self.observed.in_flight.contains(&Step::RemovePodDir) {
             let dir = self.host.paths.pod(&self.uid).run;
@@ -90,6 +87,15 @@ impl Worker {
         self.record_sidecar_files();
         self.on_resources_changed(&old, is_pod_resized);
         self.update_sleep_settings(false);
+    }
+
+    /// Converts `activeDeadlineSeconds` to a time on the boot clock.
+    fn active_deadline_ms(&self, now_ms: u64, now_wall_ms: u64) -> Option<u64> {
+        let seconds = u64::try_from(self.pod.spec().active_deadline_seconds?).ok()?;
+
+        // A start in the future comes from a clock that was ahead.
+        let end_wall_ms = self.record.start_wall_ms.min(now_wall_ms).saturating_add(seconds.saturating_mul(1000));
+        Some(now_ms.saturating_add(end_wall_ms).saturating_sub(now_wall_ms))
     }
 
     /// Extends the drain time, and so delays SIGTERM, while this node still sends new connections to the deleted pod.
@@ -122,20 +128,22 @@ impl Worker {
     }
 
     /// Why this node refuses the pod. `None` if it accepts the pod.
-    fn refusal(&self) -> Option<Refusal> {
-        let security = &self.host.security;
-        let lacks_apparmor = || {
-            let message = apparmor::refusal(&self.pod, &security.apparmor)?.to_owned();
-            Some(Refusal { reason: apparmor::REFUSAL_REASON, message })
-        };
+    fn refusal(&self) -> Option<PodRejection> {
+        if let Some(refusal) = &self.refused_on_arrival {
+            return Some(refusal.clone());
+        }
 
-        let forbids_sysctl = || sysctls::refusal(&self.pod, &security.allowed_sysctls);
-        let has_other_system = || {
-            let system = minipod_proto::runtime::other_system(self.pod.spec())?;
+        if let Some(system) = minipod_proto::runtime::other_system(self.pod.spec()) {
             let message = format!("spec.os.name is {system:?}, and this node runs Linux");
-            Some(Refusal { reason: "PodOSNotSupported", message })
-        };
-        self.refused_on_arrival.clone().or_else(has_other_system).or_else(lacks_apparmor).or_else(forbids_sysctl)
+            return Some(PodRejection { reason: "PodOSNotSupported", message });
+        }
+
+        let security = &self.host.security;
+        if let Some(message) = apparmor::refusal(&self.pod, &security.apparmor) {
+            return Some(PodRejection { reason: apparmor::REFUSAL_REASON, message: message.to_owned() });
+        }
+
+        sysctls::rejection(&self.pod, &security.allowed_sysctls)
     }
 
     /// Ends the pod if somebody else has set a terminal phase in the API server. Such a phase is final, and for the

@@ -40,7 +40,7 @@ use crate::manifest::{Uid, any_container};
 use crate::node::admission;
 use crate::pod::execute::{StepError, StepOutput};
 use crate::pod::host::PodHost;
-use crate::pod::plan::model::{Image, ObservedContainer, ObservedPod, PodSpecView, REPLACED, Refusal, Step};
+use crate::pod::plan::model::{Image, ObservedContainer, ObservedPod, PodRejection, PodSpecView, REPLACED, Step};
 use crate::pod::plan::view::{PodView, StateView};
 use crate::pod::plan::{DEADLINE_EXCEEDED, Plan, plan, sandbox_restart, shutdown};
 use crate::pod::pods::Desired;
@@ -85,7 +85,7 @@ struct Worker {
     /// The images that were prepared, by container.
     images: BTreeMap<String, Arc<ImageRecord>>,
     /// Set if the pod arrived while the node was under pressure, and the node therefore refuses the pod.
-    refused_on_arrival: Option<Refusal>,
+    refused_on_arrival: Option<PodRejection>,
     supervisor: Supervisor,
     lease: Lease,
     steps: RunningSteps,
@@ -172,27 +172,12 @@ impl Worker {
 
     /// Updates the state that other tasks can see.
     fn publish_state(&self, status: &PodView) {
-        let waits = |name: &str| {
-            status.containers.iter().any(|view| view.name == name && matches!(view.state, StateView::Waiting { .. }))
-        };
-        let run_of = |name: &String, observed: &ObservedContainer| {
-            let run = observed.run.as_ref()?;
-            // If the container waits for its next start, its status shows the run that has just ended as its last
-            // state.
-            let previous = if waits(name) { Some(run.attempt) } else { run.attempt.checked_sub(1) };
-
-            // Another version of the helper has run since then.
-            let has_returned = !waits(name) && observed.previous.as_ref().is_some_and(|it| it.reason == REPLACED);
-            let previous = previous.filter(|_| !has_returned);
-            let started_wall_ms = run.started_wall_ms;
-            let id_form = self.record.containers.get(name).map(|it| it.path_ids).unwrap_or_default().form(run.attempt);
-            Some((
-                name.clone(),
-                LatestRun { attempt: run.attempt, running: run.is_running(), previous, started_wall_ms, id_form },
-            ))
-        };
-        let runs: BTreeMap<String, LatestRun> =
-            self.observed.containers.iter().filter_map(|(name, observed)| run_of(name, observed)).collect();
+        let runs: BTreeMap<String, LatestRun> = self
+            .observed
+            .containers
+            .iter()
+            .filter_map(|(name, observed)| self.latest_run(name, observed, status).map(|run| (name.clone(), run)))
+            .collect();
         let images = self.images_in_use();
         let shim = &self.supervisor.shim;
         let is_stopped = shutdown::is_stopped(&self.spec, &self.observed);
@@ -210,6 +195,29 @@ impl Worker {
             }
             !same
         });
+    }
+
+    /// Describes a container's latest run for other tasks. `None` if the container has never run.
+    fn latest_run(&self, name: &str, observed: &ObservedContainer, status: &PodView) -> Option<LatestRun> {
+        let run = observed.run.as_ref()?;
+        let is_waiting =
+            status.containers.iter().any(|view| view.name == name && matches!(view.state, StateView::Waiting { .. }));
+
+        let previous = if is_waiting {
+            // If the container waits for its next start, its status shows the run that has just ended as its last
+            // state.
+            Some(run.attempt)
+        } else if observed.previous.as_ref().is_some_and(|ended| ended.reason == REPLACED) {
+            // Another version of the helper has run since then.
+            None
+        } else {
+            run.attempt.checked_sub(1)
+        };
+
+        let started_wall_ms = run.started_wall_ms;
+        let id_form =
+            self.record.containers.get(name).map(|record| record.path_ids).unwrap_or_default().form(run.attempt);
+        Some(LatestRun { attempt: run.attempt, running: run.is_running(), previous, started_wall_ms, id_form })
     }
 
     /// The ids of the images that the pod uses. A finished pod may stay for months with only its logs. Such a pod uses
@@ -259,7 +267,7 @@ impl Worker {
 
             // The worker checks this only once, when the pod arrives. So the node keeps the pod even if it comes under
             // pressure while the pod's images are pulled.
-            self.refused_on_arrival = admission::refusal(&self.pod, self.host.node.conditions());
+            self.refused_on_arrival = admission::rejection(&self.pod, self.host.node.conditions());
         }
 
         if self.record.start_wall_ms == 0 {
@@ -313,7 +321,8 @@ impl Worker {
             self.begin_steps(&plan, now_ms);
             self.save_and_publish();
             let probe_at_ms = self.begin_probes();
-            let event = self.wait([plan.wake_at_ms, probe_at_ms, sidecars_at_ms].into_iter().flatten().min()).await;
+            let wake_at_ms = [plan.wake_at_ms, probe_at_ms, sidecars_at_ms].into_iter().flatten().min();
+            let event = self.wait(wake_at_ms).await;
             if !self.handle(event).await {
                 return false;
             }

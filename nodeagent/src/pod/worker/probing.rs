@@ -11,7 +11,7 @@ use super::Worker;
 use super::sidecars::quote;
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms};
-use crate::manifest::helpers::public_name;
+use crate::manifest::sidecars::public_name;
 use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{Health, PendingKill, RestartPolicy, Step};
 use crate::pod::plan::restart_reason::restart_reason;
@@ -104,10 +104,12 @@ impl Worker {
     pub(super) fn handle_probe_result(&mut self, result: &ProbeResult) {
         self.report_to_observations(result);
         let ProbeResult { name, attempt, kind, outcome, .. } = result;
-        let probes = self.probes.containers.get_mut(name).filter(|probes| probes.attempt == *attempt);
-        let Some(probes) = probes else { return };
-        let has_prior_failures = || probes.is_extra(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
-        if !matches!(outcome, Outcome::Success(_)) && has_prior_failures() {
+        let Some(probes) = self.probes.containers.get_mut(name).filter(|probes| probes.attempt == *attempt) else {
+            return;
+        };
+
+        let is_inconclusive = || probes.is_extra(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
+        if !matches!(outcome, Outcome::Success(_)) && is_inconclusive() {
             return probes.skip(*kind);
         }
 
@@ -152,8 +154,10 @@ impl Worker {
 
     /// The failure of an extra probe has no effect on its container, but it does count against a new helper.
     fn report_to_observations(&mut self, ProbeResult { name, attempt, kind, outcome, took }: &ProbeResult) {
-        let is_observed = self.record.observations.end_ms().is_some() && !self.is_stopping();
-        let Some(probes) = self.probes.containers.get(name).filter(|it| is_observed && it.attempt == *attempt) else {
+        if self.record.observations.end_ms().is_none() || self.is_stopping() {
+            return;
+        }
+        let Some(probes) = self.probes.containers.get(name).filter(|probes| probes.attempt == *attempt) else {
             return;
         };
 
@@ -188,7 +192,11 @@ impl Worker {
     /// `None`, the run has the pod's grace period.
     fn request_kill(&mut self, name: &str, why: String, grace_ms: Option<u64>) {
         // If the pod is already ending, the run ends with it.
-        let Some(spec) = self.spec.container(name).filter(|_| !self.is_stopping()) else { return };
+        if self.is_stopping() {
+            return;
+        }
+
+        let Some(spec) = self.spec.container(name) else { return };
         let restarts =
             spec.restart != RestartPolicy::Never || restart_reason(spec, self.observed.container(name)).is_some();
         let deadline_ms = boot_ms().saturating_add(grace_ms.unwrap_or(self.spec.grace_ms));
@@ -206,7 +214,11 @@ impl Worker {
 
         let due = self.spec.containers.iter().filter_map(|container| {
             let observed = self.observed.container(&container.name);
-            let reason = restart_reason(container, observed).filter(|_| observed.pending_kill.is_none())?;
+            if observed.pending_kill.is_some() {
+                return None;
+            }
+
+            let reason = restart_reason(container, observed)?;
             Some((container.name.clone(), reason.why(&container.name)))
         });
         for (name, why) in due.collect::<Vec<_>>() {

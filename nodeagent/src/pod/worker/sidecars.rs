@@ -7,7 +7,7 @@ use super::Worker;
 use super::desired::{DRAIN_CHECK_MS, drain_ms};
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms};
-use crate::manifest::helpers::volumes_of;
+use crate::manifest::sidecars::volumes_of;
 use crate::pod::execute::PreparedSidecar;
 use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{Ended, ObservedContainer, ObservedSidecar, PendingKill, REPLACED};
@@ -62,7 +62,10 @@ fn moved_ports(spec: &PodSpec, run_name: &str) -> Vec<u32> {
     let Some(old) = spec.helper_run_as(run_name) else { return Vec::new() };
     let Some(new) = spec.helper_from(&old.source, Role::Current) else { return Vec::new() };
     let named = old.ports().iter().filter(|port| !port.name.is_empty()).map(|port| port.container_port);
-    named.filter(|number| new.ports().iter().all(|it| it.container_port != *number)).map(i32::unsigned_abs).collect()
+    named
+        .filter(|number| new.ports().iter().all(|port| port.container_port != *number))
+        .map(i32::unsigned_abs)
+        .collect()
 }
 
 impl Worker {
@@ -99,7 +102,8 @@ impl Worker {
             self.save();
         }
 
-        self.drains.first().map(|_| now_ms + DRAIN_CHECK_MS).into_iter().chain(self.record.observations.end_ms()).min()
+        let drain_check_ms = if self.drains.is_empty() { None } else { Some(now_ms + DRAIN_CHECK_MS) };
+        drain_check_ms.into_iter().chain(self.record.observations.end_ms()).min()
     }
 
     fn update_drains(&mut self, now_ms: u64) {
@@ -123,10 +127,14 @@ impl Worker {
 
     /// Ends the versions that are no longer needed.
     fn stop_superseded_sidecars(&mut self, now_ms: u64) {
-        let drains =
-            |name: &str| self.drains.iter().any(|it| it.run_name == name && now_ms < it.since_ms + it.length_ms);
-        let versions = Version::all(&self.spec, &self.observed).filter(|it| !drains(&it.container.name));
-        let due: Vec<_> = versions.filter_map(|it| Some((it.container.name.clone(), it.stop_within_ms()?))).collect();
+        let is_draining = |name: &str| {
+            self.drains.iter().any(|drain| drain.run_name == name && now_ms < drain.since_ms + drain.length_ms)
+        };
+        let due: Vec<_> = Version::all(&self.spec, &self.observed)
+            .filter(|version| !is_draining(&version.container.name))
+            .filter_map(|version| Some((version.container.name.clone(), version.stop_within_ms()?)))
+            .collect();
+
         for (name, grace_ms) in due {
             let message = format!("Stopping container {name}, because its Sidecar has changed");
             self.container_event(&name, Severity::Normal, "Killing", message);
@@ -147,7 +155,9 @@ impl Worker {
 
     pub(super) fn record_listener(&mut self, name: &str, attempt: u32) {
         let observed = self.observed.containers.get_mut(name);
-        if let Some(observed) = observed.filter(|it| it.run.as_ref().is_some_and(|run| run.attempt == attempt)) {
+        if let Some(observed) =
+            observed.filter(|observed| observed.run.as_ref().is_some_and(|run| run.attempt == attempt))
+        {
             observed.health.listens = true;
         }
     }
@@ -163,7 +173,9 @@ impl Worker {
         self.observed.containers.remove(name);
         self.observed.blocked.retain(|step, _| step.container() != Some(name));
         self.record.containers.remove(name);
-        self.record.volume_images.retain(|volume, _| self.pod.spec().volumes.iter().any(|it| it.name == *volume));
+        self.record
+            .volume_images
+            .retain(|volume, _| self.pod.spec().volumes.iter().any(|declared| declared.name == *volume));
         self.images.remove(name);
         self.failures.images.remove(name);
         self.failures.steps.retain(|step, _| step.container() != Some(name));

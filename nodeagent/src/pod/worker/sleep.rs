@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::Worker;
 use crate::api::events::Severity;
 use crate::api::time;
-use crate::node::sleep::{Ignoring, Rest, RestState, SleepConfig};
+use crate::node::sleep::{IdleState, IdleStatus, Ignoring, SleepConfig};
 use crate::pod::plan::Plan;
 use crate::pod::plan::handover::Version;
 use crate::pod::probe::expedited_interval_ms;
@@ -34,9 +34,9 @@ pub(super) struct SleepTracker(Option<Box<State>>);
 struct State {
     settings: PodSleep,
     /// Set while the node may let the pod rest.
-    allowed: Option<(SleepConfig, watch::Receiver<Rest>)>,
+    allowed: Option<(SleepConfig, watch::Receiver<IdleStatus>)>,
     /// The last state that the node has published.
-    rest: Rest,
+    rest: IdleStatus,
     /// Set from the arrival of the pod until it is ready and listens. A frozen app could not finish its start.
     start: Option<Start>,
     /// The run names and roles of the helpers' versions.
@@ -54,7 +54,7 @@ struct Start {
 
 impl SleepTracker {
     pub(super) fn is_frozen(&self) -> bool {
-        self.0.as_ref().is_some_and(|state| state.rest.state == RestState::Resting(Depth::Freeze))
+        self.0.as_ref().is_some_and(|state| state.rest.state == IdleState::Idle(Depth::Freeze))
     }
 
     /// Whether clients may be waiting for the pod. In a rollout they have other pods, so the probes keep their times.
@@ -79,12 +79,12 @@ impl SleepTracker {
 
     /// The pod's condition [`POD_CONDITION`].
     pub(super) fn condition(&self) -> Option<PodCondition> {
-        let Rest { state, since_wall_ms } = &self.0.as_ref()?.rest;
+        let IdleStatus { state, since_wall_ms } = &self.0.as_ref()?.rest;
         let (status, reason, message) = match state {
-            RestState::Awake => return None,
-            RestState::Resting(depth) => ("True", depth.pod_reason(), "nobody uses the pod".to_owned()),
-            RestState::Woken(waker) => ("False", "Woken", format!("{WOKEN_BY}{waker}")),
-            RestState::Failed(problem) => ("False", FAILED, problem.clone()),
+            IdleState::Awake => return None,
+            IdleState::Idle(depth) => ("True", depth.pod_reason(), "nobody uses the pod".to_owned()),
+            IdleState::Woken(waker) => ("False", "Woken", format!("{WOKEN_BY}{waker}")),
+            IdleState::Failed(problem) => ("False", FAILED, problem.clone()),
         };
         Some(PodCondition {
             r#type: POD_CONDITION.to_owned(),
@@ -100,7 +100,8 @@ impl SleepTracker {
 impl Worker {
     /// Reads the annotation after a change of the pod. `is_new`: the pod has just arrived on this node.
     pub(super) fn update_sleep_settings(&mut self, is_new: bool) {
-        let Some(settings) = PodSleep::of(&self.pod).filter(|_| !self.spec.host_network) else {
+        let settings = if self.spec.host_network { None } else { PodSleep::of(&self.pod) };
+        let Some(settings) = settings else {
             if self.sleep.0.take().is_some() {
                 self.host.sleep.keep_awake(&self.uid.0);
             }
@@ -111,7 +112,10 @@ impl Worker {
         if is_new {
             state.start = Some(Start { began: Instant::now(), listening: JoinSet::new(), is_listening: false });
         }
-        if let Some(start) = state.start.as_mut().filter(|_| state.settings.ports != settings.ports) {
+
+        if state.settings.ports != settings.ports
+            && let Some(start) = state.start.as_mut()
+        {
             start.listening = JoinSet::new();
         }
 
@@ -131,7 +135,8 @@ impl Worker {
         let is_idle = plan.steps.is_empty() && self.observed.in_flight.is_empty() && held_until_ms.is_none();
         let is_calm = is_ready && is_idle && !self.is_stopping();
         let Some(state) = &mut self.sleep.0 else { return };
-        let config = state.settings.after_seconds.filter(|_| is_calm && state.start.is_none()).and_then(|after_s| {
+        let after_seconds = if may_sleep && state.start.is_none() { state.settings.after_seconds } else { None };
+        let config = after_seconds.and_then(|after_s| {
             let after = Duration::from_secs(after_s.into());
             let ignored = Ignoring::of(&state.settings.ignored, &self.pod);
             Some(SleepConfig { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth, ignored })
@@ -139,13 +144,16 @@ impl Worker {
         if state.allowed.take_if(|(allowed, _)| Some(&*allowed) != config.as_ref()).is_some() {
             self.host.sleep.keep_awake(&self.uid.0);
         }
-        if let Some(config) = config.filter(|_| state.allowed.is_none()) {
+
+        if state.allowed.is_none()
+            && let Some(config) = config
+        {
             state.allowed = Some((config.clone(), self.host.sleep.allow(&self.uid.0, config)));
         }
 
         let rest = state.allowed.as_mut().map(|(_, rest)| rest.borrow_and_update().clone()).unwrap_or_default();
         if std::mem::replace(&mut state.rest, rest.clone()) != rest
-            && let RestState::Failed(problem) = rest.state
+            && let IdleState::Failed(problem) = rest.state
         {
             self.pod_event(Severity::Warning, FAILED, problem);
         }
@@ -156,13 +164,14 @@ impl Worker {
     /// after.
     pub(super) fn awake_for_sidecars_until_ms(&mut self, now_ms: u64) -> Option<u64> {
         let state = self.sleep.0.as_mut()?;
-        let helpers = &self.pod.spec().helpers;
-        let versions: Vec<_> = helpers.iter().map(|it| (it.run_name.clone(), it.role())).collect();
+        let sidecars = &self.pod.spec().helpers;
+        let versions: Vec<_> = sidecars.iter().map(|version| (version.run_name.clone(), version.role())).collect();
         if state.versions != versions {
-            (state.versions, state.changed_ms) = (versions, now_ms);
+            state.versions = versions;
+            state.changed_ms = now_ms;
         }
 
-        let limit_ms = self.spec.grace_ms.saturating_add(2 * helpers.iter().map(deadline_ms).max()?);
+        let limit_ms = self.spec.grace_ms.saturating_add(2 * sidecars.iter().map(deadline_ms).max()?);
         let is_changing = !Version::all(&self.spec, &self.observed).all(Version::is_settled);
         let of_change = is_changing.then(|| state.changed_ms.saturating_add(limit_ms));
         of_change.max(self.record.observations.end_ms()).filter(|until_ms| *until_ms > now_ms)

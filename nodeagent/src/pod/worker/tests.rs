@@ -416,7 +416,7 @@ async fn each_end_of_a_container_and_each_start_with_a_user_namespace_counts_onc
 
         let counts = fixture.host.metrics.counts();
         assert_eq!((counts.starts_with_users, counts.failed_starts_with_users), (starts, starts));
-        assert_eq!(counts.container_ends, BTreeMap::from([(("container", 139, "Error".to_owned()), 1)]));
+        assert_eq!(counts.container_exits, BTreeMap::from([(("container", 139, "Error".to_owned()), 1)]));
     }
 }
 
@@ -510,7 +510,7 @@ async fn a_sidecar_that_never_becomes_ready_keeps_its_pod_awake_only_for_a_while
         pod.metadata.get_or_insert_default().annotations.insert(minipod_proto::sleep::OF_POD.into(), annotation);
         let injected = PodHelper { run_name: "v1".into(), deadline_seconds: 10, ..PodHelper::default() };
         pod.spec_mut().helpers.push(injected);
-        crate::manifest::helpers::use_run_names(pod);
+        crate::manifest::sidecars::use_versioned_names(pod);
     });
     fixture.update_pod(|_| {});
     let held = [1_000, 50_999, 51_000].map(|now_ms| fixture.worker.awake_for_sidecars_until_ms(now_ms));

@@ -23,11 +23,11 @@ use crate::volumes::claims::{Files, change_group_of_tree};
 
 pub(super) const WORK: &str = ".minipod-fill";
 pub(super) const NEW: &str = "new";
-pub(super) const WHOLE: &str = "whole";
-const GONE: &str = "gone";
+pub(super) const COMPLETE: &str = "whole";
+const DISCARDED: &str = "gone";
 
 /// The extended attribute of a volume's top directory. Containers cannot see it, and copies of the claim keep it.
-const MARK: &str = "trusted.minipod.fill";
+const MARKER_XATTR: &str = "trusted.minipod.fill";
 /// The mark of a volume that has got its content.
 const FILLED: &[u8] = b"filled";
 /// The mark of a volume that has got only its owner, from an empty directory of an image.
@@ -36,7 +36,7 @@ const OWNED: &[u8] = b"owned";
 const FILLED_TIME: Duration = Duration::from_secs(946_684_801);
 
 /// The pause between two attempts to lock a volume.
-const LOCK_PAUSE: Duration = Duration::from_millis(50);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A volume that has never got content. Nobody else on this node fills it while this value exists.
 #[derive(Debug)]
@@ -61,9 +61,9 @@ fn make_child(dir: &File, name: &str) -> io::Result<File> {
     Ok(open_child(dir, name)?)
 }
 
-fn mark_of(top: &File) -> rustix::io::Result<Vec<u8>> {
+fn read_marker(top: &File) -> rustix::io::Result<Vec<u8>> {
     let mut value = [0_u8; 16];
-    fs::fgetxattr(top, MARK, &mut value[..]).map(|length| value[..length].to_vec())
+    fs::fgetxattr(top, MARKER_XATTR, &mut value[..]).map(|length| value[..length].to_vec())
 }
 
 fn has_data(top: &File) -> io::Result<bool> {
@@ -76,14 +76,14 @@ fn has_data(top: &File) -> io::Result<bool> {
 }
 
 fn is_filled(top: &File) -> io::Result<bool> {
-    Ok(mark_of(top).is_ok_and(|mark| mark == FILLED)
+    Ok(read_marker(top).is_ok_and(|mark| mark == FILLED)
         || top.metadata()?.modified()? == SystemTime::UNIX_EPOCH + FILLED_TIME
         || has_data(top)?)
 }
 
 /// Returns `false` if the file system cannot have the mark.
-fn set_mark(top: &File, mark: &[u8]) -> io::Result<bool> {
-    match fs::fsetxattr(top, MARK, mark, XattrFlags::empty()) {
+fn set_marker(top: &File, mark: &[u8]) -> io::Result<bool> {
+    match fs::fsetxattr(top, MARKER_XATTR, mark, XattrFlags::empty()) {
         Err(Errno::NOTSUP | Errno::PERM | Errno::ACCESS) => Ok(false),
         result => Ok(result.map(|()| true)?),
     }
@@ -114,23 +114,23 @@ fn move_up(whole: &File, name: &OsString, top: &File) -> io::Result<()> {
 }
 
 /// Finishes complete content, and discards any other. Afterwards the volume has no file of ours.
-fn settle(top: &File) -> io::Result<()> {
+fn commit_or_discard(top: &File) -> io::Result<()> {
     let work = match open_child(top, WORK) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(()),
         work => work?,
     };
 
     // Another node may be writing to a shared volume. After this, it cannot call the rest of its content complete.
-    let _ = fs::renameat(&work, NEW, &work, GONE);
+    let _ = fs::renameat(&work, NEW, &work, DISCARDED);
     let mut lacks_mark = false;
-    match open_child(&work, WHOLE) {
+    match open_child(&work, COMPLETE) {
         Ok(whole) => {
             let names = std::fs::read_dir(path_of(&whole))?.map(|entry| Ok(entry?.file_name()));
             for name in names.collect::<io::Result<Vec<_>>>()? {
                 move_up(&whole, &name, top)?;
             }
             copy_owner(&whole, top)?;
-            lacks_mark = !set_mark(top, FILLED)?;
+            lacks_mark = !set_marker(top, FILLED)?;
             fs::syncfs(top)?;
         }
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
@@ -179,27 +179,29 @@ impl EmptyVolume {
 
             match top.try_lock() {
                 Ok(()) => break,
-                Err(TryLockError::WouldBlock) if !stop.load(Ordering::Relaxed) => std::thread::sleep(LOCK_PAUSE),
+                Err(TryLockError::WouldBlock) if !stop.load(Ordering::Relaxed) => {
+                    std::thread::sleep(LOCK_RETRY_INTERVAL)
+                }
                 Err(error) => return Err(error.into()),
             }
         }
 
-        settle(&top)?;
+        commit_or_discard(&top)?;
         Ok((!is_filled(&top)?).then_some(Self { top, group }))
     }
 
     /// Whether the volume's file system has extended attributes.
     pub(super) fn has_attributes(&self) -> bool {
-        mark_of(&self.top) != Err(Errno::NOTSUP)
+        read_marker(&self.top) != Err(Errno::NOTSUP)
     }
 
     /// Gives the volume a user, a group and a mode, unless it has got them before. It can still be filled afterwards.
     pub(super) fn own(self, (uid, gid, mode): (u32, u32, u32)) -> io::Result<()> {
-        if mark_of(&self.top).is_ok() {
+        if read_marker(&self.top).is_ok() {
             return Ok(());
         }
         set_owner(&self.top, self.group.map_or((uid, gid, mode), |group| (uid, group, mode | 0o2070)))?;
-        set_mark(&self.top, OWNED)?;
+        set_marker(&self.top, OWNED)?;
         self.top.sync_all()
     }
 
@@ -210,7 +212,7 @@ impl EmptyVolume {
     /// Those of `write`, and of files. The volume then stays empty, or the next [`Self::open`] completes it.
     pub fn fill(self, write: impl FnOnce(&File) -> io::Result<()>) -> io::Result<bool> {
         let staged = self.stage(write);
-        let settled = settle(&self.top);
+        let settled = commit_or_discard(&self.top);
         staged.and_then(|is_whole| settled.map(|()| is_whole))
     }
 
@@ -231,7 +233,7 @@ impl EmptyVolume {
             return Ok(false);
         }
 
-        fs::renameat(&work, NEW, &work, WHOLE)?;
+        fs::renameat(&work, NEW, &work, COMPLETE)?;
         work.sync_all().map(|()| true)
     }
 }

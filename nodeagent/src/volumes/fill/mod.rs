@@ -11,7 +11,7 @@ use minipod_proto::v1::{Container, ContainerState, ContainerStatus, Pod, Volume}
 use minipod_proto::{Resource, claims};
 
 use super::is_read_only;
-use crate::manifest::helpers::volumes_of;
+use crate::manifest::sidecars::volumes_of;
 
 /// The volumes that are to get their content from `source`. An annotation that the API server would refuse has no
 /// effect, because an earlier release may have stored it.

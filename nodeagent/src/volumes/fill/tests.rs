@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use minipod_podshim::protocol::IdRange;
 use serde_json::json;
 
-use super::empty::{EmptyVolume, NEW, WHOLE, WORK, is_unfinished, path_of};
+use super::empty::{COMPLETE, EmptyVolume, NEW, WORK, is_unfinished, path_of};
 use super::image::{copy_directory, open_directory};
 use super::*;
 
@@ -87,7 +87,7 @@ fn a_pod_has_run_if_its_status_shows_any_run() {
 #[test]
 fn an_interrupted_attempt_is_finished_or_discarded() {
     let new = format!("{WORK}/{NEW}/a");
-    let whole = format!("{WORK}/{WHOLE}/a");
+    let whole = format!("{WORK}/{COMPLETE}/a");
     for (files, is_empty, left) in [
         (vec![], true, ""),
         (vec!["lost+found/x"], true, "lost+found"),

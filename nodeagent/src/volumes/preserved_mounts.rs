@@ -16,11 +16,11 @@ use std::path::Path;
 
 const STICKY: u32 = 0o1000;
 /// Temporary name of a mirrored file. No path of a volume's file begins with two dots.
-const DRAFT: &str = "..mirror";
+const TEMP_NAME: &str = "..mirror";
 
 /// Whether the entry at this path is pinned.
-pub fn is_pinned(place: &Path) -> bool {
-    place.symlink_metadata().is_ok_and(|meta| meta.mode() & STICKY != 0)
+pub fn is_preserved(destination: &Path) -> bool {
+    destination.symlink_metadata().is_ok_and(|meta| meta.mode() & STICKY != 0)
 }
 
 /// Pins `path` in the volume `dir`, as a directory or as a file. `data` has the volume's present files. If one of them
@@ -28,34 +28,34 @@ pub fn is_pinned(place: &Path) -> bool {
 ///
 /// # Errors
 /// When a file operation fails.
-pub fn pin(dir: &Path, data: &Path, path: &Path, ends_in_dir: bool) -> io::Result<()> {
-    let mut place = dir.to_owned();
+pub fn preserve(dir: &Path, data: &Path, path: &Path, ends_in_dir: bool) -> io::Result<()> {
+    let mut destination = dir.to_owned();
     let mut source = data.to_owned();
     let mut names = path.iter().peekable();
     while let Some(name) = names.next() {
-        place.push(name);
+        destination.push(name);
         source.push(name);
         let is_dir = ends_in_dir || names.peek().is_some();
-        if place.metadata().is_ok_and(|meta| meta.is_dir() != is_dir) {
+        if destination.metadata().is_ok_and(|meta| meta.is_dir() != is_dir) {
             return Ok(());
         }
-        if is_pinned(&place) {
+        if is_preserved(&destination) {
             continue;
         }
 
-        if !place.symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
-            remove(&place)?;
+        if !destination.symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
+            remove(&destination)?;
             if is_dir {
-                DirBuilder::new().mode(STICKY | 0o755).create(&place)?;
+                DirBuilder::new().mode(STICKY | 0o755).create(&destination)?;
             } else {
-                OpenOptions::new().write(true).create_new(true).mode(STICKY | 0o600).open(&place)?;
+                OpenOptions::new().write(true).create_new(true).mode(STICKY | 0o600).open(&destination)?;
             }
         }
 
         if is_dir {
-            std::fs::set_permissions(&place, Permissions::from_mode(STICKY | 0o755))?;
+            std::fs::set_permissions(&destination, Permissions::from_mode(STICKY | 0o755))?;
         }
-        mirror(dir, &source, &place)?;
+        mirror(dir, &source, &destination)?;
     }
 
     Ok(())
@@ -66,25 +66,25 @@ pub fn pin(dir: &Path, data: &Path, path: &Path, ends_in_dir: bool) -> io::Resul
 ///
 /// # Errors
 /// When a file operation fails.
-pub fn mirror(dir: &Path, source: &Path, place: &Path) -> io::Result<()> {
+pub fn mirror(dir: &Path, source: &Path, destination: &Path) -> io::Result<()> {
     let wanted = source.symlink_metadata().ok();
-    let present = place.symlink_metadata().ok();
-    if is_pinned(place) {
+    let present = destination.symlink_metadata().ok();
+    if is_preserved(destination) {
         return match present {
-            Some(present) if present.is_dir() => mirror_entries(dir, source, place),
-            _ => overwrite(place, source, wanted.filter(Metadata::is_file)),
+            Some(present) if present.is_dir() => mirror_entries(dir, source, destination),
+            _ => overwrite(destination, source, wanted.filter(Metadata::is_file)),
         };
     }
 
-    let Some(wanted) = wanted else { return remove(place) };
+    let Some(wanted) = wanted else { return remove(destination) };
     if present.as_ref().is_some_and(|present| present.is_dir() != wanted.is_dir()) {
-        remove(place)?;
+        remove(destination)?;
     }
 
     if wanted.is_dir() {
-        std::fs::create_dir_all(place)?;
-        copy_owner_and_mode(&wanted, place, 0)?;
-        return mirror_entries(dir, source, place);
+        std::fs::create_dir_all(destination)?;
+        copy_owner_and_mode(&wanted, destination, 0)?;
+        return mirror_entries(dir, source, destination);
     }
 
     if present.is_some_and(|present| present.ino() == wanted.ino()) {
@@ -92,41 +92,41 @@ pub fn mirror(dir: &Path, source: &Path, place: &Path) -> io::Result<()> {
     }
 
     // A symbolic link would lead out of a directory that a container mounts with `subPath`.
-    let draft = dir.join(DRAFT);
+    let draft = dir.join(TEMP_NAME);
     remove(&draft)?;
     std::fs::hard_link(source, &draft)?;
-    std::fs::rename(&draft, place)
+    std::fs::rename(&draft, destination)
 }
 
-fn mirror_entries(dir: &Path, source: &Path, place: &Path) -> io::Result<()> {
+fn mirror_entries(dir: &Path, source: &Path, destination: &Path) -> io::Result<()> {
     let mut names: BTreeSet<OsString> = BTreeSet::new();
-    for side in [source, place].into_iter().filter(|side| side.is_dir()) {
+    for side in [source, destination].into_iter().filter(|side| side.is_dir()) {
         for entry in std::fs::read_dir(side)? {
             names.insert(entry?.file_name());
         }
     }
-    names.iter().try_for_each(|name| mirror(dir, &source.join(name), &place.join(name)))
+    names.iter().try_for_each(|name| mirror(dir, &source.join(name), &destination.join(name)))
 }
 
 /// Writes the file `source` into a pinned file, or empties the pinned file if `wanted` is `None`.
-fn overwrite(place: &Path, source: &Path, wanted: Option<Metadata>) -> io::Result<()> {
+fn overwrite(destination: &Path, source: &Path, wanted: Option<Metadata>) -> io::Result<()> {
     let mut bytes = Vec::new();
     if let Some(wanted) = &wanted {
-        copy_owner_and_mode(wanted, place, STICKY)?;
+        copy_owner_and_mode(wanted, destination, STICKY)?;
         bytes = std::fs::read(source)?;
     }
-    if std::fs::read(place)? == bytes { Ok(()) } else { std::fs::write(place, bytes) }
+    if std::fs::read(destination)? == bytes { Ok(()) } else { std::fs::write(destination, bytes) }
 }
 
-fn copy_owner_and_mode(from: &Metadata, place: &Path, more_bits: u32) -> io::Result<()> {
-    chown(place, Some(from.uid()), Some(from.gid()))?;
-    std::fs::set_permissions(place, Permissions::from_mode(from.mode() & 0o2777 | more_bits))
+fn copy_owner_and_mode(from: &Metadata, destination: &Path, more_bits: u32) -> io::Result<()> {
+    chown(destination, Some(from.uid()), Some(from.gid()))?;
+    std::fs::set_permissions(destination, Permissions::from_mode(from.mode() & 0o2777 | more_bits))
 }
 
-fn remove(place: &Path) -> io::Result<()> {
-    match place.symlink_metadata() {
-        Ok(meta) if meta.is_dir() => std::fs::remove_dir_all(place),
-        Ok(_) => std::fs::remove_file(place),
+fn remove(destination: &Path) -> io::Result<()> {
+    match destination.symlink_metadata() {
+        Ok(meta) if meta.is_dir() => std::fs::remove_dir_all(destination),
+        Ok(_) => std::fs::remove_file(destination),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }

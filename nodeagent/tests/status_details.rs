@@ -127,11 +127,11 @@ fn what_the_node_cannot_give_a_container_is_an_event() {
         if score.trim() == "-997" {
             // The node could set all values. Events arrive a moment after the status.
             node.wait_event(uid, "Started").await;
-            assert_eq!(node.api.told(uid, "StartWarning"), Vec::<String>::new());
+            assert_eq!(node.api.event_messages(uid, "StartWarning"), Vec::<String>::new());
         } else {
             node.wait_event(uid, "StartWarning").await;
             let want = "Container app has not all that it asks for: oom_score_adj -997 is not permitted on this node";
-            assert_eq!(node.api.told(uid, "StartWarning"), [want]);
+            assert_eq!(node.api.event_messages(uid, "StartWarning"), [want]);
         }
 
         node.api.delete(uid, 0).await;
@@ -141,7 +141,7 @@ fn what_the_node_cannot_give_a_container_is_an_event() {
 }
 
 #[test]
-fn a_node_registers_without_the_warning_about_a_login_that_it_no_longer_has() {
+fn a_node_registers_without_a_stale_certificate_warning() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         let kept = NodeWarnings { file_systems: vec![FullFileSystem::default()], ..NodeWarnings::default() };

@@ -1,4 +1,4 @@
-//! The blocking end of a work's tunnel. [`Feed`] is the other end, which the tunnel's task holds.
+//! The blocking end of a work's tunnel. [`OperationFeed`] is the other end, which the tunnel's task holds.
 
 use std::error::Error;
 use std::io;
@@ -19,7 +19,7 @@ const QUEUED_ORDERS: usize = 4;
 
 /// The connection of one work.
 #[derive(Debug)]
-pub struct Link {
+pub struct OperationChannel {
     /// The bytes from the other side.
     pub(super) input: Reader,
     /// The bytes to the other side, and the reports.
@@ -34,17 +34,17 @@ pub struct Link {
 
 /// Takes the frames from the API server. If it is dropped, the work's next read fails.
 #[derive(Debug)]
-pub struct Feed {
+pub struct OperationFeed {
     /// An empty piece marks the end of the data.
     pub data: mpsc::Sender<Bytes>,
     /// All orders but [`Order::EndOfData`].
     pub orders: mpsc::Sender<Order>,
-    /// The same counter as in the [`Link`].
+    /// The same counter as in the [`OperationChannel`].
     pub progress: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
 }
 
-impl Drop for Feed {
+impl Drop for OperationFeed {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
@@ -57,15 +57,15 @@ pub(super) struct Orders(mpsc::Receiver<Order>);
 
 /// Makes both ends. `frames` leads to the API server.
 #[must_use]
-pub fn pair(frames: mpsc::Sender<TunnelFrame>) -> (Feed, Link) {
-    let (data, pieces) = mpsc::channel(QUEUED_FRAMES);
+pub fn pair(frames: mpsc::Sender<TunnelFrame>) -> (OperationFeed, OperationChannel) {
+    let (data, chunks) = mpsc::channel(QUEUED_FRAMES);
     let (orders, ordered) = mpsc::channel(QUEUED_ORDERS);
     let progress = Arc::<AtomicU64>::default();
     let wrap = |piece| TunnelFrame { frame: Some(Frame::Data(piece)) };
     let output = Writer { messages: frames, wrap, chunk_bytes: FRAME_BYTES };
     let stop = Arc::<AtomicBool>::default();
-    let feed = Feed { data, orders, progress: progress.clone(), stop: stop.clone() };
-    (feed, Link { input: Reader::new(pieces), output, orders: Orders(ordered), progress, stop })
+    let feed = OperationFeed { data, orders, progress: progress.clone(), stop: stop.clone() };
+    (feed, OperationChannel { input: Reader::new(chunks), output, orders: Orders(ordered), progress, stop })
 }
 
 /// The answer for a failed operation of this node.
@@ -78,7 +78,7 @@ pub(super) fn report(output: &Output, report: &Report) -> Result<(), Status> {
     output.messages.blocking_send(frame).map_err(|_| failed(closed()))
 }
 
-impl Link {
+impl OperationChannel {
     pub(super) fn report(&self, content: &Report) -> Result<(), Status> {
         report(&self.output, content)
     }

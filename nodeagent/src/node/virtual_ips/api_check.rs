@@ -14,25 +14,25 @@ use tokio_rustls::TlsConnector;
 
 /// Only a server that listens at all addresses of the machine answers here.
 const ANY_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
-const PAUSE: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A busy server keeps the address for this long. The end of a server shows at once.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Keeps `is_ready` up to date, while the plan has an address for the API. Never returns.
-pub(super) async fn keep(plan: &watch::Sender<MovingAddresses>, is_ready: &watch::Sender<bool>) {
+pub(super) async fn monitor(plan: &watch::Sender<MovingAddresses>, is_ready: &watch::Sender<bool>) {
     loop {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let plan = plan.borrow().clone();
         is_ready.send_replace(is_api_ready(&plan).await);
     }
 }
 
 pub(super) async fn is_api_ready(plan: &MovingAddresses) -> bool {
-    matches!(tokio::time::timeout(TIMEOUT, ask(plan)).await, Ok(Ok(true)))
+    matches!(tokio::time::timeout(TIMEOUT, probe(plan)).await, Ok(Ok(true)))
 }
 
 /// The server's certificate must be of this cluster, and have the moving address.
-async fn ask(plan: &MovingAddresses) -> Result<bool, Box<dyn Error>> {
+async fn probe(plan: &MovingAddresses) -> Result<bool, Box<dyn Error>> {
     let address: Ipv4Addr = plan.of_api.parse()?;
     let stream = TcpStream::connect((ANY_ADDRESS, u16::try_from(plan.api_port)?)).await?;
     let mut config = Arc::unwrap_or_clone(tls::client(&Trust::Authorities(plan.authority.clone()), None)?);

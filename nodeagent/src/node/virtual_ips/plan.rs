@@ -41,13 +41,13 @@ pub(super) fn served(
     let is_spared = plan.spared_nodes.iter().any(|name| name == node);
     let mut unserved: BTreeMap<&String, usize> = BTreeMap::new();
     plan.unserved.iter().for_each(|address| *unserved.entry(address).or_default() += 1);
-    let judge = |address: &String| {
+    let evaluate = |address: &String| {
         let needed_ports: usize = if of_gateway(plan).any(|own| own == address) { 2 } else { 0 };
         let unserved = unserved.get(address).copied().unwrap_or(0);
         Some((address.parse().ok()?, Penalty::new(needed_ports.saturating_sub(gateway_ports), unserved, is_spared)))
     };
     let of_programs = of_gateway(plan).filter(|_| gateway_ports > 0).chain(is_api_ready.then_some(&plan.of_api));
-    plan.of_services.values().chain(of_programs).filter_map(judge).collect()
+    plan.of_services.values().chain(of_programs).filter_map(evaluate).collect()
 }
 
 pub(super) fn read(dir: &Path) -> Option<MovingAddresses> {
@@ -70,19 +70,19 @@ pub(super) fn stamp(dir: &Path) -> Option<SystemTime> {
 }
 
 /// Follows the changes of the [`stamp`].
-pub(super) struct Contact {
+pub(super) struct ContactTracker {
     stamp: Option<SystemTime>,
     /// The first and the last sign of the agent's newest contact.
     began_ms: u64,
     seen_ms: u64,
 }
 
-impl Contact {
-    pub fn new(now_ms: u64) -> Contact {
-        Contact { stamp: None, began_ms: now_ms, seen_ms: now_ms }
+impl ContactTracker {
+    pub fn new(now_ms: u64) -> ContactTracker {
+        ContactTracker { stamp: None, began_ms: now_ms, seen_ms: now_ms }
     }
 
-    pub fn standing(&mut self, stamp: Option<SystemTime>, now_ms: u64) -> Freshness {
+    pub fn freshness(&mut self, stamp: Option<SystemTime>, now_ms: u64) -> Freshness {
         if std::mem::replace(&mut self.stamp, stamp) != stamp {
             if now_ms > self.seen_ms + GAP_MS {
                 self.began_ms = now_ms;
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_node_is_unsettled_between_current_and_outdated() {
-        let mut contact = Contact::new(0);
+        let mut contact = ContactTracker::new(0);
         let mut stamp = None;
         let mut changes = vec![(0, Freshness::Unsettled)];
         for second in 0..200 {
@@ -116,9 +116,9 @@ mod tests {
                 // The clock runs backwards.
                 stamp = Some(SystemTime::UNIX_EPOCH + Duration::from_secs(1_000 - second));
             }
-            let standing = contact.standing(stamp, second * 1_000);
-            if changes.last().is_some_and(|(_, last)| *last != standing) {
-                changes.push((second, standing));
+            let freshness = contact.freshness(stamp, second * 1_000);
+            if changes.last().is_some_and(|(_, last)| *last != freshness) {
+                changes.push((second, freshness));
             }
         }
 

@@ -15,20 +15,20 @@ use minipod_proto::v1::{
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::liar::{Answer, Liar, digest, image};
+use crate::support::fake_registry::{FakeRegistry, Reply, digest, image};
 use crate::support::*;
 
 /// A registry with an image whose download takes longer than any test.
-fn endless_registry() -> Liar {
-    let (mut answers, _, layer) = image(&vec![7; 1 << 20]);
-    answers.insert(
+fn endless_registry() -> FakeRegistry {
+    let (mut replies, _, layer) = image(&vec![7; 1 << 20]);
+    replies.insert(
         format!("/v2/a/b/blobs/{}", digest(&layer)),
-        Answer::Slowly(layer.clone(), 1000, Duration::from_secs(1)),
+        Reply::Slowly(layer.clone(), 1000, Duration::from_secs(1)),
     );
-    Liar::start(answers)
+    FakeRegistry::start(replies)
 }
 
-async fn node_with(registry: &Liar) -> Node {
+async fn node_with(registry: &FakeRegistry) -> Node {
     let mut node = Node::new().await;
     node.flags.push(format!("--registry-http={}", registry.host));
     node.start(&[]);
@@ -36,7 +36,7 @@ async fn node_with(registry: &Liar) -> Node {
 }
 
 /// A copy of the pod whose last container uses the registry's image.
-fn with_image_from(registry: &Liar, mut pod: Pod) -> Pod {
+fn with_image_from(registry: &FakeRegistry, mut pod: Pod) -> Pod {
     let last = pod.spec_mut().containers.last_mut().expect("a container");
     last.image = format!("{}/a/b:1", registry.host);
     last.image_pull_policy = "IfNotPresent".to_owned();
@@ -85,7 +85,7 @@ fn nothing_waits_for_an_image_that_nobody_wants_any_more() {
         node.wait_event(uid, "Pulling").await;
         kill_9(node.shim_pid(uid));
         node.wait(uid, "the same under a new supervisor", runs(1)).await;
-        assert_eq!(node.api.told(uid, "Pulling").len(), 1, "the image is fetched on");
+        assert_eq!(node.api.event_messages(uid, "Pulling").len(), 1, "the image is fetched on");
 
         // SIGTERM must end the agent with success, even during a pull.
         let status = node.end(Signal::SIGTERM);
@@ -106,7 +106,7 @@ fn settings(colour: usize) -> ToAgent {
 fn a_registry_is_asked_no_more_often_because_something_else_changes() {
     on_a_node(|| async {
         // This registry has no images.
-        let registry = Liar::start(BTreeMap::new());
+        let registry = FakeRegistry::start(BTreeMap::new());
         let node = node_with(&registry).await;
         node.api.put_source("settings", settings(0)).await;
         let pod_with_map = |uid: &str| {
@@ -187,7 +187,7 @@ fn a_sandbox_that_cannot_begin_says_why_and_is_tried_ever_less_often() {
         tokio::time::sleep(Duration::from_millis(700)).await;
         assert!(sandbox_attempts() <= 4, "{} sandboxes\n{}", sandbox_attempts(), node.agent_log());
 
-        let reported = || node.api.told(uid, "FailedCreatePodSandBox");
+        let reported = || node.api.event_messages(uid, "FailedCreatePodSandBox");
         let why = || reported().iter().any(|why| why.contains("ip_local_port_range")).then_some(());
         node.api.wait_for("the reason", why, || format!("{:?}", reported())).await;
         remove(&node, uid).await;
@@ -300,9 +300,9 @@ fn events_say_what_comes_of_it() {
         node.api.put(scripts("uid-last", "Never", 0, &[("a:app", "true")])).await;
         node.wait_event("uid-last", "Started").await;
 
-        assert_eq!(node.api.told("uid-done", "BackOff"), [""; 0]);
-        assert_eq!(node.api.told("uid-once", "Killing"), ["Container app failed liveness probe"]);
-        assert_eq!(node.api.told(uid, "Killing"), ["Stopping container app"]);
+        assert_eq!(node.api.event_messages("uid-done", "BackOff"), [""; 0]);
+        assert_eq!(node.api.event_messages("uid-once", "Killing"), ["Container app failed liveness probe"]);
+        assert_eq!(node.api.event_messages(uid, "Killing"), ["Stopping container app"]);
         for uid in ["uid-done", "uid-once", "uid-last"] {
             remove(&node, uid).await;
         }

@@ -35,28 +35,28 @@ const LOCK: &str = "lock";
 /// This node's part in the moving addresses.
 ///
 /// Has no `Debug`, because the list has a key.
-pub struct NodeAddresses {
+pub struct NodeVirtualIps {
     node: String,
     paths: Paths,
     services: Arc<NodeServices>,
     /// `None` until an API server has sent the list. The resident goes on with its plan until then.
     list: Mutex<Option<MovingAddresses>>,
-    resident: Mutex<NodeDaemon>,
+    node_daemon: Mutex<NodeDaemon>,
     has_withdrawn: AtomicBool,
     changed: Notify,
 }
 
-impl NodeAddresses {
+impl NodeVirtualIps {
     /// Changes nothing yet.
     #[must_use]
     pub fn new(node: String, paths: Paths, services: Arc<NodeServices>) -> Self {
-        let resident = Mutex::new(NodeDaemon::new(paths.moving_addresses().join(LOCK)));
+        let node_daemon = Mutex::new(NodeDaemon::new(paths.moving_addresses().join(LOCK)));
         Self {
             node,
             paths,
             services,
             list: Mutex::default(),
-            resident,
+            node_daemon,
             has_withdrawn: AtomicBool::new(false),
             changed: Notify::new(),
         }
@@ -82,7 +82,7 @@ impl NodeAddresses {
             let is_connected = is_connected();
 
             // An error means that the agent is ending.
-            let status = tokio::task::spawn_blocking(move || this.follow(is_connected)).await.unwrap_or_default();
+            let status = tokio::task::spawn_blocking(move || this.reconcile(is_connected)).await.unwrap_or_default();
             let is_needed = status.is_some();
             report(status);
 
@@ -94,12 +94,12 @@ impl NodeAddresses {
         }
     }
 
-    fn follow(&self, is_connected: bool) -> Option<NodeMovingAddresses> {
+    fn reconcile(&self, is_connected: bool) -> Option<NodeMovingAddresses> {
         let dir = self.paths.moving_addresses();
         let known = lock(&self.list).clone();
         let list = known.clone().or_else(|| plan::read(&dir))?;
         if plan::all(&list).next().is_none() || self.has_withdrawn.load(Ordering::Relaxed) {
-            lock(&self.resident).collect_exit_codes();
+            lock(&self.node_daemon).collect_exit_codes();
             // The resident gives up its addresses and ends when its files are gone.
             let error = fs::remove_dir_all(&dir).err().filter(|error| error.kind() != io::ErrorKind::NotFound)?;
             let problem = format!("remove {}: {error}", dir.display());
@@ -120,13 +120,13 @@ impl NodeAddresses {
     }
 
     fn ensure(&self) -> io::Result<()> {
-        let mut resident = lock(&self.resident);
-        if resident.runs_with(&self.node)? {
+        let mut node_daemon = lock(&self.node_daemon);
+        if node_daemon.runs_with(&self.node)? {
             return Ok(());
         }
         let mut command = NodeDaemon::command(process::FLAG);
         command.arg(self.paths.moving_addresses()).arg(&self.node).arg(super::gateway::lock_file(&self.paths));
-        let started = resident.start(command, &self.node);
+        let started = node_daemon.start(command, &self.node);
         started.map_err(|error| io::Error::new(error.kind(), format!("start the process for addresses: {error}")))
     }
 }

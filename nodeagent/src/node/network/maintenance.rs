@@ -11,7 +11,7 @@ use crate::net::encryption::{EncryptionReport, Stage};
 use crate::net::{NetError, Network, NetworkChanges, Reachability};
 use crate::node::encryption::ReportUrgency;
 use crate::node::lock;
-use crate::node::problems::Part;
+use crate::node::problems::Subsystem;
 use crate::report::chain;
 
 /// How often the agent repairs routes and packet rules. A firewall service that reloads its rules deletes the agent's
@@ -23,7 +23,7 @@ const RETRY_EVERY: Duration = Duration::from_secs(5);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
 /// interface that comes up gets its address and its routes.
-const SETTLE: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 /// How often to probe the other nodes while the agent does not know yet how it can reach some of them.
 const FAST_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to probe the other nodes otherwise.
@@ -71,8 +71,8 @@ impl NodeNetwork {
         self.is_encrypted.send_replace(is_needed);
 
         // A success in a plain cluster would make the first failure count only after some time.
-        if is_needed || self.problems.fails(Part::Encryption) {
-            self.problems.note(Part::Encryption, report.problem.clone().filter(|_| is_needed).map_or(Ok(()), Err));
+        if is_needed || self.problems.fails(Subsystem::Encryption) {
+            self.problems.note(Subsystem::Encryption, report.problem.clone().filter(|_| is_needed).map_or(Ok(()), Err));
         }
 
         let mut reports = lock(&self.encryption);
@@ -95,18 +95,18 @@ impl NodeNetwork {
 
     /// Adapts the routes and the node's status to changed paths, and tries a failed WireGuard device again. Never
     /// returns.
-    pub async fn keep_following_paths(&self) {
+    pub async fn run_path_updates(&self) {
         let routes = async {
             loop {
                 let has_problem = lock(&self.encryption).latest.problem.is_some();
                 // Both arms are cancel safe: `Notify` keeps a wake-up.
                 tokio::select! {
-                    () = self.config.paths_changed.notified() => sleep(SETTLE).await,
+                    () = self.config.paths_changed.notified() => sleep(DEBOUNCE).await,
                     () = sleep(RETRY_EVERY), if has_problem => {}
                 }
 
                 let Some(network) = self.now() else { continue };
-                if ask(&network, Network::needs_update).await {
+                if check_blocking(&network, Network::needs_update).await {
                     self.perform(network, Network::restore_routes).await;
                 } else {
                     self.observe(network).await;
@@ -133,8 +133,8 @@ impl NodeNetwork {
     /// Repairs routes and packet rules that other programs have changed. Never returns. The kernel removes routes
     /// together with their link, so the agent restores routes at once. The agent checks everything else at regular
     /// intervals.
-    pub async fn keep_repaired(&self) {
-        tokio::join!(self.keep_repaired_every(REPAIR_EVERY), self.keep_rules());
+    pub async fn run_repairs(&self) {
+        tokio::join!(self.run_repairs_every(REPAIR_EVERY), self.run_rule_checks());
     }
 
     /// Waits until the next check for deleted packet rules is due. That never happens while the node is plain.
@@ -144,20 +144,20 @@ impl NodeNetwork {
         sleep(CHECK_EVERY).await;
     }
 
-    pub(super) async fn keep_rules(&self) {
+    pub(super) async fn run_rule_checks(&self) {
         loop {
             self.next_check_of_rules().await;
             let Some(network) = self.now() else { continue };
-            if ask(&network, Network::has_lost_rules).await {
+            if check_blocking(&network, Network::has_lost_rules).await {
                 self.repair().await;
-                if self.problems.fails(Part::Firewall) {
+                if self.problems.fails(Subsystem::Firewall) {
                     sleep(RETRY_EVERY).await;
                 }
             }
         }
     }
 
-    pub(super) async fn keep_repaired_every(&self, interval: Duration) {
+    pub(super) async fn run_repairs_every(&self, interval: Duration) {
         let mut repaired = Instant::now();
         let mut changes = NetworkChanges::listen().map_err(|error| {
             tracing::warn!(%error, "changes of links and routes are seen late");
@@ -171,13 +171,13 @@ impl NodeNetwork {
             };
 
             // The deadline is fixed, so that changes of links cannot postpone the repair.
-            let due = repaired + if self.problems.fails(Part::Firewall) { RETRY_EVERY } else { interval };
+            let due = repaired + if self.problems.fails(Subsystem::Firewall) { RETRY_EVERY } else { interval };
             if let Ok(outcome) = timeout_at(due, change).await {
                 if let Err(error) = outcome {
                     tracing::warn!(%error, "changes of links and routes are seen late");
                     changes = Err(());
                 }
-                sleep(SETTLE).await;
+                sleep(DEBOUNCE).await;
                 if let Ok(changes) = &mut changes {
                     changes.skip();
                 }
@@ -197,12 +197,12 @@ impl NodeNetwork {
         self.perform(Arc::clone(&network), Network::repair).await;
         // The network's lock may be held while nft runs. An error means that the agent is ending.
         if let Ok(outcome) = tokio::task::spawn_blocking(move || network.rules_outcome()).await {
-            self.problems.note(Part::Firewall, outcome);
+            self.problems.note(Subsystem::Firewall, outcome);
         }
     }
 
     /// Probes the other nodes again and again. Never returns.
-    pub async fn keep_probing(&self) {
+    pub async fn run_node_probes(&self) {
         loop {
             sleep(FAST_PROBE_INTERVAL).await;
             let Some(network) = self.now() else { continue };
@@ -248,7 +248,7 @@ impl NodeNetwork {
 }
 
 /// Asks a question that may block. The answer is `false` if the agent is ending.
-async fn ask(network: &Arc<Network>, question: fn(&Network) -> bool) -> bool {
+async fn check_blocking(network: &Arc<Network>, question: fn(&Network) -> bool) -> bool {
     let network = Arc::clone(network);
     tokio::task::spawn_blocking(move || question(&network)).await.unwrap_or_default()
 }

@@ -30,7 +30,7 @@ pub(super) fn establish(paths: &Paths, place: &Path) -> Result<(), FileError> {
         return Ok(());
     }
     if is_own_link(&logs) {
-        take_back(paths).map_err(file_error("move the logs to", &logs))?;
+        move_logs_back(paths).map_err(file_error("move the logs to", &logs))?;
     }
     fs::create_dir_all(&logs).map_err(file_error("create", &logs))?;
     move_or_mount(&logs, place).map_err(file_error("put the logs at", place))
@@ -42,7 +42,7 @@ fn is_own_link(logs: &Path) -> bool {
 }
 
 /// Replaces the link by a directory with the logs of this node's pods. Other logs stay, because a kubelet may own them.
-fn take_back(paths: &Paths) -> io::Result<()> {
+fn move_logs_back(paths: &Paths) -> io::Result<()> {
     let logs = paths.logs();
     let draft = logs.with_extension("new");
     if draft.is_symlink() {

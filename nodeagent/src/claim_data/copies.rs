@@ -20,25 +20,25 @@ use minipod_proto::claim_work::{CopyName, InspectedClaim, Inspection};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use tonic::Status;
 
-use super::link::failed;
+use super::channel::failed;
 use crate::manifest::Uid;
 use crate::node::machine::FileSystem;
 use crate::paths::Paths;
 use crate::pod::state::{PodState, PodStates};
 use crate::volumes::claims;
-use crate::volumes::disk::{self, Disk};
+use crate::volumes::disk::{self, BtrfsDisk};
 use crate::volumes::quota::Quota;
 
 /// With less free room, index files go to the run directory. A full disk is a common reason for a move.
 const MIN_SCRATCH_BYTES: u64 = 512 << 20;
 
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct ClaimCopies {
     pub paths: Paths,
     pub pods: Arc<PodStates>,
 }
 
-impl Places {
+impl ClaimCopies {
     pub fn claims(&self) -> PathBuf {
         std::path::absolute(self.paths.claims()).unwrap_or_else(|_| self.paths.claims())
     }
@@ -49,7 +49,7 @@ impl Places {
         Ok(self.claims().join(name.ok_or_else(|| Status::invalid_argument(format!("{copy:?} names no claim")))?))
     }
 
-    /// As [`Places::directory`], for a copy that must exist.
+    /// As [`ClaimCopies::directory`], for a copy that must exist.
     pub fn existing(&self, copy: &CopyName) -> Result<PathBuf, Status> {
         let dir = self.directory(copy)?;
         if dir.is_dir() { Ok(dir) } else { Err(Status::not_found(format!("{} does not exist", dir.display()))) }
@@ -59,15 +59,15 @@ impl Places {
         Ok(self.directory(copy)?.with_file_name(format!(".partial-{}", copy.uid)))
     }
 
-    pub fn partial_disk(&self, copy: &CopyName) -> Result<Disk, Status> {
+    pub fn partial_disk(&self, copy: &CopyName) -> Result<BtrfsDisk, Status> {
         self.directory(copy)?;
-        Ok(Disk::at(&self.claims(), &format!("partial-{}", copy.uid)))
+        Ok(BtrfsDisk::at(&self.claims(), &format!("partial-{}", copy.uid)))
     }
 
     /// The disk that receives the snapshots of this epoch.
-    pub fn standby_disk(&self, copy: &CopyName) -> Result<Disk, Status> {
+    pub fn standby_disk(&self, copy: &CopyName) -> Result<BtrfsDisk, Status> {
         self.directory(copy)?;
-        Ok(Disk::at(&self.claims(), &copy.id()))
+        Ok(BtrfsDisk::at(&self.claims(), &copy.id()))
     }
 
     fn former(&self, copy: &CopyName) -> Result<PathBuf, Status> {
@@ -141,7 +141,7 @@ impl Places {
             });
         }
 
-        let why_no_disks = copies.iter().any(|copy| copy.disk_bytes.is_some()).then(disk::lack).flatten();
+        let why_no_disks = copies.iter().any(|copy| copy.disk_bytes.is_some()).then(disk::unsupported_reason).flatten();
         let newest_snapshot = super::standby::newest_common(self, copies)?;
         Ok(Inspection { free_bytes: self.free_bytes(), why_no_disks, claims, newest_snapshot })
     }
@@ -197,7 +197,7 @@ impl Places {
         claims::discard(&dir).and_then(|()| claims::discard(&self.former(copy).unwrap_or(dir))).map_err(failed)?;
         if role == Role::Unused || present_epoch.is_some_and(|present| present < copy.epoch) {
             // A promotion has made it in the disk of the standby copy, which stays.
-            for disk in Disk::all(&claims).iter().filter(|disk| split_copy_id(disk.id()).0 == copy.uid) {
+            for disk in BtrfsDisk::all(&claims).iter().filter(|disk| split_copy_id(disk.id()).0 == copy.uid) {
                 disk.delete_subvolume(&live_name(copy.epoch)).map_err(failed)?;
             }
         }
@@ -225,45 +225,46 @@ mod tests {
     #[test]
     fn a_second_attempt_finds_the_copy_that_an_undo_has_renamed() {
         let dir = tempfile::tempdir().expect("a directory");
-        let places = Places { paths: Paths::new(dir.path(), dir.path()), pods: Arc::default() };
+        let claim_copies = ClaimCopies { paths: Paths::new(dir.path(), dir.path()), pods: Arc::default() };
         let present = CopyName { namespace: "n".into(), name: "c".into(), uid: "u".into(), epoch: 1, disk_bytes: None };
         for (epoch, content) in [(0, "old"), (1, "new")] {
-            std::fs::create_dir_all(places.directory(&present.at(epoch)).expect("a name").join(content)).expect("made");
+            std::fs::create_dir_all(claim_copies.directory(&present.at(epoch)).expect("a name").join(content))
+                .expect("made");
         }
 
-        let former = places.retire(&present.at(0)).expect("retired");
-        assert_eq!(places.revive(&present, &[0], None).expect("found"), former);
-        places.revive(&present, &[0], Some(2)).expect("renamed");
-        assert!(places.revive(&present, &[0, 1], Some(3)).is_err(), "the present copy stays");
+        let former = claim_copies.retire(&present.at(0)).expect("retired");
+        assert_eq!(claim_copies.revive(&present, &[0], None).expect("found"), former);
+        claim_copies.revive(&present, &[0], Some(2)).expect("renamed");
+        assert!(claim_copies.revive(&present, &[0, 1], Some(3)).is_err(), "the present copy stays");
 
-        let revived = places.revive(&present, &[0, 2], Some(3)).expect("renamed again");
+        let revived = claim_copies.revive(&present, &[0, 2], Some(3)).expect("renamed again");
         assert!(revived.ends_with("n_c_3.u") && revived.join("old").exists());
     }
 
     #[test]
-    fn no_work_harms_the_present_copy_or_one_that_a_pod_has() {
+    fn no_operation_harms_the_current_copy_or_one_in_use() {
         let dir = tempfile::tempdir().expect("a directory");
-        let places = Places { paths: Paths::new(dir.path(), dir.path()), pods: Arc::default() };
+        let claim_copies = ClaimCopies { paths: Paths::new(dir.path(), dir.path()), pods: Arc::default() };
         let old = CopyName { namespace: "n".into(), name: "c".into(), uid: "u".into(), ..CopyName::default() };
-        let [old_dir, new_dir] = [0, 2].map(|epoch| places.directory(&old.at(epoch)).expect("a name"));
-        let link = places.paths.pods_data().join("pod/volumes/v");
+        let [old_dir, new_dir] = [0, 2].map(|epoch| claim_copies.directory(&old.at(epoch)).expect("a name"));
+        let link = claim_copies.paths.pods_data().join("pod/volumes/v");
         for path in [&old_dir, &new_dir] {
             std::fs::create_dir_all(path).expect("made");
         }
         claims::replace_link(&link, &old_dir).expect("linked");
-        assert!(places.check_epoch(&old.at(1)).is_err() && places.check_epoch(&old.at(2)).is_ok());
+        assert!(claim_copies.check_epoch(&old.at(1)).is_err() && claim_copies.check_epoch(&old.at(2)).is_ok());
         assert!(rename_new(&old_dir, &new_dir).is_err());
-        assert!(places.retire(&old).is_err() && places.remove(&old, Role::Replaced, Some(2)).is_err());
-        assert!(places.remove(&old.at(2), Role::Unused, Some(2)).is_err());
+        assert!(claim_copies.retire(&old).is_err() && claim_copies.remove(&old, Role::Replaced, Some(2)).is_err());
+        assert!(claim_copies.remove(&old.at(2), Role::Unused, Some(2)).is_err());
         assert!(old_dir.exists() && new_dir.exists());
 
         std::fs::remove_file(&link).expect("the pod ends");
-        let former = places.retire(&old).expect("retired");
-        assert_eq!(Vec::from_iter(claims::list(&places.claims()).expect("listed").paths.into_keys()), ["2.u"]);
-        places.remove(&old, Role::Replaced, Some(2)).expect("removed");
+        let former = claim_copies.retire(&old).expect("retired");
+        assert_eq!(Vec::from_iter(claims::list(&claim_copies.claims()).expect("listed").paths.into_keys()), ["2.u"]);
+        claim_copies.remove(&old, Role::Replaced, Some(2)).expect("removed");
         assert!(!former.exists() && new_dir.exists());
         for uid in ["", "../u", "1.u"] {
-            assert!(places.partial(&CopyName { uid: uid.into(), ..old.clone() }).is_err(), "{uid:?}");
+            assert!(claim_copies.partial(&CopyName { uid: uid.into(), ..old.clone() }).is_err(), "{uid:?}");
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::kubelet_dirs::KubeletDirs;
 
 /// Facts about the node and the running pod that a manifest can refer to.
 #[derive(Debug, Clone, Default)]
-pub struct PodFacts {
+pub struct PodContext {
     /// The node's name.
     pub node_name: String,
     /// The node's view of `/var/lib/kubelet` and `/var/log`.
@@ -47,7 +47,7 @@ pub struct PodFacts {
 /// The value of a fieldRef, such as `metadata.name` or `metadata.labels['app']`. A missing label or annotation gives an
 /// empty value. `None` if the field is unknown or the pod has no metadata.
 #[must_use]
-pub fn field_ref(pod: &Pod, path: &str, facts: &PodFacts) -> Option<String> {
+pub fn field_ref(pod: &Pod, path: &str, facts: &PodContext) -> Option<String> {
     let meta = pod.metadata.as_ref()?;
     if let Some((map, key)) = path.strip_suffix("']").and_then(|path| path.split_once("['")) {
         let map = match map {

@@ -18,7 +18,7 @@ const TLS_HANDSHAKE: u8 = 22;
 
 /// An answer of the server. In its texts, `HOST` stands for the server's own host and port.
 #[derive(Clone)]
-pub enum Answer {
+pub enum Reply {
     /// Sends this content type and body.
     Body(&'static str, Vec<u8>),
     /// A manifest that the server sends for GET requests. It refuses HEAD requests.
@@ -49,22 +49,22 @@ pub enum Answer {
     NoFinalChunk(Vec<u8>),
     /// Uses the next answer of the list for each request, and then the last one for all others. The counter holds the
     /// number of requests.
-    Sequence(Arc<AtomicUsize>, Vec<Answer>),
+    Sequence(Arc<AtomicUsize>, Vec<Reply>),
     /// Waits until the flag is true, then answers.
-    When(Arc<AtomicBool>, Box<Answer>),
+    When(Arc<AtomicBool>, Box<Reply>),
     /// Sends the body if the request's form contains all of these texts.
     Form(&'static [&'static str], Vec<u8>),
 }
 
-pub struct Liar {
+pub struct FakeRegistry {
     /// The server's address, as `host:port`.
     pub host: String,
     /// The number of connections so far.
     requests: Arc<AtomicUsize>,
 }
 
-impl Liar {
-    pub fn start(answers: BTreeMap<String, Answer>) -> Liar {
+impl FakeRegistry {
+    pub fn start(replies: BTreeMap<String, Reply>) -> FakeRegistry {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let host = listener.local_addr().expect("bound").to_string();
         let requests = Arc::new(AtomicUsize::new(0));
@@ -75,11 +75,11 @@ impl Liar {
                 // Count every connection, even if no request follows.
                 count.fetch_add(1, Ordering::Relaxed);
                 let own_host = own_host.clone();
-                let answers = answers.clone();
-                std::thread::spawn(move || answer(stream, &own_host, &answers));
+                let replies = replies.clone();
+                std::thread::spawn(move || handle_connection(stream, &own_host, &replies));
             }
         });
-        Liar { host, requests }
+        FakeRegistry { host, requests }
     }
 
     /// The number of connections so far. Each connection has at most one request.
@@ -89,7 +89,7 @@ impl Liar {
 }
 
 /// Handles one request on one connection. Returns `None` if the client has closed the connection.
-fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answer>) -> Option<()> {
+fn handle_connection(mut stream: TcpStream, own_host: &str, replies: &BTreeMap<String, Reply>) -> Option<()> {
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
@@ -119,23 +119,23 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
     stream.read_exact(&mut form).ok()?;
 
     // Prefer an answer for the whole path with its query: a mirror uses the query to choose the registry.
-    let mut answer = answers.get(path_and_query).or_else(|| answers.get(path));
+    let mut reply = replies.get(path_and_query).or_else(|| replies.get(path));
     loop {
-        answer = match answer {
-            Some(Answer::Sequence(requests, answers)) => {
-                answers.get(requests.fetch_add(1, Ordering::Relaxed)).or_else(|| answers.last())
+        reply = match reply {
+            Some(Reply::Sequence(requests, replies)) => {
+                replies.get(requests.fetch_add(1, Ordering::Relaxed)).or_else(|| replies.last())
             }
-            Some(Answer::When(may_answer, answer)) => {
+            Some(Reply::When(may_answer, reply)) => {
                 while !may_answer.load(Ordering::Relaxed) {
                     std::thread::sleep(Duration::from_millis(5));
                 }
-                Some(answer.as_ref())
+                Some(reply.as_ref())
             }
             _ => break,
         };
     }
 
-    send_response(&mut stream, answer, &request, &form, own_host)
+    send_response(&mut stream, reply, &request, &form, own_host)
 }
 
 fn header(request: &str, wanted: &str) -> Option<String> {
@@ -161,7 +161,7 @@ fn unauthorized_head(challenge: &str, own_host: &str) -> String {
 /// Sends a scripted response, or 404 without one. `request` is the request head, and `form` is the request body.
 fn send_response(
     stream: &mut TcpStream,
-    answer: Option<&Answer>,
+    reply: Option<&Reply>,
     request: &str,
     form: &[u8],
     own_host: &str,
@@ -169,23 +169,23 @@ fn send_response(
     let authorization = header(request, "authorization");
     let mut send = |bytes: &[u8]| stream.write_all(bytes).ok();
 
-    match answer {
-        Some(Answer::Body(kind, body)) => {
+    match reply {
+        Some(Reply::Body(kind, body)) => {
             send(ok_head(kind, body.len()).as_bytes())?;
             send(body)
         }
-        Some(Answer::GetOnly(_)) if !request.starts_with("GET ") => {
+        Some(Reply::GetOnly(_)) if !request.starts_with("GET ") => {
             send(head("405 Method Not Allowed", "Content-Length: 0").as_bytes())
         }
-        Some(Answer::GetOnly(body)) => {
+        Some(Reply::GetOnly(body)) => {
             send(ok_head(MANIFEST, body.len()).as_bytes())?;
             send(body)
         }
-        Some(Answer::WrongLength(body, promised)) => {
+        Some(Reply::WrongLength(body, promised)) => {
             send(ok_head("x/y", *promised).as_bytes())?;
             send(body)
         }
-        Some(Answer::BreaksOff(body, max_bytes)) => {
+        Some(Reply::BreaksOff(body, max_bytes)) => {
             let range = header(request, "range");
             let from = range.and_then(|range| range.strip_prefix("bytes=")?.strip_suffix('-')?.parse::<usize>().ok());
             let status = if from.is_some() { "206 Partial Content" } else { "200 OK" };
@@ -193,27 +193,27 @@ fn send_response(
             send(head(status, &format!("Content-Length: {}", rest.len())).as_bytes())?;
             send(&rest[..rest.len().min(*max_bytes)])
         }
-        Some(Answer::Hangs(body)) => {
+        Some(Reply::Hangs(body)) => {
             send(ok_head("x/y", body.len()).as_bytes())?;
             send(&body[..body.len() / 2])?;
             std::thread::sleep(Duration::from_secs(20));
             Some(())
         }
-        Some(Answer::Secret(wanted, _, body)) if authorization.as_deref() == Some(wanted) => {
+        Some(Reply::Secret(wanted, _, body)) if authorization.as_deref() == Some(wanted) => {
             send(ok_head(MANIFEST, body.len()).as_bytes())?;
             send(body)
         }
-        Some(Answer::Secret(_, challenge, _) | Answer::Unauthorized(challenge)) => {
+        Some(Reply::Secret(_, challenge, _) | Reply::Unauthorized(challenge)) => {
             send(unauthorized_head(challenge, own_host).as_bytes())
         }
-        Some(Answer::Endless(status)) => {
+        Some(Reply::Endless(status)) => {
             send(head(status, "Transfer-Encoding: chunked").as_bytes())?;
             let chunk = [b"10000\r\n".as_slice(), &[b'x'; 0x1_0000], b"\r\n"].concat();
             loop {
                 send(&chunk)?;
             }
         }
-        Some(Answer::Drips(body)) => {
+        Some(Reply::Drips(body)) => {
             send(ok_head("x/y", body.len()).as_bytes())?;
             for byte in body {
                 send(&[*byte])?;
@@ -221,35 +221,35 @@ fn send_response(
             }
             Some(())
         }
-        Some(Answer::Slowly(body, pieces, pause)) => {
+        Some(Reply::Slowly(body, chunks, pause)) => {
             send(ok_head("x/y", body.len()).as_bytes())?;
-            for piece in body.chunks(body.len().div_ceil(*pieces)) {
+            for piece in body.chunks(body.len().div_ceil(*chunks)) {
                 send(piece)?;
                 std::thread::sleep(*pause);
             }
             Some(())
         }
-        Some(Answer::Redirect(url)) => {
+        Some(Reply::Redirect(url)) => {
             let url = url.replace("HOST", own_host);
             send(head("307 Temporary Redirect", &format!("Location: {url}\r\nContent-Length: 0")).as_bytes())
         }
-        Some(Answer::Status(status, body)) => {
+        Some(Reply::Status(status, body)) => {
             send(head(status, &format!("Content-Type: text/html\r\nContent-Length: {}", body.len())).as_bytes())?;
             send(body)
         }
-        Some(Answer::HangsUp) => None,
-        Some(Answer::NoFinalChunk(body)) => {
+        Some(Reply::HangsUp) => None,
+        Some(Reply::NoFinalChunk(body)) => {
             send(head("200 OK", "Transfer-Encoding: chunked").as_bytes())?;
             send(format!("{:x}\r\n", body.len()).as_bytes())?;
             send(body)?;
             send(b"\r\n")
         }
-        Some(Answer::Form(parts, body)) if parts.iter().all(|part| String::from_utf8_lossy(form).contains(part)) => {
+        Some(Reply::Form(parts, body)) if parts.iter().all(|part| String::from_utf8_lossy(form).contains(part)) => {
             send(ok_head("application/json", body.len()).as_bytes())?;
             send(body)
         }
-        Some(Answer::Form(..)) => send(head("400 Bad Request", "Content-Length: 0").as_bytes()),
-        Some(Answer::Sequence(..) | Answer::When(..)) => unreachable!("they stand for others"),
+        Some(Reply::Form(..)) => send(head("400 Bad Request", "Content-Length: 0").as_bytes()),
+        Some(Reply::Sequence(..) | Reply::When(..)) => unreachable!("they stand for others"),
         None => send(head("404 Not Found", "Content-Length: 0").as_bytes()),
     }
 }
@@ -298,15 +298,15 @@ pub fn manifest_of(config: &[u8], config_size: u64, layers: &[(Digest, u64)]) ->
 }
 
 /// A small image. Returns the answers for its manifest, config and layer, and the bytes of the manifest and the layer.
-pub fn image(content: &[u8]) -> (BTreeMap<String, Answer>, Vec<u8>, Vec<u8>) {
+pub fn image(content: &[u8]) -> (BTreeMap<String, Reply>, Vec<u8>, Vec<u8>) {
     let layer = layer(content);
     let config = config_of(&[&layer], "");
     let manifest = manifest_of(&config, config.len() as u64, &[(digest(&layer), layer.len() as u64)]);
-    let answers = BTreeMap::from([
-        ("/v2/a/b/manifests/1".to_owned(), Answer::Body(MANIFEST, manifest.clone())),
-        (format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Body(MANIFEST, manifest.clone())),
-        (format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Body("x/y", config)),
-        (format!("/v2/a/b/blobs/{}", digest(&layer)), Answer::Body("x/y", layer.clone())),
+    let replies = BTreeMap::from([
+        ("/v2/a/b/manifests/1".to_owned(), Reply::Body(MANIFEST, manifest.clone())),
+        (format!("/v2/a/b/manifests/{}", digest(&manifest)), Reply::Body(MANIFEST, manifest.clone())),
+        (format!("/v2/a/b/blobs/{}", digest(&config)), Reply::Body("x/y", config)),
+        (format!("/v2/a/b/blobs/{}", digest(&layer)), Reply::Body("x/y", layer.clone())),
     ]);
-    (answers, manifest, layer)
+    (replies, manifest, layer)
 }

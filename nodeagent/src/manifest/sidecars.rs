@@ -7,7 +7,7 @@ use minipod_proto::helpers::{self, Role};
 use minipod_proto::v1::{Pod, PodHelper, PodSpec, ResourceFieldSelector, Volume};
 
 /// Gives a pod from the API server the form that the agent uses. `spec.helpers` and the status keep the users' names.
-pub fn use_run_names(pod: &mut Pod) {
+pub fn use_versioned_names(pod: &mut Pod) {
     if pod.spec().helpers.is_empty() {
         return;
     }
@@ -16,7 +16,7 @@ pub fn use_run_names(pod: &mut Pod) {
     helpers::hide(pod);
     pod.metadata = metadata;
     let spec = pod.spec_mut();
-    let renamed: Vec<PodHelper> = spec.helpers.iter().map(with_run_names).collect();
+    let renamed: Vec<PodHelper> = spec.helpers.iter().map(with_versioned_names).collect();
     helpers::add_to_spec(spec, &renamed);
 
     for debug in &mut spec.ephemeral_containers {
@@ -27,7 +27,7 @@ pub fn use_run_names(pod: &mut Pod) {
     }
 }
 
-fn with_run_names(helper: &PodHelper) -> PodHelper {
+fn with_versioned_names(helper: &PodHelper) -> PodHelper {
     let rename_volume = |name: &mut String| *name = helper.volume_run_name(name).to_owned();
     let rename_container = |selector: &mut ResourceFieldSelector| {
         if selector.container_name == helper.name() {

@@ -134,7 +134,7 @@ fn a_container_that_keeps_failing_backs_off() {
 }
 
 #[test]
-fn ends_are_in_order_and_within_the_grace() {
+fn containers_stop_in_order_and_within_the_grace_period() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let handles_term = "trap 'echo app >> /v/order; exit 0' TERM; while :; do sleep 0.05; done";
@@ -323,7 +323,7 @@ fn a_pod_begins_anew_in_its_sandbox_when_a_rule_says_so() {
         assert!(node.api.reports().iter().any(has_restart_condition), "it was told");
         let reported = ["Container worker exited with code 88, triggering pod restart"];
         node.wait_event(uid, "AllContainersRestarting").await;
-        assert_eq!(node.api.told(uid, "AllContainersRestarting"), reported);
+        assert_eq!(node.api.event_messages(uid, "AllContainersRestarting"), reported);
 
         // A new agent must continue the current round and not start another one.
         node.end(Signal::SIGKILL);
@@ -335,7 +335,7 @@ fn a_pod_begins_anew_in_its_sandbox_when_a_rule_says_so() {
         std::fs::write(volume.join("go"), b"").expect("tell it");
         let done = node.wait(uid, "the end", |status| status.phase == "Succeeded").await;
         assert_eq!(container(&done, "worker").restart_count, 1);
-        assert_eq!(node.api.told(uid, "AllContainersRestarting"), reported);
+        assert_eq!(node.api.event_messages(uid, "AllContainersRestarting"), reported);
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -400,7 +400,7 @@ fn a_forgotten_pod_goes_and_its_name_can_be_taken_again() {
         node.api.put(pod_with_uid("uid-new")).await;
         node.wait_running("uid-new").await;
 
-        let left = node.traces_of("uid-old");
+        let left = node.leftovers_of("uid-old");
         let left: Vec<_> = left.iter().filter(|trace| !trace.starts_with("link")).collect();
         assert!(left.is_empty(), "the old one is gone before the new one begins: {left:?}");
 

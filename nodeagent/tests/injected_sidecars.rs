@@ -106,7 +106,7 @@ fn an_agent_that_dies_in_a_hand_over_starts_each_version_once() {
 }
 
 #[test]
-fn apps_and_helpers_have_the_limits_of_their_pod_and_the_ids_of_their_logs() {
+fn apps_and_injected_sidecars_have_the_pod_limits_and_the_ids_of_their_logs() {
     const POD_CPU_QUOTA_US: u64 = 90_000;
     const POD_MEMORY_BYTES: u64 = 100 << 20;
     const POD_LIMITS: (u64, u64) = (POD_CPU_QUOTA_US, POD_MEMORY_BYTES);
@@ -134,7 +134,8 @@ fn apps_and_helpers_have_the_limits_of_their_pod_and_the_ids_of_their_logs() {
             list.push(next);
         });
         node.api.put(pod.clone()).await;
-        let is_done = |status: &PodStatus| in_force(status, "app") == wanted && status.helpers.iter().any(|it| it.gone);
+        let is_done =
+            |status: &PodStatus| applied_resources(status, "app") == wanted && status.helpers.iter().any(|it| it.gone);
         pod.status = Some(node.wait(uid, "the resize and the hand-over", is_done).await);
         assert_eq!((["app", "helper-1"].map(limits), node.pid(uid, "app")), ([POD_LIMITS; 2], app));
 

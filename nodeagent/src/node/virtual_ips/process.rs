@@ -12,7 +12,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::plan::{self, Contact};
+use super::plan::{self, ContactTracker};
 use super::{LOCK, api_check};
 use crate::clock::boot_ms;
 use crate::net::virtual_ip::{Freshness, HEARTBEAT_INTERVAL_MS, PORT, Penalty, VipElector};
@@ -54,7 +54,7 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     daemon::announce(None);
     tokio::select! {
         // Never returns.
-        () = api_check::keep(&plan, &is_api_ready) => {}
+        () = api_check::monitor(&plan, &is_api_ready) => {}
         ended = vote(&mut voter, dir, &plan, served) => ended?,
         () = replaced => {}
     }
@@ -73,7 +73,7 @@ async fn vote(
     let socket = UdpSocket::from_std(voter.socket().try_clone()?)?;
     let mut beats = interval(Duration::from_millis(HEARTBEAT_INTERVAL_MS));
     beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut contact = Contact::new(boot_ms());
+    let mut contact = ContactTracker::new(boot_ms());
     loop {
         // Both arms are cancel safe. The voter reads the packets, so the second arm only peeks.
         let is_due = tokio::select! {
@@ -82,11 +82,11 @@ async fn vote(
             _ = socket.async_io(Interest::READABLE, || voter.socket().peek(&mut [0])) => false,
         };
 
-        let standing = contact.standing(plan::stamp(dir), boot_ms());
-        if voter.listen(standing, boot_ms()) || is_due {
+        let freshness = contact.freshness(plan::stamp(dir), boot_ms());
+        if voter.listen(freshness, boot_ms()) || is_due {
             let Some(newest) = plan::read(dir).filter(|newest| newest.key == plan.borrow().key) else { return Ok(()) };
             // After an error the node sends no heartbeat, so another one takes its addresses.
-            let _ = voter.run_round(&served(&newest), standing, boot_ms());
+            let _ = voter.run_round(&served(&newest), freshness, boot_ms());
             plan.send_replace(newest);
         }
     }

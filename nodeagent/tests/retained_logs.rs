@@ -15,7 +15,7 @@ const CALM: &str = "uid-kept-calm";
 const AWAY: &str = "uid-kept-away";
 
 /// All frames of an answer, including its end.
-async fn ask(node: &Node, namespace_uid: &str, question: Question) -> Vec<Frame> {
+async fn query(node: &Node, namespace_uid: &str, question: Question) -> Vec<Frame> {
     let asked = KeptLogsQuestion { namespace_uid: namespace_uid.into(), question: Some(question) };
     let mut tunnel = node.api.open("", open_stream::Request::KeptLogs(asked)).await;
     let mut frames = Vec::new();
@@ -27,7 +27,7 @@ async fn ask(node: &Node, namespace_uid: &str, question: Question) -> Vec<Frame>
 
 async fn find(node: &Node, namespace_uid: &str, pod: &str) -> Option<GonePod> {
     let request = FindGonePodsRequest { pod: pod.into(), ..FindGonePodsRequest::default() };
-    match ask(node, namespace_uid, Question::Find(request)).await.swap_remove(0) {
+    match query(node, namespace_uid, Question::Find(request)).await.swap_remove(0) {
         Frame::GonePods(mut list) => list.pods.pop(),
         other => panic!("{other:?}"),
     }
@@ -42,10 +42,10 @@ async fn read(node: &Node, namespace_uid: &str, uid: &str, logs: LogsRequest) ->
         Frame::End(end) => end.message,
         other => panic!("{other:?}"),
     };
-    ask(node, namespace_uid, question).await.into_iter().map(text_of).collect()
+    query(node, namespace_uid, question).await.into_iter().map(text_of).collect()
 }
 
-async fn wait_kept(node: &Node, count: usize) {
+async fn wait_retained(node: &Node, count: usize) {
     let kept = || entries(&node.data_dir().join("kept-logs"));
     node.api.wait_for("the kept logs", || (kept().len() == count).then_some(()), || format!("{:?}", kept())).await;
 }
@@ -83,7 +83,7 @@ fn logs_outlive_their_pod_and_a_reboot_but_not_their_namespace_or_a_full_disk() 
         assert_eq!(read(&node, "other", CALM, LogsRequest::default()).await, "up\nbye\n");
         let gone = PodOrigins { gone_namespaces: vec!["other".into()], ..PodOrigins::default() };
         node.api.put_source("origins", server_message::Message::PodOrigins(gone)).await;
-        wait_kept(&node, 1).await;
+        wait_retained(&node, 1).await;
 
         // As in a reboot, the pod loses its processes and its run directory. It is deleted meanwhile.
         node.end(Signal::SIGKILL);
@@ -132,13 +132,13 @@ fn logs_outlive_their_pod_and_a_reboot_but_not_their_namespace_or_a_full_disk() 
         node.start(&[]);
         let removes_images = || node.agent_log().contains("unused images are removed").then_some(());
         node.api.wait_for("the removal of images", removes_images, || node.agent_log()).await;
-        wait_kept(&node, 2).await;
+        wait_retained(&node, 2).await;
 
         // At a threshold for evictions, the logs go before its grace period ends.
         node.end(Signal::SIGTERM);
         let short = ["--eviction-soft=nodefs.available<100%", "--eviction-soft-grace-period=nodefs.available=1h"];
         node.flags.extend(short.map(str::to_owned));
         node.start(&[]);
-        wait_kept(&node, 0).await;
+        wait_retained(&node, 0).await;
     });
 }
