@@ -1,4 +1,4 @@
-//! Translates the ways from outside to a service: `ports`, and the hosts of `x-minipod`.
+//! Exposes Compose services outside the cluster: `ports` become Services, and `x-minipod.host` becomes an Ingress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,8 @@ use crate::{
     plan::{AccessPoint, SERVICE_LABEL},
 };
 
-/// The most published ports of a service. Each takes a rule on every node, and a line of two objects.
+/// The maximum number of published ports per service. Each costs a firewall rule on every node and an entry in two
+/// objects.
 const MAX_PORTS: usize = 2_000;
 
 fn protocol_name(protocol: PortProtocol) -> &'static str {
@@ -32,19 +33,19 @@ pub(crate) fn service_port(port: u16, target: u16, protocol: PortProtocol) -> Va
     json!({"name": name, "port": port, "targetPort": target, "protocol": protocol})
 }
 
-/// The ports of its container that a service names.
+/// The container ports that a service declares.
 pub(crate) fn known_ports(member: &PodMember) -> BTreeSet<(u16, PortProtocol)> {
     let written = member.service.ports.iter().chain(&member.service.expose);
     let of_host = member.extension.port.map(|port| (port, PortProtocol::Tcp));
     written.map(|port| (port.value.target, port.value.protocol)).chain(of_host).collect()
 }
 
-/// The entrances of a project.
+/// The published ports and HTTP hosts of a project.
 #[derive(Default)]
 pub(crate) struct ProjectAccessPoints<'a> {
-    /// A service has a host, so the gateway has the ports 80 and 443 of each node.
+    /// Whether a service has a host. The gateway (minipod's ingress proxy) then occupies ports 80 and 443 on each node.
     pub has_gateway: bool,
-    /// The service and the container's port for each port of the nodes.
+    /// Maps each published port to its service and container port.
     pub ports: BTreeMap<(u16, PortProtocol), (&'a str, u16)>,
     /// The service for each host and path.
     pub routes: BTreeMap<(String, String), &'a str>,
@@ -90,7 +91,7 @@ impl<'a> ProjectAccessPoints<'a> {
 
         let selector = json!({SERVICE_LABEL: member.id});
         if !fixed.is_empty() {
-            // Node ports would be a second entrance that the file does not name.
+            // NodePorts would expose the service on ports that the file does not declare.
             let spec = json!({
                 "type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "selector": selector, "ports": fixed,
             });
@@ -171,7 +172,7 @@ impl<'a> ProjectAccessPoints<'a> {
 
         match self.ports.insert((port, protocol), (member.name, target)) {
             None => return Some(Some(port)),
-            // Files name a port twice for IPv4 and IPv6.
+            // Files often list a port twice, for IPv4 and IPv6.
             Some(same) if same == (member.name, target) => {}
             Some((other, _)) => draft.diagnostics.refuse(
                 location,
@@ -234,7 +235,7 @@ impl<'a> ProjectAccessPoints<'a> {
             }
 
             rules.push(json!({"host": host, "http": {"paths": paths}}));
-            // A host in `tls` gets a redirect to port 443, which a cluster of `minictl up` lacks.
+            // A host in `tls` gets a redirect to port 443, which a `minictl up` cluster does not serve.
             if host != "localhost" && !host.ends_with(".localhost") {
                 with_tls.push(host);
             }

@@ -1,4 +1,5 @@
-//! Makes claims, and keeps the services that share one on one node.
+//! Creates the PersistentVolumeClaims (PVCs) of a Compose project, and keeps services that share a PVC on the same
+//! node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,16 +21,16 @@ use crate::{
     unsupported_keys::LABELS,
 };
 
-/// The built-in class does not enforce a size.
+/// The built-in StorageClass does not enforce a size.
 const DEFAULT_SIZE: &str = "1Gi";
 
-/// The volume of a pod for a claim.
+/// The pod volume for a PVC.
 pub(crate) fn volume_of(claim: &str) -> Volume {
     let source = PersistentVolumeClaimVolumeSource { claim_name: claim.to_owned(), read_only: false };
     Volume { name: label_of(&[claim]), persistent_volume_claim: Some(source), ..Volume::default() }
 }
 
-/// Adds a claim. `key` says where it comes from.
+/// Adds a PVC. `key` is the Compose key that declares it.
 pub(crate) fn add(
     draft: &mut ProjectDraft,
     name: &str,
@@ -49,7 +50,7 @@ pub(crate) fn add(
     draft.add(DraftObject { kind, name, key, location, owner: None, fields: json!({"spec": spec}) }, &[]);
 }
 
-/// Makes the claims of the project's `volumes`, and returns their names by the volumes' names.
+/// Creates PVCs for the top-level `volumes`, and returns a map from volume name to PVC name.
 pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a str, String> {
     let mut claims = BTreeMap::new();
     for (name, volume) in &draft.project.volumes {
@@ -95,9 +96,9 @@ pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a
     claims
 }
 
-/// A claim lies on the node of its first pod. If two pods got different nodes, a third with a claim of each could never
-/// start. So all pods that are linked by claims get one claim in common, also if they do not mount it. Unlike an
-/// affinity, that also holds while the other pods are away, and the claims move together.
+/// A PVC is provisioned on the node of its first pod. If two pods landed on different nodes, a third that uses a PVC of
+/// each could never start. So all pods linked through PVCs get one PVC in common, even if they do not mount it. Unlike
+/// pod affinity, this also works while the other pods do not exist, and the PVCs move together.
 pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &mut [PodDraft]) {
     let mut users: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (position, pod) in pods.iter().enumerate() {

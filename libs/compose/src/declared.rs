@@ -1,5 +1,5 @@
-//! Lists the claims that a project's files declare, and what each one stands for. This needs no translation, so it
-//! also works for files that `up` would refuse.
+//! Lists the PersistentVolumeClaims (PVCs) that a Compose project declares, and where each comes from. This needs no
+//! translation, so it also works for files that `up` would reject.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::{
     names::{directory_claim, label_of, mount_name, object_name, short_hash},
 };
 
-/// What a claim stands for in the compose files.
+/// The Compose declaration behind a PVC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeclaredClaim {
     /// An entry of the top-level `volumes` that the project owns.
@@ -28,7 +28,7 @@ pub enum DeclaredClaim {
     External,
 }
 
-/// The claims of the active services, by name. If several declarations map to one name, the result has the one that
+/// The PVCs of the active services, by name. If several declarations map to one name, the result has the one that
 /// protects the data.
 #[must_use]
 pub fn declared_claims(project: &ComposeProject) -> BTreeMap<String, DeclaredClaim> {
@@ -71,7 +71,7 @@ fn identity(project: &ComposeProject, key: &str, volume: &ComposeVolume) -> Stri
     }
 }
 
-/// Whether a bind mount can result in a claim of this name.
+/// Whether a bind mount can result in a PVC of this name.
 #[must_use]
 pub fn is_bind_mount_name(claim: &str) -> bool {
     let inner = claim.strip_prefix("outer-").unwrap_or(claim);

@@ -1,8 +1,8 @@
-//! Collects the refusals and the notes of a translation.
+//! Collects the errors and notes produced while translating a Compose project.
 
 use minipod_compose_file::{ComposeProblem, ComposeProblems, FileLocation, Located};
 
-/// The most refusals in one answer. Nobody reads more.
+/// The maximum number of errors to report.
 const MAX_ERRORS: usize = 100;
 
 #[derive(Default)]
@@ -12,7 +12,7 @@ pub(crate) struct Diagnostics {
 }
 
 impl Diagnostics {
-    /// The message says what to do instead.
+    /// Records an error. The message should say what to do instead.
     pub fn refuse(&mut self, location: &FileLocation, key: impl Into<String>, message: impl Into<String>) {
         self.errors.push(ComposeProblem::new(location, key, message));
     }
@@ -24,7 +24,7 @@ impl Diagnostics {
         self.refuse(&found.location, key, format!("found {shown}, want {wanted}"));
     }
 
-    /// Names a difference from Docker.
+    /// Records a difference from Docker's behavior.
     pub fn note(&mut self, location: &FileLocation, key: impl Into<String>, message: impl Into<String>) {
         self.notes.push(ComposeProblem::new(location, key, message));
     }
@@ -37,7 +37,7 @@ impl Diagnostics {
         !self.errors.is_empty()
     }
 
-    /// The notes, if nothing was refused.
+    /// Returns the notes, or the errors if there are any.
     pub fn into_notes(mut self) -> Result<Vec<ComposeProblem>, ComposeProblems> {
         for list in [&mut self.errors, &mut self.notes] {
             list.sort();

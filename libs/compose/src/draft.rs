@@ -1,4 +1,4 @@
-//! The state of a translation, which the modules for the keys fill.
+//! The project and pods under construction while a Compose project is translated. The other modules fill them in.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +64,7 @@ impl PodMember<'_> {
     }
 }
 
-/// The template of a workload.
+/// A workload's pod template under construction.
 #[derive(Default)]
 pub(crate) struct PodDraft {
     pub spec: PodSpec,
@@ -72,11 +72,11 @@ pub(crate) struct PodDraft {
     pub annotations: BTreeMap<String, String>,
     pub fill: BTreeMap<String, FillSource>,
     pub uploads: Vec<PlannedUpload>,
-    /// Has the contents of the ConfigMaps and Secrets that the pod uses.
+    /// A hash of the ConfigMaps and Secrets that the pod uses.
     pub contents: Sha256,
-    /// The old pods must end before new ones start.
+    /// The old pods must terminate before new ones start.
     pub is_exclusive: bool,
-    /// The claims of its volumes.
+    /// The PVCs that the pod uses.
     pub claims: BTreeSet<String>,
 }
 
@@ -88,7 +88,7 @@ impl PodDraft {
         }
     }
 
-    /// `mount` gets the volume's name.
+    /// Adds the volume to the pod and mounts it in the container. Fills in `mount.name`.
     pub fn mount(&mut self, container: &mut Container, volume: Volume, mount: VolumeMount) {
         container.volume_mounts.push(VolumeMount { name: volume.name.clone(), ..mount });
         self.add_volume(volume);

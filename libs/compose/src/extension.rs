@@ -1,4 +1,4 @@
-//! Reads `x-minipod`, the key for all that Docker lacks.
+//! Reads `x-minipod`, the Compose extension key for minipod features that Docker does not have.
 
 use std::{collections::BTreeMap, num::NonZero, str::FromStr};
 
@@ -19,7 +19,7 @@ pub(crate) struct ServiceExtension {
     pub hosts: Vec<Located<String>>,
     pub port: Option<u16>,
     pub path: Option<String>,
-    /// The time without use, and the depth.
+    /// The idle timeout, and whether the idle service is frozen or scaled to zero.
     pub sleep: Option<(Located<String>, Depth)>,
     pub one_off: Option<bool>,
     pub rollback: Option<bool>,
@@ -36,13 +36,13 @@ pub(crate) struct VolumeExtension {
 /// `x-minipod` of a project.
 pub(crate) struct ProjectExtension {
     pub backup: Option<(FileLocation, PlanSpec)>,
-    /// The defaults of all claims.
+    /// The defaults for all PersistentVolumeClaims.
     pub volumes: VolumeExtension,
 }
 
 type UntypedEntry = Located<UntypedValue>;
 
-/// A map with known keys. A wrong value is refused, and then reads as absent.
+/// Reads a map with known keys. An invalid value is reported and then treated as absent.
 struct SectionReader<'a> {
     key: String,
     entries: &'a [(String, UntypedEntry)],
@@ -111,7 +111,7 @@ impl<'a> SectionReader<'a> {
         self.text(name, &format!("a number from 1 to {MAX_KEEP}"), is_valid)?.value.parse().ok()
     }
 
-    /// Refuses each of `names` that stands without the key `needed`.
+    /// Rejects each of `names` that appears without the key `needed`.
     fn only_beside(&mut self, needed: &str, names: &[&str]) {
         for name in names {
             if let (Some(entry), None) = (self.entry(name), self.entry(needed)) {
@@ -173,7 +173,7 @@ impl ServiceExtension {
 impl VolumeExtension {
     pub fn read(section: Option<&UntypedEntry>, key: String, diagnostics: &mut Diagnostics) -> Self {
         let mut reader = SectionReader::open(section, key, &["size", "class"], diagnostics);
-        // Compose writes 500m for megabytes, and a quantity means thousandths by it.
+        // In Compose, 500m means megabytes, but in a Kubernetes quantity it means thousandths.
         let is_size = |text: &str| text.parse::<Quantity>().is_ok_and(|size| size.value_ceil() >= 1_000_000);
         Self {
             size: reader.text("size", "a size such as 500Mi or 20Gi", is_size).map(|size| size.value),

@@ -22,9 +22,9 @@ use crate::{
     unsupported_keys,
 };
 
-/// The most bytes in one ConfigMap or Secret. The API server allows a little more, which the keys need.
+/// The maximum content size of one ConfigMap or Secret. The API server allows a little more, which the keys need.
 const MAX_CONTENT_BYTES: u64 = 1_000_000;
-/// The most entries of a directory that becomes a ConfigMap. Each file takes a line of the pod's template.
+/// The maximum number of entries in a directory that becomes a ConfigMap. Each file adds an item to the pod template.
 const MAX_ENTRIES: usize = 200;
 /// The key in the object of a config or a secret.
 const CONTENT_KEY: &str = "content";
@@ -83,7 +83,7 @@ impl SmallFile {
                     pending.extend(below);
                 }
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(error),
-                // Only an upload keeps a link that leads nowhere.
+                // Only an upload to a volume preserves dangling symlinks.
                 Ok(LocalEntry::Special) | Err(_) => return Ok(None),
             }
         }
@@ -92,7 +92,7 @@ impl SmallFile {
         Ok(Some(found))
     }
 
-    /// Every viewer of a namespace may read its ConfigMaps.
+    /// Whether the file belongs in a Secret, since anyone who can view a namespace can read its ConfigMaps.
     fn looks_secret(&self) -> bool {
         self.mode & 0o004 == 0
             || self.path.ends_with(".env")
@@ -138,7 +138,7 @@ fn read_only_mount(target: &str, sub_path: String) -> VolumeMount {
     VolumeMount { mount_path: target.to_owned(), sub_path, read_only: true, ..VolumeMount::default() }
 }
 
-/// The content of a relative mount that the container only reads.
+/// The content of a read-only bind mount with a relative path.
 pub(crate) enum SmallContent {
     File(SmallFile),
     Directory(Vec<SmallFile>),
@@ -176,10 +176,10 @@ pub(crate) fn mount_local(
 
 /// An entry of the project's `configs` or `secrets`.
 pub(crate) enum ContentObject {
-    /// The kind and the name of an object that somebody else makes.
+    /// The kind and name of an object managed outside the project.
     External(Kind, String),
-    /// The kind and the fields of the copy that each service gets. A change of a shared object would release all its
-    /// services at once, against `depends_on`.
+    /// The kind and fields of each service's own copy. Changing a shared object would roll out all its services at
+    /// once, ignoring `depends_on`.
     Copied(Kind, Value),
 }
 

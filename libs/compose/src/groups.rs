@@ -1,4 +1,4 @@
-//! Decides which services share a pod, which run only once, and in which order they start.
+//! Decides which Compose services share a pod, which run only once, and in which order they start.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +7,13 @@ use minipod_proto::names::dns_label;
 
 use crate::{diagnostics::Diagnostics, draft::PodMember, extension::ServiceExtension, names::object_name};
 
-/// The most services of a project. Published files have up to 30.
+/// The maximum number of services in a project. Published files have up to 30.
 const MAX_SERVICES: usize = 1_000;
 
 /// The services of one workload.
 pub(crate) struct ServiceGroup<'a> {
-    /// The first owns the network, and gives the workload its name. The others have `network_mode: service:NAME`.
+    /// The first member (the leader) owns the network, and gives the workload its name. The others have `network_mode:
+    /// service:NAME`.
     pub members: Vec<PodMember<'a>>,
     pub is_one_off: bool,
 }
@@ -38,7 +39,7 @@ impl<'a> ServiceGroup<'a> {
     }
 }
 
-/// The groups, each after those that it depends on.
+/// Returns the groups in dependency order.
 pub(crate) fn in_order<'a>(project: &'a ComposeProject, diagnostics: &mut Diagnostics) -> Vec<ServiceGroup<'a>> {
     if let Some(service) = project.services.values().nth(MAX_SERVICES) {
         diagnostics.refuse(
@@ -87,7 +88,7 @@ struct AwaitedNames<'a> {
     to_be_healthy: BTreeSet<&'a str>,
 }
 
-/// Follows `network_mode: service:NAME`. That key implies a dependency, so it forms no circle.
+/// Follows `network_mode: service:NAME`. That key implies a dependency, so there are no cycles.
 fn network_owner<'a>(project: &'a ComposeProject, name: &'a str) -> &'a str {
     let next = |name: &&'a str| {
         let other = project.services.get(*name)?.network_mode.as_ref()?.value.strip_prefix("service:")?;
@@ -96,7 +97,8 @@ fn network_owner<'a>(project: &'a ComposeProject, name: &'a str) -> &'a str {
     std::iter::successors(Some(name), next).take(MAX_SERVICES).last().unwrap_or(name)
 }
 
-/// Most files leave `restart` out for servers too, so Docker's default `no` says nothing.
+/// Whether the service runs once, as a Job. Most files omit `restart` for servers too, so Docker's default `no` is no
+/// evidence.
 fn is_one_off(member: &PodMember, awaited: &AwaitedNames) -> bool {
     let service = member.service;
     let serves = !service.ports.is_empty()
@@ -172,7 +174,7 @@ fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, diagnostics: &mut Diagnostics) -> V
         }
     }
 
-    // The file has no circle, so only services that share a pod can close one.
+    // The file has no dependency cycle, so only services that share a pod can create one.
     for group in left.iter().flatten().filter(|group| group.members.len() > 1) {
         let message = format!(
             "{} share a pod and start together, so their dependencies form a circle: remove one from depends_on",

@@ -1,4 +1,4 @@
-//! Translates `healthcheck` into probes. Compose never restarts an unhealthy container, so no probe may end one.
+//! Translates `healthcheck` into probes. Compose never restarts an unhealthy container, so no probe may kill one.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,7 +10,7 @@ use crate::{diagnostics::Diagnostics, draft::PodMember};
 /// Docker's default of `interval` and of `timeout`.
 const DEFAULT_TIME: Duration = Duration::from_secs(30);
 const DEFAULT_RETRIES: u32 = 3;
-/// The variable with the text of a check that may be secret.
+/// The environment variable that holds a healthcheck script that may contain secrets.
 const HIDDEN_CHECK: &str = "MINIPOD_HEALTHCHECK";
 
 pub(crate) const VISIBLE_VARIABLE: &str = "the value of a variable stands in the workload, and not in a Secret. \
@@ -21,7 +21,7 @@ pub(crate) fn whole_seconds(time: Duration) -> i32 {
     i32::try_from(time.as_millis().div_ceil(1_000)).unwrap_or(i32::MAX)
 }
 
-/// The service's check, if the file has its command.
+/// The service's healthcheck, if the file defines its command.
 pub(crate) fn explicit_check(service: &ComposeService) -> Option<(&Healthcheck, &[String])> {
     let check = &service.healthcheck.as_ref()?.value;
     match &check.test {
@@ -30,7 +30,7 @@ pub(crate) fn explicit_check(service: &ComposeService) -> Option<(&Healthcheck, 
     }
 }
 
-/// The longest time after which Docker calls a container that never passes unhealthy.
+/// The longest that Docker takes to mark a container unhealthy if its check never passes.
 pub(crate) fn time_until_unhealthy(service: &ComposeService) -> Duration {
     let Some((check, _)) = explicit_check(service) else { return Duration::ZERO };
     let attempt = check.interval.unwrap_or(DEFAULT_TIME).saturating_add(check.timeout.unwrap_or(DEFAULT_TIME));
@@ -66,7 +66,7 @@ pub(crate) fn probes(
             let silent = format!("eval \"${HIDDEN_CHECK}\" >/dev/null 2>&1");
             hidden.insert(HIDDEN_CHECK.to_owned(), std::mem::replace(script, silent));
         }
-        // Nodes replace no variables in a probe, and the image may lack a shell.
+        // The node agent does not expand variables in a probe, and the image may lack a shell.
         _ => diagnostics.note(&written.location, member.key("healthcheck"), VISIBLE_VARIABLE),
     }
 
@@ -78,7 +78,7 @@ pub(crate) fn probes(
         ..Probe::default()
     };
 
-    // The startup probe finds the first success soon, also with a long interval. Readiness follows at once.
+    // The startup probe finds the first success quickly, even with a long interval. Readiness follows at once.
     let period_seconds = check.start_interval.map_or(1, whole_seconds);
     if period_seconds < readiness.period_seconds {
         container.startup_probe =

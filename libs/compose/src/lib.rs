@@ -1,17 +1,18 @@
-//! Translates a compose project into ordinary objects, and into a plan for `minictl compose up`. The crate does no I/O:
-//! it reads local files through [`LocalFiles`]. `docs/reference/compose.md` says what each key becomes.
+//! Translates a Compose project into Kubernetes objects and a plan for `minictl compose up`. The crate does no I/O: it
+//! reads local files through [`LocalFiles`]. `docs/reference/compose.md` says what each key becomes.
 //!
-//! | module | job |
+//! | module | purpose |
 //! |---|---|
-//! | `translation` | the steps, and what each service waits for. Read it first |
-//! | `groups` | the services that share a pod, the one-off services, and their order |
-//! | `pod`, `workload` | one pod, and its Deployment or Job |
-//! | `process`, `health`, `security`, `resources` | the keys of a container |
-//! | `mounts`, `claims`, `files` | volumes, and their claims, ConfigMaps and Secrets |
-//! | `declared`, `overlaps` | what each claim stands for, and warnings about nested bind mounts |
-//! | `service_names`, `networks`, `entrances` | Services, NetworkPolicies and Ingresses |
-//! | `extension`, `unsupported_keys` | `x-minipod`, and the keys that are refused or have no effect |
-//! | `draft`, `findings`, `object_set` | the results so far |
+//! | `translation` | the entry point, and service dependencies. Read it first |
+//! | `plan` | the result types |
+//! | `groups` | which services share a pod or run once, and their start order |
+//! | `pod`, `workload` | a pod template, and its Deployment or Job |
+//! | `process`, `health`, `security`, `resources` | container settings |
+//! | `mounts`, `claims`, `files` | volumes, PersistentVolumeClaims (PVCs), ConfigMaps and Secrets |
+//! | `declared`, `overlaps` | the origin of each PVC, and warnings about nested bind mounts |
+//! | `service_names`, `networks`, `access_points` | Services, NetworkPolicies and Ingresses |
+//! | `extension`, `unsupported_keys` | `x-minipod`, and the keys that are rejected or ignored |
+//! | `draft`, `diagnostics`, `object_set` | intermediate state |
 #![forbid(unsafe_code)]
 
 mod access_points;

@@ -1,4 +1,4 @@
-//! The facts that a translation needs from the user's machine.
+//! What the Compose translation needs from the user's machine: local files and pinned images.
 
 use std::{
     collections::BTreeMap,
@@ -6,8 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The reference that pods get for an image's name, such as `minipod.local/shop-web@sha256:ID`. An image without an
-/// entry keeps its name.
+/// Maps image names to the references that pods use, such as `minipod.local/shop-web@sha256:ID`. Unlisted images keep
+/// their names.
 pub type PinnedImages = BTreeMap<String, String>;
 
 /// The files of the user's machine. All paths are absolute.
@@ -24,14 +24,14 @@ pub trait LocalFiles {
     /// Those of the file system.
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
 
-    /// Reads a file. The translation asks only for files of at most 1 MiB.
+    /// Reads a file. The translation reads only files of at most 1 MiB.
     ///
     /// # Errors
     /// Those of the file system.
     fn read(&self, file: &Path) -> io::Result<Vec<u8>>;
 }
 
-/// The sort of a path.
+/// The type of a local file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LocalEntry {
     /// A regular file.

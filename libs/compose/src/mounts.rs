@@ -25,8 +25,8 @@ use crate::{
     unsupported_keys::NO_DOCKER,
 };
 
-/// The claim without data that keeps the services with paths of a node on one node.
-/// `minipod_volume_binding::anchor` recognizes it by this name, and keeps it from moving.
+/// An empty PersistentVolumeClaim (PVC) that pins services with host paths to one node. `minipod_volume_binding`
+/// recognizes it by this name and keeps it from moving.
 pub const NODE_CLAIM: &str = "node-paths";
 /// Paths that every node has, and that hold no data of a service.
 const SYSTEM_PATHS: [&str; 9] = [
@@ -42,7 +42,7 @@ const SYSTEM_PATHS: [&str; 9] = [
 ];
 const RUNTIME_SOCKETS: [&str; 3] = ["docker.sock", "podman.sock", "containerd.sock"];
 
-/// The facts about a project's volumes that concern several services.
+/// Volume information shared by all services of a project.
 pub(crate) struct SharedVolumes<'a> {
     claims: BTreeMap<&'a str, String>,
     /// The relative paths that a service mounts without `ro`.
@@ -102,7 +102,7 @@ fn in_memory(name: String, size_bytes: Option<u64>) -> Volume {
     Volume { name, empty_dir: Some(source), ..Volume::default() }
 }
 
-/// Without a type, the node makes a missing directory, as Docker does.
+/// A hostPath volume. It has no type, so the node creates a missing directory, as Docker does.
 fn of_node(name: String, path: &str) -> Volume {
     Volume {
         name,
@@ -297,7 +297,8 @@ impl MountTranslator<'_, '_> {
 
     fn directory(&mut self, mount: &Located<ServiceMount>, path: &Path, has_content: bool) {
         let claim = directory_claim(&self.draft.project.directory, path);
-        // The path tells two directories with the same claim apart. It may have the value of a variable.
+        // The path distinguishes directories that map to the same PVC. It is hashed because it may contain a variable's
+        // value.
         let key = format!("a directory ({})", short_hash(&path.to_string_lossy(), 6));
         claims::add(self.draft, &claim, (&mount.location, key), &VolumeExtension::default());
         if has_content && self.pod.fill.insert(claim.clone(), FillSource::Upload).is_none() {

@@ -1,4 +1,4 @@
-//! The names of objects. They depend only on the thing that they name, so other changes of the file rename nothing.
+//! Derives object names from Compose names. Each depends only on what it identifies, so unrelated edits rename nothing.
 
 use std::path::{Component, Path};
 
@@ -7,20 +7,20 @@ use sha2::{Digest, Sha256};
 /// The longest name of a Service, a volume or a label.
 const MAX_NAME_BYTES: usize = 63;
 
-/// The name of the objects for a name of the file, and of the namespace for a project's name.
+/// Converts a Compose name to an object name, or a project name to a namespace name.
 #[must_use]
 pub fn object_name(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '.'], "-")
 }
 
-/// The first hexadecimal digits of the SHA-256 of a text.
+/// The first hexadecimal digits of the SHA-256 of a string.
 pub(crate) fn short_hash(text: &str, digits: usize) -> String {
     let mut hash = hex::encode(Sha256::digest(text));
     hash.truncate(digits);
     hash
 }
 
-/// A DNS label of any words. A name that is too long, or that loses letters outside of ASCII, ends with a hash.
+/// Joins words into a DNS label. Appends a hash if the result is too long or loses non-ASCII characters.
 pub(crate) fn label_of(words: &[&str]) -> String {
     let whole = words.join("-");
     let parts = whole.split(|character: char| !character.is_ascii_alphanumeric()).filter(|part| !part.is_empty());
@@ -37,7 +37,7 @@ pub(crate) fn mount_name(service: &str, target: &str) -> String {
     label_of(&[service, target.rsplit('/').next().unwrap_or_default(), &short_hash(target, 6)])
 }
 
-/// The name of the claim for a local directory. It is the same in each checkout of the project.
+/// The name of the PersistentVolumeClaim for a local directory. It is the same in each checkout of the project.
 pub(crate) fn directory_claim(project: &Path, directory: &Path) -> String {
     let common = project.components().zip(directory.components()).take_while(|(one, other)| one == other).count();
     let rest: Vec<_> = directory.components().skip(common).map(Component::as_os_str).collect();

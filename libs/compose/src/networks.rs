@@ -1,4 +1,4 @@
-//! Translates networks into labels and NetworkPolicies, and the keys that change how a pod finds names.
+//! Translates Compose networks into labels and NetworkPolicies, along with the DNS and host alias settings.
 
 use std::net::IpAddr;
 
@@ -19,7 +19,7 @@ use crate::{
     unsupported_keys,
 };
 
-/// The options of a network that do not change who reaches whom.
+/// Network options that do not affect connectivity.
 const HARMLESS_OPTIONS: [&str; 2] = ["com.docker.network.driver.mtu", "com.docker.network.bridge.name"];
 
 /// The label of a network's pods, and the peer of a NetworkPolicy that selects them.
@@ -44,7 +44,7 @@ fn is_harmless_option(untyped: &UntypedKey) -> bool {
     untyped.key == "driver_opts" && options.iter().all(|(name, _)| HARMLESS_OPTIONS.contains(&name.as_str()))
 }
 
-/// Judges the keys of the project's `networks`.
+/// Validates the keys of the project's `networks`.
 pub(crate) fn check_all(draft: &mut ProjectDraft) {
     let diagnostics = &mut draft.diagnostics;
     for (name, network) in &draft.project.networks {
@@ -79,7 +79,7 @@ pub(crate) fn check_all(draft: &mut ProjectDraft) {
     }
 }
 
-/// Whether a service has no way to the outside. Docker publishes no ports of such a service.
+/// Whether a service has no external connectivity. Docker publishes no ports of such a service.
 pub(crate) fn is_isolated(draft: &ProjectDraft, member: &PodMember) -> bool {
     let networks = &member.service.networks;
     let is_internal = |name: &String| draft.project.networks.get(name).is_some_and(|network| network.internal);
@@ -98,7 +98,7 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
                 }
                 return;
             }
-            // On Docker's own bridge, a container is apart from the networks of the project.
+            // On Docker's default bridge, a container is isolated from the project's networks.
             "none" | "bridge" | "default" => {}
             _ => draft.diagnostics.want(mode, leader.key("network_mode"), "host, none, bridge or service:NAME"),
         }

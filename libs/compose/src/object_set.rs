@@ -1,4 +1,5 @@
-//! Collects the objects of a project, finds names that are used twice, and checks each by the API server's rules.
+//! Collects the objects generated from a Compose project, detects name collisions, and validates them as the API server
+//! would.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,7 +94,7 @@ impl ComposeObjectSet {
     }
 }
 
-/// A policy must exist before the pods that it protects.
+/// The creation order. A NetworkPolicy must exist before the pods that it protects.
 fn rank(kind: Kind) -> u8 {
     match kind {
         Kind::Namespace => 0,

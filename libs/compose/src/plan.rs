@@ -1,4 +1,4 @@
-//! The result of a translation: the objects, and the steps around them as data.
+//! The result of translating a Compose project: the objects, and the steps by which `minictl compose up` applies them.
 
 use std::path::PathBuf;
 
@@ -8,13 +8,13 @@ use minipod_proto::{Kind, v1::Object};
 /// The label of each object and pod of a project. Its value is the name of the project's namespace.
 pub const PROJECT_LABEL: &str = "compose.minipod.dev/project";
 /// The label of a service's own objects and of its pods. Its value is the [`object_name`](crate::object_name) of the
-/// service. Claims, and the objects of `networks`, belong to the project and lack it.
+/// service. PersistentVolumeClaims (PVCs), and the objects of `networks`, belong to the project and lack it.
 pub const SERVICE_LABEL: &str = "compose.minipod.dev/service";
 /// The annotation of a Job with a hash of its pods' template, variables and files. A Job cannot change, so a stored Job
 /// with another value must be deleted before the new one is created.
 pub const FINGERPRINT_ANNOTATION: &str = "compose.minipod.dev/fingerprint";
 
-/// The kinds that a translation makes, except namespaces and claims, in the order of their removal. The policies that
+/// The kinds that a translation generates, except namespaces and PVCs, in the order of their removal. The policies that
 /// protect the pods come last.
 pub const REMOVABLE_KINDS: [Kind; 8] = [
     Kind::Ingress,
@@ -37,9 +37,10 @@ pub struct ComposePlan {
     pub objects: Vec<PlannedObject>,
     /// The active services. Each comes after those that it waits for.
     pub services: Vec<PlannedService>,
-    /// The values of [`SERVICE_LABEL`] for the services of inactive profiles. The file has not lost their objects.
+    /// The values of [`SERVICE_LABEL`] for the services of inactive profiles. They are still defined, so their objects
+    /// are not orphans.
     pub inactive_services: Vec<String>,
-    /// Objects of the namespace that the file calls `external`. Somebody else must have made them.
+    /// Objects that the file marks as `external`. They must already exist in the namespace.
     pub external_objects: Vec<ExternalObject>,
     /// Keys without effect, and differences from Docker, in the order of their lines.
     pub notes: Vec<ComposeProblem>,
@@ -56,7 +57,7 @@ pub struct PlannedObject {
     pub services: Vec<String>,
 }
 
-/// A claim, a ConfigMap or a Secret that must exist.
+/// A PVC, a ConfigMap or a Secret that must exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalObject {
     /// Its kind.
@@ -65,7 +66,7 @@ pub struct ExternalObject {
     pub name: String,
     /// The names of the services that need it.
     pub services: Vec<String>,
-    /// The message for the case that it is missing.
+    /// The error to report if it is missing.
     pub if_missing: ComposeProblem,
 }
 
@@ -83,13 +84,13 @@ pub struct PlannedService {
     pub container: String,
     /// The name of its image, which is the key in [`PinnedImages`](crate::PinnedImages).
     pub image: String,
-    /// The way to build `image`.
+    /// How to build `image`.
     pub build: Option<Located<ImageBuild>>,
     /// The services to wait for before the workload is applied.
     pub waits_for: Vec<AwaitedService>,
-    /// The volumes for which its pods wait, unless the claim has got its first content already.
+    /// The uploads that its pods wait for, unless the PVC is already populated.
     pub uploads: Vec<PlannedUpload>,
-    /// The ways to reach it from outside.
+    /// Its access points from outside the cluster.
     pub entrances: Vec<AccessPoint>,
 }
 
@@ -98,23 +99,23 @@ pub struct PlannedService {
 pub struct AwaitedService {
     /// Its name in the file.
     pub service: String,
-    /// `Started`: a container of its present template runs or has run. `Healthy`: its new pods are ready.
+    /// `Started`: a container of its current template runs or has run. `Healthy`: its new pods are ready.
     /// `CompletedSuccessfully`: its Job is complete.
     pub condition: DependencyCondition,
     /// If false, its failure is only a warning.
     pub is_required: bool,
 }
 
-/// A directory that is the first content of a claim.
+/// A local directory that provides a PVC's initial content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedUpload {
     /// The absolute path on the user's machine.
     pub directory: PathBuf,
-    /// The name of the claim, and of the volume in the pods.
+    /// The name of the PVC, and of the volume in the pods.
     pub volume: String,
 }
 
-/// A way to reach a service.
+/// A host or port at which a service is reachable from outside the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessPoint {
     /// A host of the Ingress that has the name of the service's container.
@@ -124,7 +125,7 @@ pub enum AccessPoint {
         /// The path, at least `/`.
         path: String,
     },
-    /// A port of the nodes.
+    /// A port published on the nodes.
     Published {
         /// The name of the Service. The status of a LoadBalancer has the addresses.
         service_object: String,

@@ -1,4 +1,4 @@
-//! Puts the keys of a group's services together into one pod.
+//! Builds one pod template from a group of Compose services.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Translates the process of a service: its image, command, variables, hooks and end.
+//! Translates a Compose service's process settings: image, command, environment, lifecycle hooks and shutdown.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -33,7 +33,7 @@ pub(crate) fn image_name(namespace: &str, member: &PodMember) -> String {
     }
 }
 
-/// The container of a service, without its volumes, rights and limits.
+/// The container of a service, without its volumes, security context and limits.
 pub(crate) fn container(
     draft: &mut ProjectDraft,
     member: &PodMember,
@@ -78,7 +78,7 @@ pub(crate) fn container(
     hooks(member, &mut container, diagnostics);
     stop(member, &mut container, pod, diagnostics);
     if is_on(&service.init) {
-        // The infra container is then process 1, and collects the orphans.
+        // The pause container is then PID 1 and reaps orphaned processes.
         pod.spec.share_process_namespace = Some(true);
     }
 
@@ -116,12 +116,13 @@ fn image(draft: &mut ProjectDraft, member: &PodMember, images: &PinnedImages, co
     (container.image, container.image_pull_policy) = (pinned.unwrap_or(name), policy.to_owned());
 }
 
-/// Nodes replace `$(NAME)` and `$$` in commands and values, and Docker does not.
+/// The node agent expands `$(NAME)` and `$$` in commands and values, but Docker does not.
 fn escape_dollars(text: &str) -> String {
     if text.contains("$(") || text.contains("$$") { text.replace('$', "$$") } else { text.to_owned() }
 }
 
-/// The words of a command that has the value of a variable go into `hidden`, and the node puts them back.
+/// If a command contains an interpolated value, its arguments go into `hidden` (a Secret), and the node agent expands
+/// them again.
 fn words(list: Option<&Located<Vec<String>>>, prefix: &str, hidden: &mut BTreeMap<String, String>) -> Vec<String> {
     let Some(list) = list else { return Vec::new() };
     if !list.from_variable {
@@ -214,11 +215,11 @@ fn stop(member: &PodMember, container: &mut Container, pod: &mut PodDraft, diagn
     };
 
     container.lifecycle.get_or_insert_default().stop_signal = format!("SIG{name}");
-    // Kubernetes accepts a signal only in a pod that names its system.
+    // Kubernetes accepts a stop signal only if the pod sets `spec.os`.
     pod.spec.os = Some(PodOs { name: "linux".to_owned() });
 }
 
-/// Gives the container these variables through a Secret.
+/// Passes these environment variables to the container through a Secret.
 fn add_secret_env(
     draft: &mut ProjectDraft,
     member: &PodMember,

@@ -1,4 +1,4 @@
-//! Translates the needs of a service: CPU, memory, GPUs, and the sort of node.
+//! Translates a Compose service's CPU, memory and GPU requirements, and its placement constraints.
 
 use minipod_compose_file::{Located, ResourceAmounts};
 use minipod_proto::{quantity::Quantity, v1::ResourceRequirements};

@@ -1,4 +1,4 @@
-//! Translates the rights of a service: its user, capabilities, profiles, namespaces and kernel parameters.
+//! Translates a Compose service's security settings: user, capabilities, profiles, namespaces and sysctls.
 
 use minipod_compose_file::Located;
 use minipod_proto::{
@@ -11,7 +11,7 @@ use crate::{
     draft::{PodDraft, PodMember},
 };
 
-/// Linux's capabilities. Only a node would notice an unknown one.
+/// The Linux capabilities. Without this list, an unknown one would be detected only on the node.
 const CAPABILITIES: &str = "ALL AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPEND BPF CHECKPOINT_RESTORE CHOWN \
     DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID IPC_LOCK IPC_OWNER KILL LEASE LINUX_IMMUTABLE MAC_ADMIN MAC_OVERRIDE \
     MKNOD NET_ADMIN NET_BIND_SERVICE NET_BROADCAST NET_RAW PERFMON SETFCAP SETGID SETPCAP SETUID SYSLOG SYS_ADMIN \
@@ -114,7 +114,8 @@ fn security_option(
                 );
             }
 
-            // Kubernetes refuses `false` beside SYS_ADMIN. Nodes allow no new privileges without the field either.
+            // Kubernetes rejects `false` together with SYS_ADMIN. minipod's nodes also set no_new_privs when the field
+            // is absent.
             context.allow_privilege_escalation = (!has_admin).then_some(false);
         }
         ("seccomp", "unconfined") => {
@@ -152,7 +153,7 @@ fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, diag
     }
 
     if pod.spec.host_pid {
-        // The node's first process collects the orphans, and a pod cannot have both fields.
+        // The host's PID 1 reaps orphans, and a pod cannot have both fields.
         pod.spec.share_process_namespace = None;
     }
 }

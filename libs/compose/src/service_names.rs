@@ -1,4 +1,4 @@
-//! Makes the Services by which services find each other, and gives pods their host names.
+//! Creates the Services that let Compose services find each other by DNS name, and sets pod hostnames.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::{
     plan::SERVICE_LABEL,
 };
 
-/// A further name of a service.
+/// An alias of a service.
 struct OtherName<'a> {
     name: &'a str,
     location: &'a FileLocation,
@@ -25,7 +25,7 @@ struct OtherName<'a> {
     is_only_a_name: bool,
 }
 
-/// The further names, by the name of their service.
+/// The aliases of each service.
 fn other_names<'a>(groups: &'a [ServiceGroup]) -> BTreeMap<&'a str, Vec<OtherName<'a>>> {
     let mut names: BTreeMap<&str, Vec<OtherName>> = BTreeMap::new();
     for member in groups.iter().flat_map(|group| &group.members) {
@@ -52,7 +52,7 @@ fn other_names<'a>(groups: &'a [ServiceGroup]) -> BTreeMap<&'a str, Vec<OtherNam
     names
 }
 
-/// Adds the Services of all names. Says for each group whether its name is missing until a pod is healthy.
+/// Adds a Service for every name. Returns, for each group, whether its name resolves only once a pod is healthy.
 pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &mut [PodDraft]) -> Vec<bool> {
     let other_names = other_names(groups);
     let mut owners: BTreeMap<String, &str> =
@@ -93,7 +93,7 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
     hidden
 }
 
-/// A stopped service has no pod that its name could lead to, so it needs a cluster IP. That needs its ports.
+/// A service that scales to zero has no pod for its name to resolve to, so it needs a cluster IP, which requires ports.
 fn ports_for_stop(draft: &mut ProjectDraft, group: &ServiceGroup) -> Vec<serde_json::Value> {
     let leader = group.leader();
     let ports: BTreeSet<_> = group.members.iter().flat_map(known_ports).collect();

@@ -1,4 +1,4 @@
-//! The steps of a translation, and the order in which `up` starts the services.
+//! The entry point for translating a Compose project, including the order in which `up` starts the services.
 
 use std::collections::BTreeMap;
 
@@ -29,12 +29,12 @@ use crate::{
 /// The annotation of a template with a hash of the services whose change must restart it.
 const RESTARTS_WITH: &str = "compose.minipod.dev/restarts-with";
 
-/// The facts about a translated service that its dependents need.
+/// What dependents need to know about a service that is already translated.
 struct EarlierService {
     fingerprint: String,
     is_one_off: bool,
     has_check: bool,
-    /// Its name has no address until it is healthy.
+    /// Its name does not resolve until it is healthy.
     is_hidden: bool,
 }
 

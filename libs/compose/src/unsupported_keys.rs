@@ -1,4 +1,4 @@
-//! The verdicts on the keys that a pod has no field for.
+//! Classifies the Compose keys that have no pod equivalent as either ignored or rejected.
 
 use minipod_compose_file::{FileLocation, UntypedKey, UntypedValue};
 
@@ -10,13 +10,13 @@ use crate::{
 
 #[derive(Clone, Copy)]
 pub(crate) enum KeySupport {
-    /// With the reason.
+    /// Ignored, for this reason.
     WithoutEffect(&'static str),
-    /// With the advice. A key is refused if the service would not work without it, or would be less isolated.
+    /// Rejected, with this hint. Used if ignoring the key would break the service or weaken its isolation.
     Refused(&'static str),
 }
 
-/// The untyped keys of a service, separated by spaces.
+/// Service keys that the model has no field for. Each entry lists keys separated by spaces.
 pub(crate) const SERVICE_KEYS: &[(&str, KeySupport)] = &[
     ("attach", WithoutEffect("`minictl logs` shows the output")),
     ("blkio_config storage_opt", WithoutEffect("nodes do not limit a container's disk in this way")),
@@ -93,7 +93,7 @@ pub(crate) fn key_support(table: &[(&str, KeySupport)], key: &str) -> Option<Key
     table.iter().find(|(keys, _)| keys.split(' ').any(|known| known == key)).map(|(_, support)| *support)
 }
 
-/// `prefix` is the path of the key's owner, with a dot at its end.
+/// Reports a key as ignored or rejected. `prefix` is the path of its parent, with a trailing dot.
 pub(crate) fn report_key(
     table: &[(&str, KeySupport)],
     prefix: &str,

@@ -1,4 +1,4 @@
-//! Makes the Deployment or the Job of a group of services.
+//! Creates the Deployment or Job for a group of Compose services that share a pod.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,20 +18,20 @@ use crate::{
     plan::{FINGERPRINT_ANNOTATION, PROJECT_LABEL, SERVICE_LABEL},
 };
 
-/// The time of a release for the pull of an image and the start of a pod, besides the time of the healthcheck.
+/// The time that a rollout allows for pulling an image and starting a pod, in addition to the healthcheck time.
 const PULL_TIME: Duration = Duration::from_secs(300);
-/// The same for an image that the cluster has.
+/// The same allowance when the image is already loaded into the cluster.
 const START_TIME: Duration = Duration::from_secs(60);
-/// The longest value of [`WATCH`].
+/// The longest time for which a rollout may observe a new pod.
 const MAX_OBSERVATION_PERIOD: Duration = Duration::from_secs(3_600);
-/// The repeats of a one-off service that names no limit, as in Kubernetes.
+/// The default `backoffLimit` of a one-off service, as in Kubernetes.
 const DEFAULT_BACKOFF_LIMIT: u32 = 6;
 
 pub(crate) fn kind_of(group: &ServiceGroup) -> Kind {
     if group.is_one_off { Kind::Job } else { Kind::Deployment }
 }
 
-/// Adds the workload, and returns a hash of all that its pods get. `is_loaded`: no image of it needs a pull.
+/// Adds the workload and returns a hash of its pods' configuration. `is_loaded` means that no image needs a pull.
 pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDraft, is_loaded: bool) -> String {
     let leader = group.leader();
     pod.labels.insert(PROJECT_LABEL.to_owned(), draft.namespace.clone());
@@ -40,7 +40,7 @@ pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDr
         pod.annotations.insert(fill::ANNOTATION.to_owned(), json!(pod.fill).to_string());
     }
 
-    // A container of Docker gets neither a login for the cluster nor variables for other services.
+    // A Docker container gets neither cluster credentials nor service-link environment variables.
     (pod.spec.automount_service_account_token, pod.spec.enable_service_links) = (Some(false), Some(false));
     if group.is_one_off {
         pod.spec.restart_policy = "Never".to_owned();
@@ -157,7 +157,7 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
         group.members.iter().map(|member| health::time_until_unhealthy(member.service)).max().unwrap_or_default();
     if !time_until_unhealthy.is_zero() || !watch.is_zero() {
         let deadline = time_until_unhealthy.saturating_add(watch + if is_loaded { START_TIME } else { PULL_TIME });
-        // The highest number would mean no deadline.
+        // `i32::MAX` would mean no deadline.
         spec["progressDeadlineSeconds"] = health::whole_seconds(deadline).min(i32::MAX - 1).into();
     }
 

@@ -1,4 +1,5 @@
-//! No key is forgotten: each one changes the objects or the plan, gets a note, or is refused.
+//! Tests that no Compose key is silently ignored: each one changes the objects or the plan, gets a note, or is
+//! rejected.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ const SAMPLES: &str = "build: .; pull_policy: always; platform: linux/arm64; com
     deploy: {placement: {constraints: [node.hostname == a]}}; deploy: {update_config: {order: stop-first}}; \
     deploy: {update_config: {parallelism: 2}}; deploy: {update_config: {failure_action: pause}}; \
     deploy: {update_config: {monitor: 9s}}; x-minipod: {sleep: 1m}; logging: {driver: syslog}";
-/// `expose` opens nothing in Docker either, and the reader of the files acts on `profiles`. The tables have both.
+/// `expose` opens nothing in Docker either, and the file loader handles `profiles`. The golden tests cover both.
 const WITHOUT_SAMPLE: [&str; 4] = ["location", "image", "expose", "profiles"];
 
 fn file_with(entry: &str) -> String {

@@ -1,4 +1,4 @@
-//! Loads projects from texts, and prints plans for the tests.
+//! Test helpers that load Compose projects from strings and print their plans.
 
 mod keys;
 mod stability;
@@ -20,7 +20,7 @@ use crate::{ComposePlan, LocalEntry, LocalFiles, PROJECT_LABEL, PinnedImages, tr
 /// The project's directory.
 const DIRECTORY: &str = "/home/anna/shop";
 
-/// The name of a file says its mode: `*.sh` is executable, and `*.private` is for its owner. `*.big` has 2 MB.
+/// The name of a file determines its mode: `*.sh` is executable, and `*.private` is owner-only. `*.big` has 2 MB.
 impl LocalFiles for InputsInMemory {
     fn describe(&self, path: &Path) -> io::Result<LocalEntry> {
         let size_bytes = match ComposeInputs::read(self, path) {
@@ -95,7 +95,7 @@ fn print_value(out: &mut String, depth: usize, name: &str, value: &Value) {
 }
 
 /// Prints the parts that `shown` names: `plan`, `names`, `all` objects, a kind, or a kind with a path such as
-/// `Deployment/spec/strategy`. `pod` stands for the template of a workload. Notes and refusals always appear.
+/// `Deployment/spec/strategy`. `pod` stands for the template of a workload. Notes and errors always appear.
 fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> String {
     let plan = match result {
         Ok(plan) => plan,

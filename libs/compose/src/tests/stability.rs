@@ -1,4 +1,4 @@
-//! A change of the file changes the objects that it concerns, and no others.
+//! Tests that editing a Compose file changes only the affected objects.
 
 use super::{inputs_of, project_of};
 use crate::{PinnedImages, translate};
@@ -54,7 +54,8 @@ fn a_change_reaches_only_the_objects_that_it_concerns() {
         ("token-one", "token-two", "Secret/migrate-env Job/migrate"),
         ("schema-one", "schema-two", "ConfigMap/migrate-schema-sql-c2aeba Job/migrate"),
         ("key-one", "key-two", "Secret/migrate-secret-key Job/migrate"),
-        // The guarded release of db follows its Secret. The proxy has `restart: true`.
+        // db's Deployment is unchanged, because a guarded rollout starts by itself when its Secret changes. The proxy
+        // has `restart: true`.
         ("db-one", "db-two", "Secret/db-env Deployment/proxy"),
     ] {
         assert_eq!(changed(&FILES.replacen(old, new, 1), &PinnedImages::new()), want, "{new}");

@@ -1,5 +1,5 @@
-//! Runs the tables in `testdata`. A case is a line `=== TITLE`, the project's files, and a line `>>> PARTS` with the
-//! expected text after it. `UPDATE_TESTDATA=1` writes the present results: check the difference.
+//! Runs the golden tests in `testdata`. A case is a line `=== TITLE`, the project's files, and a line `>>> PARTS` with
+//! the expected text after it. `UPDATE_TESTDATA=1` rewrites the expected output; review the diff.
 
 use std::{fs, path::Path};
 
