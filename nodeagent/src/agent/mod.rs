@@ -145,6 +145,7 @@ impl Agent {
         create_dirs(&paths)?;
         let lock = lock_dir(&config.run_dir)?;
         let kubelet_dirs = open_kubelet_dirs(config, &paths);
+
         let supervisors = supervisors(config)?;
         let users = UserRanges::open(paths.users(), config.pod_user_ids)?;
         let store = ImageStore::open(&config.data_dir, StoreOptions::default())?;
@@ -156,12 +157,14 @@ impl Agent {
         let leases = Arc::new(Leases::except(crate::pod::recover::without_deadline(&paths)));
         let settings = node_settings(config, leases.features());
         let known = KnownServers::load(paths.api_servers());
+
         let network = Arc::new(NodeNetwork::new(net_config(config, &settings, &known), paths.pod_cidr()));
         let rules = ServiceRules::new(&config.bridge, &name);
         let dns = DnsProcess::new(paths.clone(), config.resolv_conf.clone());
         let freezer = recover_claims(&paths, config);
         let sleep = Arc::new(NodeSleep::new(&config.bridge, freezer.clone()));
         let services = Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns, sleep.clone()));
+
         let policy_rules = PolicyRules::new(&config.bridge);
         let policies = Arc::new(NodePolicies::load(network.clone(), &paths, policy_rules, saved_pods(&paths)));
         sleep.set_groups(policies.named_groups());
@@ -194,9 +197,11 @@ impl Agent {
             node: node.clone(),
             start_inputs: start_inputs.clone(),
         });
+
         let sources = Arc::new(Sources::load(paths.sources()));
-        let care = Arc::new(AgentVolumeHooks { states: states.clone(), outbox: outbox.clone() });
-        let mounter = crate::volumes::external::mounter(&node, &paths, kubelet_dirs.clone(), &tokens, care)?;
+        let hooks = Arc::new(AgentVolumeHooks { states: states.clone(), outbox: outbox.clone() });
+        let mounter = crate::volumes::external::mounter(&node, &paths, kubelet_dirs.clone(), &tokens, hooks)?;
+
         let host = Arc::new(PodHost {
             freezer,
             sleep,
@@ -205,26 +210,27 @@ impl Agent {
             kept_logs: RetainedLogs::new(paths.kept_logs(), config.log_retention_limits()),
             kubelet_dirs,
             paths: paths.clone(),
-            node: node.clone(),
+            node,
             network,
             services,
             policies,
-            sources: sources.clone(),
+            sources,
             tokens,
             mounter,
             refreshing: Mutex::default(),
-            outbox: outbox.clone(),
+            outbox,
             images,
             security: Arc::new(security(config, users)),
             supervisors,
             steps: StepPermits::default(),
-            leases: leases.clone(),
-            states: states.clone(),
+            leases,
+            states,
             start_inputs,
             fills: Default::default(),
             metrics: Arc::default(),
             lock,
         });
+
         let pods =
             Arc::new_cyclic(|pods| Pods::new(Box::new(WorkerSpawner { host: host.clone(), pods: pods.clone() })));
         let streams = streams(config, &host, &dialer, &cluster);

@@ -91,6 +91,7 @@ impl Outbox {
         let restart = inner.statuses.remove(uid).and_then(PendingStatus::into_unsent_restart);
         inner.statuses.insert(uid.clone(), PendingStatus { report, sent: false, restart });
         drop(inner);
+
         self.changed.notify_one();
     }
 
@@ -109,6 +110,7 @@ impl Outbox {
 
         inner.events_due.get_or_insert_with(|| Instant::now() + EVENTS_DELAY);
         drop(inner);
+
         self.changed.notify_one();
     }
 
@@ -119,6 +121,7 @@ impl Outbox {
             inner.wakes.push_back(request);
         }
         drop(inner);
+
         self.changed.notify_one();
     }
 
@@ -153,6 +156,7 @@ impl Outbox {
             // That restart may be long over, and would make a ready pod unready for a moment.
             entry.restart = None;
         }
+
         self.changed.notify_one();
     }
 
@@ -164,9 +168,9 @@ impl Outbox {
             return Some(agent_message::Message::WakeRequest(request));
         }
 
-        if let Some(entry) =
-            inner.statuses.values_mut().filter(|entry| !entry.sent).min_by_key(|entry| entry.report.sequence)
-        {
+        let oldest_unsent =
+            inner.statuses.values_mut().filter(|entry| !entry.sent).min_by_key(|entry| entry.report.sequence);
+        if let Some(entry) = oldest_unsent {
             if let Some(restart) = entry.restart.take() {
                 return Some(agent_message::Message::PodStatus(*restart));
             }
@@ -178,10 +182,12 @@ impl Outbox {
         if let Some(node) = inner.node.take() {
             return Some(agent_message::Message::NodeStatus(node));
         }
+
         if inner.dropped_events > 0 {
             tracing::warn!(dropped = inner.dropped_events, "events were dropped while the API server was away");
             inner.dropped_events = 0;
         }
+
         if inner.events_due.is_none_or(|at| at > Instant::now()) {
             return None;
         }
@@ -190,6 +196,7 @@ impl Outbox {
         if inner.events.is_empty() {
             inner.events_due = None;
         }
+
         event.map(agent_message::Message::Event)
     }
 
@@ -212,6 +219,7 @@ impl Outbox {
         let mut inner = lock(&self.inner);
         let entry = inner.statuses.get(&uid).filter(|entry| entry.report.sequence <= ack.sequence)?;
         let finished = entry.report.finished;
+
         inner.statuses.remove(&uid);
         Some(AcknowledgedStatus { uid, finished, error: ack.error.clone() })
     }

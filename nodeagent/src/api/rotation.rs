@@ -10,7 +10,8 @@ use minipod_component_base::backoff::Backoff;
 use super::dialer::CONNECT_TIMEOUT;
 
 /// First and longest wait before the agent tries the API servers again.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const FIRST_RETRY: Duration = Duration::from_millis(100);
+const MAX_RETRY: Duration = Duration::from_secs(5);
 
 /// Time limit for an answer if the agent knows only one API server. After a restart of that server, thousands of nodes
 /// connect at once. An agent that gave up early would only add another TLS handshake to the server's work.
@@ -45,7 +46,7 @@ impl Rotation {
             servers,
             index: 0,
             failed: 0,
-            backoff: Backoff::new(RETRY.0, RETRY.1),
+            backoff: Backoff::new(FIRST_RETRY, MAX_RETRY),
         }
     }
 
@@ -89,7 +90,7 @@ impl Rotation {
         if self.failed < self.servers.len() {
             // The next server may work, so this wait is short. It is random, so that a thousand agents do not connect
             // at the same moment.
-            return Backoff::new(RETRY.0, RETRY.0).next_wait();
+            return Backoff::new(FIRST_RETRY, FIRST_RETRY).next_wait();
         }
 
         self.failed = 0;
@@ -111,7 +112,7 @@ mod tests {
     fn the_next_server_is_tried_soon_and_all_of_them_ever_less_often() {
         let mut rotation = rotation(THREE, "node");
         let order: Vec<String> = (0..3).map(|index| rotation.servers[index].clone()).collect();
-        let first = RETRY.0;
+        let first = FIRST_RETRY;
 
         // The longest wait after each failure: two short ones before the other servers, then the pause, which doubles
         // each time.
@@ -127,13 +128,13 @@ mod tests {
         for was_long_lived in [true, false, false] {
             assert!(rotation.leave(was_long_lived) <= first);
         }
-        (0..60).for_each(|_| assert!(rotation.leave(false) <= RETRY.1));
+        (0..60).for_each(|_| assert!(rotation.leave(false) <= MAX_RETRY));
     }
 
     #[test]
     fn a_lone_server_is_tried_ever_less_often() {
         let mut rotation = rotation("http://a:1", "node");
-        for longest in [1, 2, 4, 8, 16, 32, 50, 50].map(|times| RETRY.0 * times) {
+        for longest in [1, 2, 4, 8, 16, 32, 50, 50].map(|times| FIRST_RETRY * times) {
             let wait = rotation.leave(false);
             assert!(wait >= longest / 2 && wait <= longest, "{wait:?} of {longest:?}");
         }

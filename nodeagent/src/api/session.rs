@@ -154,6 +154,7 @@ impl Sessions {
     pub async fn run(&self, handler: &impl SessionHandler) {
         let mut rotation = Rotation::new(&self.servers, &self.node);
         let mut last_error = String::new();
+
         loop {
             let began = Instant::now();
             let server = rotation.current().to_owned();
@@ -165,6 +166,7 @@ impl Sessions {
             if self.dialer.credentials.is_some() {
                 rotation.set_learned(&self.known.urls());
             }
+
             if error.is_node_removed() {
                 handler.node_removed().await;
             }
@@ -180,6 +182,7 @@ impl Sessions {
                     last_error = text;
                 }
             }
+
             sleep(rotation.leave(began.elapsed() > LONG_SESSION)).await;
         }
     }
@@ -200,14 +203,47 @@ impl Sessions {
         let channel = self.dialer.connect_within(server, limit).await?;
         let mut client = NodesClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let registered = self.register(handler, rotation, &mut client).await?;
+
         let is_other_cluster = self.cluster.is_connected_to_other_cluster();
         if is_other_cluster && !rotation.is_last() {
             return Err(SessionError::OtherCluster);
         }
+
         let heartbeat_ms = u64::try_from(registered.heartbeat_interval_ms).unwrap_or(0).clamp(100, 60_000);
 
         let (sender, receiver) = mpsc::channel(SEND_QUEUE);
-        let hello = AgentHello {
+        let hello = self.hello();
+
+        // The channel is new, so this send does not wait.
+        let _ = sender.send(wrap(Message::Hello(hello))).await;
+
+        let open = client.session(ReceiverStream::new(receiver));
+        let response = timeout(limit, open)
+            .await
+            .map_err(|_| SessionError::Timeout(limit.as_millis()))?
+            .map_err(call("open session"))?;
+
+        handler.connected(true);
+        let incoming = response.into_inner();
+        if is_other_cluster {
+            // If there are several API servers, the agent tries the next one after a while. With a single server it
+            // stays.
+            let time_limit = if self.servers.as_slice().len() > 1 { OTHER_CLUSTER_TIMEOUT } else { Duration::MAX };
+            let serving = self.serve(handler, server, incoming, sender, heartbeat_ms);
+            return timeout(time_limit, serving).await.unwrap_or(Err(SessionError::OtherCluster));
+        }
+
+        self.tokens.use_session(Some(channel));
+        self.outbox.rewind();
+        self.sources.begin();
+
+        tracing::info!(server, "session with the API server is up");
+        self.serve(handler, server, incoming, sender, heartbeat_ms).await
+    }
+
+    /// The first message of a session, which identifies the agent and its capabilities.
+    fn hello(&self) -> AgentHello {
+        AgentHello {
             node: self.node.clone(),
             boot_id: self.boot_id.clone(),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -216,28 +252,7 @@ impl Sessions {
             selects_pods: true,
             knows_additions: true,
             runs_gateway: true,
-        };
-        // The channel is new, so this send does not wait.
-        let _ = sender.send(wrap(Message::Hello(hello))).await;
-        let open = client.session(ReceiverStream::new(receiver));
-        let response = timeout(limit, open)
-            .await
-            .map_err(|_| SessionError::Timeout(limit.as_millis()))?
-            .map_err(call("open session"))?;
-        handler.connected(true);
-        let incoming = response.into_inner();
-        if is_other_cluster {
-            // If there are several API servers, the agent tries the next one after a while. With a single server it
-            // stays.
-            let time_limit = if self.servers.as_slice().len() > 1 { OTHER_CLUSTER_TIMEOUT } else { Duration::MAX };
-            let visit = self.serve(handler, server, incoming, sender, heartbeat_ms);
-            return timeout(time_limit, visit).await.unwrap_or(Err(SessionError::OtherCluster));
         }
-        self.tokens.use_session(Some(channel));
-        self.outbox.rewind();
-        self.sources.begin();
-        tracing::info!(server, "session with the API server is up");
-        self.serve(handler, server, incoming, sender, heartbeat_ms).await
     }
 
     async fn register(
@@ -264,6 +279,7 @@ impl Sessions {
         if !self.cluster.registered(&registered) {
             handler.use_registration(server, &registered).await.map_err(SessionError::Registration)?;
         }
+
         Ok(registered)
     }
 
@@ -289,6 +305,7 @@ impl Sessions {
                     let message = message.map_err(call("session"))?;
                     let ended = || tonic::Status::unavailable("the API server ended the session");
                     silence.end(Instant::now());
+
                     handler.receive(server, message.ok_or_else(ended).map_err(call("session"))?).await;
                 }
                 // Cancel safe, as the trait demands.
@@ -317,6 +334,7 @@ impl Sessions {
                     }
                     sequence += 1;
                     handler.heartbeat();
+
                     // A full queue means that the connection stalls. Then the API server is silent too, and that ends
                     // the session.
                     let _ = sender.try_send(wrap(Message::Heartbeat(Heartbeat { sequence, server_time_ms: 0 })));

@@ -163,15 +163,14 @@ impl Tokens {
             pod: pod.name().to_owned(),
             uid: uid.0.clone(),
             audience: spec.audience.clone(),
-            expiration_seconds: spec.lifetime_s,
+            expiration_seconds: spec.life_s,
         };
 
         let channel = self.connection().await.ok_or_else(no_server)?;
         let response = IdentitiesClient::new(channel).pod_token(request).await?.into_inner();
         let arrived_ms = boot_ms();
-        let dates_s =
-            response.expires.map(|end| end.seconds.saturating_sub(spec.lifetime_s + CLOCK_LAG_S)..end.seconds);
-        let renew_at_ms = arrived_ms + renewal_age_ms(spec.lifetime_s, self.max_age_ms);
+        let dates_s = response.expires.map(|end| end.seconds.saturating_sub(spec.life_s + CLOCK_LAG_S)..end.seconds);
+        let renew_at_ms = arrived_ms + renewal_age_ms(spec.life_s, self.max_age_ms);
         Ok(Token { text: response.token, authority: response.authority, renew_at_ms, arrived_ms, dates_s })
     }
 }

@@ -43,6 +43,10 @@ impl Desired {
     pub fn is_wanted(&self) -> bool {
         !self.is_deleted && self.pod.metadata.as_ref().is_some_and(|meta| meta.deletion_timestamp.is_none())
     }
+
+    fn is_evictable(&self) -> bool {
+        self.evicted.is_none() && !self.is_deleted && !self.pod.is_terminal()
+    }
 }
 
 /// Starts the workers of pods. When a worker ends, it has to call [`Pods::ended`].
@@ -78,6 +82,13 @@ struct WorkerHandle {
     desired: watch::Sender<Desired>,
 }
 
+impl WorkerHandle {
+    /// Notifies the worker that its pod was deleted, unless it knows that already.
+    fn mark_deleted(&self) {
+        self.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.is_deleted, true));
+    }
+}
+
 impl Pods {
     /// An empty set.
     #[must_use]
@@ -91,9 +102,10 @@ impl Pods {
         let wanted: HashSet<Uid> = pods.iter().filter_map(Uid::of).collect();
         inner.waiting.retain(|uid, _| wanted.contains(uid));
         inner.ended.retain(|uid| wanted.contains(uid));
+
         for (uid, live) in &inner.live {
             if !wanted.contains(uid) {
-                live.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.is_deleted, true));
+                live.mark_deleted();
             }
         }
 
@@ -107,9 +119,8 @@ impl Pods {
     pub fn upsert(&self, pod: Pod) -> bool {
         let mut inner = lock(&self.inner);
         let live = Uid::of(&pod).and_then(|uid| inner.live.get(&uid));
-        let waits = |pod: &Pod| minipod_proto::resize::pending(pod).is_some();
-        let differs = |old: &Pod| !same_but_status(old, &pod) || waits(old) != waits(&pod);
-        let changed = live.is_some_and(|live| differs(&live.desired.borrow().pod));
+        let changed = live.is_some_and(|live| has_relevant_change(&live.desired.borrow().pod, &pod));
+
         self.put(&mut inner, pod);
         changed
     }
@@ -117,11 +128,12 @@ impl Pods {
     /// Ends a pod that the API server has deleted.
     pub fn remove(&self, gone: &PodGone) {
         let Some(uid) = Uid::parse(&gone.uid) else { return };
+
         let mut inner = lock(&self.inner);
         inner.ended.remove(&uid);
         inner.waiting.remove(&uid);
         if let Some(live) = inner.live.get(&uid) {
-            live.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.is_deleted, true));
+            live.mark_deleted();
         }
     }
 
@@ -150,6 +162,7 @@ impl Pods {
                 self.start_worker(&mut inner, uid.clone(), desired);
                 return;
             }
+
             inner.ended.insert(uid.clone());
         }
 
@@ -183,22 +196,29 @@ impl Pods {
     pub fn shut_down(&self, deadline_ms: u64, selects: impl Fn(&Pod) -> bool) -> Vec<Uid> {
         let mut inner = lock(&self.inner);
         inner.is_shutting_down = true;
-        let selected = inner.live.iter().filter(|(_, live)| selects(&live.desired.borrow().pod));
-        let stop = |(uid, live): (&Uid, &WorkerHandle)| {
-            live.desired.send_modify(|desired| desired.shutdown_ms = desired.shutdown_ms.or(Some(deadline_ms)));
-            uid.clone()
-        };
-        selected.map(stop).collect()
+
+        let mut selected = Vec::new();
+        for (uid, live) in &inner.live {
+            if selects(&live.desired.borrow().pod) {
+                live.desired.send_modify(|desired| desired.shutdown_ms = desired.shutdown_ms.or(Some(deadline_ms)));
+                selected.push(uid.clone());
+            }
+        }
+
+        selected
     }
 
     /// Pods that can be evicted to free resources. This includes pods that are being deleted but have not ended yet.
     #[must_use]
     pub fn evictable(&self) -> Vec<(Uid, Arc<Pod>)> {
         let inner = lock(&self.inner);
-        let all = inner.live.iter().map(|(uid, live)| (uid, live.desired.borrow().clone()));
-        let is_evictable =
-            |desired: &Desired| desired.evicted.is_none() && !desired.is_deleted && !desired.pod.is_terminal();
-        all.filter(|(_, desired)| is_evictable(desired)).map(|(uid, desired)| (uid.clone(), desired.pod)).collect()
+        inner
+            .live
+            .iter()
+            .map(|(uid, live)| (uid, live.desired.borrow().clone()))
+            .filter(|(_, desired)| desired.is_evictable())
+            .map(|(uid, desired)| (uid.clone(), desired.pod))
+            .collect()
     }
 
     /// The newest version of the pod, if it has a worker.
@@ -263,6 +283,7 @@ impl Pods {
             inner.waiting.insert(uid, pod);
             return;
         }
+
         self.start_worker(inner, uid, Desired::from_server(pod));
     }
 
@@ -270,12 +291,20 @@ impl Pods {
         if inner.is_shutting_down {
             desired.shutdown_ms.get_or_insert(0);
         }
+
         let key = desired.pod.key();
         let references = references(&desired.pod).into_iter().collect();
         let (sender, receiver) = watch::channel(desired);
+
         inner.live.insert(uid.clone(), WorkerHandle { key, references, desired: sender });
         self.spawn.spawn(uid, receiver);
     }
+}
+
+/// Whether more than the status has changed, or a resize has started or stopped being pending.
+fn has_relevant_change(old: &Pod, new: &Pod) -> bool {
+    let is_resize_pending = |pod: &Pod| minipod_proto::resize::pending(pod).is_some();
+    !same_but_status(old, new) || is_resize_pending(old) != is_resize_pending(new)
 }
 
 #[cfg(test)]

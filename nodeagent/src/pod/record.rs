@@ -59,7 +59,7 @@ pub struct Record {
     /// The stages of the pod's first start.
     pub stages: Stages,
     /// How the pod fares with new versions of helpers.
-    #[serde(skip_serializing_if = "Observations::is_empty")]
+    #[serde(rename = "watches", skip_serializing_if = "Observations::is_empty")]
     pub observations: Observations,
 }
 
@@ -96,7 +96,7 @@ pub struct ContainerRecord {
     /// The state from which the next delay is computed.
     pub backoff: Backoff,
     /// Set for a version of a helper.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "helper", skip_serializing_if = "Option::is_none")]
     pub injected: Option<Box<ObservedSidecar>>,
     /// The runs that an earlier agent has started. The records of such an agent lack this field.
     #[serde(default = "PathIds::all")]

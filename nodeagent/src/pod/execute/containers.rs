@@ -37,6 +37,7 @@ pub(super) fn make_run_dirs(job: &Job, name: &str, attempt: u32) -> Result<(), F
     for dir in [&*paths.upper, &*paths.work, &*paths.root].into_iter().chain(log.parent()) {
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;
     }
+
     // The container sees the upper directory as its root directory, with this mode.
     set_mode(&paths.upper, 0o755)
 }
@@ -63,6 +64,7 @@ pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
         std::fs::create_dir_all(&dir)?;
         permit(&dir, 0o755)?;
     }
+
     for file in ["hosts", "hostname", "resolv.conf"].map(|name| top.join("etc").join(name)) {
         std::fs::write(&file, b"")?;
         permit(&file, 0o644)?;
@@ -89,6 +91,7 @@ pub(super) fn prepare_run(
 
     let pod_paths = job.paths();
     let log = job.host.paths.log_file(&job.pod, &job.uid, name, attempt);
+
     let choice = seccomp::choice(&job.pod, &container, job.host.security.seccomp_default);
     let capabilities = process::capabilities(container.security_context.as_deref())?;
     let filter = job.host.security.seccomp.filter(&choice, capabilities).map_err(ConfigError::from)?;
@@ -121,6 +124,7 @@ pub(super) fn prepare_run(
         node_memory_bytes: job.host.node.machine.memory_bytes(),
         open_files: job.host.settings.open_files,
     };
+
     let mut spec = spec::container(&input)?;
     if let Some(root) = &mut spec.root {
         let has_token = spec.mounts.iter().any(|mount| mount.target == TOKEN_PATH);
@@ -140,6 +144,7 @@ pub(super) fn prepare_run(
     make_run_dirs(job, name, attempt)?;
     job.host.kubelet_dirs.link_log(&log);
     devices.add_hooks(&mut spec, &job.uid, &paths)?;
+
     std::fs::write(&paths.termination_log, b"").map_err(file_error("create", &paths.termination_log))?;
     set_mode(&paths.termination_log, 0o666)?;
     volumes::nested::prepare(&job.pod, &pod_paths, &spec.mounts, &job.host.sources.writing)?;
@@ -179,6 +184,7 @@ pub(super) async fn obtain_devices(job: &Job, name: &str) -> Result<Option<Box<D
     if !job.host.devices.concerns(job.pod.spec(), &container) {
         return Ok(None);
     }
+
     let edits = Box::pin(job.host.devices.prepare_start(&job.uid, job.pod.spec(), &container)).await;
     edits.map(|edits| Some(Box::new(edits))).map_err(|error| StepError::Config(crate::report::chain(&error)))
 }
@@ -198,6 +204,7 @@ pub(super) async fn start_container(
         let (spec, process) = prepare_run(&job, &container_name, attempt, &devices.unwrap_or_default())?;
         Ok((job, spec, process))
     });
+
     let (job, spec, process) = ready.await?;
     failpoint("start-container:before-request");
 
@@ -211,10 +218,12 @@ pub(super) async fn start_container(
             error => StepError::Shim(error),
         }
     })?;
+
     for warning in started.warnings {
         let message = format!("Container {name} has not all that it asks for: {warning}");
         job.warn(name, "StartWarning", message);
     }
+
     if attempt > 0 {
         forget_old_attempts(&job, name, attempt);
     }
@@ -231,6 +240,7 @@ fn forget_old_attempts(job: &Job, name: &str, attempt: u32) {
     let roots = job.paths().attempts(name);
     let logs = job.host.paths.log_file(&job.pod, &job.uid, name, attempt).parent().map(Path::to_owned);
     let kubelet_dirs = job.host.kubelet_dirs.clone();
+
     tokio::task::spawn_blocking(move || {
         let old_roots = older_than(&roots, attempt);
         let old_logs = logs.iter().flat_map(|logs| older_than(logs, (attempt + 1).saturating_sub(KEPT_LOGS)));
@@ -276,6 +286,7 @@ pub(super) async fn kill_container(job: &Job, name: &str, grace_ms: u64) -> Resu
             stop_signal(&container, image.as_deref())
         }
     };
+
     shim(job)?.kill(name, job.attempt, signal, grace_ms).await?;
     Ok(StepOutput::Nothing)
 }

@@ -41,21 +41,25 @@ pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
 pub(super) fn free_resources(job: &Job) -> Result<(), StepError> {
     job.host.supervisors.remove_cgroups(&job.uid)?;
     job.host.devices.release(&job.uid, None);
+
     let _lock = mirrors::remove(&job.host, &job.uid)?;
     let paths = job.paths();
     for dir in crate::volumes::empty_dirs(&job.pod, &paths).into_values().chain([paths.roots()]) {
         remove_tree(&dir)?;
     }
+
     Ok(())
 }
 
 fn remove_data(job: &Job) -> Result<(), StepError> {
     job.host.supervisors.remove_cgroups(&job.uid)?;
     job.host.devices.release(&job.uid, None);
+
     failpoint("remove-pod-data:before-files");
     let _lock = mirrors::remove(&job.host, &job.uid)?;
     remove_pod_data(&job.paths())?;
     crate::volumes::account::remove(&job.paths())?;
+
     // No process, mount or file uses the pod's user ids any more.
     Ok(job.host.security.release_users(&job.uid)?)
 }
@@ -69,10 +73,12 @@ pub(super) fn remove_data_of_done_pod(job: &Job) -> Result<(), StepError> {
 pub(super) fn remove_all(job: &Job) -> Result<(), StepError> {
     remove_data(job)?;
     log_retention::retain_logs(&job.host, &job.uid, &job.pod, &job.record);
+
     failpoint("remove-pod-dir:before-logs");
     let logs = job.host.paths.logs_of(&job.pod, &job.uid);
     remove_tree(&logs)?;
     job.host.kubelet_dirs.prune_log_links(Some(&logs));
+
     failpoint("remove-pod-dir:before-run");
     // The run directory is removed last. As long as it exists, a restarted agent finds the pod and continues.
     Ok(remove_tree(&job.paths().run)?)

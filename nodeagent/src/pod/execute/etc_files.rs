@@ -50,10 +50,16 @@ fn resolv_conf(job: &Job) -> String {
     let options: Vec<(String, Option<String>)> =
         dns.options.iter().map(|option| (option.name.clone(), option.value.clone())).collect();
     let policy = files::DnsPolicy::parse(&spec.dns_policy).unwrap_or_default();
+
     let path = &job.host.settings.resolv_conf;
     let node_file = std::fs::read_to_string(path);
-    let unreadable = node_file.as_ref().err().filter(|_| policy != files::DnsPolicy::None);
-    let unreadable = unreadable.map(|error| format!("the node's {} cannot be read: {error}", path.display()));
+    let unreadable = match &node_file {
+        Err(error) if policy != files::DnsPolicy::None => {
+            Some(format!("the node's {} cannot be read: {error}", path.display()))
+        }
+        _ => None,
+    };
+
     let resolv = files::resolv_conf(&files::DnsInput {
         policy,
         host_network: spec.host_network,
@@ -66,6 +72,7 @@ fn resolv_conf(job: &Job) -> String {
         searches: &dns.searches,
         options: &options,
     });
+
     for warning in resolv.warnings.into_iter().chain(unreadable) {
         job.warn("", "DNSConfigForming", warning);
     }

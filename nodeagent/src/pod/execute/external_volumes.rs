@@ -25,8 +25,10 @@ pub(super) async fn mount(job: &Job, volumes: &[&Volume]) -> Result<Vec<String>,
         if job.pod.spec().all_containers().any(|container| uses(container, volume)) {
             mount_with_warning(job, volume.name.clone()).await?;
         }
+
         names.push(volume.name.clone());
     }
+
     Ok(names)
 }
 
@@ -43,6 +45,7 @@ pub(super) async fn mount_missing(job: &Job, name: &str) -> Result<(), StepError
     for volume in job.host.mounter.lost_mounts(&job.uid.0) {
         Box::pin(mount_with_warning(job, volume)).await?;
     }
+
     Ok(())
 }
 
@@ -63,10 +66,11 @@ async fn mount_with_warning(job: &Job, volume: String) -> Result<(), StepError> 
 async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
     let kubelet_dirs = job.host.kubelet_dirs.clone();
     blocking(move || Ok(kubelet_dirs.prepare()?)).await?;
+
     let namespace = job.pod.namespace().to_owned();
     let pod = job.pod.name().to_owned();
     let name = PodVolumeName { namespace, pod, uid: job.uid.0.clone(), volume: volume.clone() };
-    let request = MountRequest { name, fs_group: fs_group(&job.pod), cancelled: &job.cancelled };
+    let request = MountRequest { name, fs_group: fs_group(&job.pod), given_up: &job.cancelled };
     let mounted = match job.host.mounter.mount(request).await {
         Ok(mounted) => mounted,
         Err(MountError::Cancelled) => return Err(StepError::Cancelled),
@@ -80,8 +84,10 @@ async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
         let stop = Arc::clone(&stop);
         move || make_ready(&job, &volume, mounted, &stop)
     });
+
     let ready = unless_cancelled(job, async { work.await.map_err(|_| StepError::Interrupted) }).await;
     stop.store(true, Ordering::Relaxed);
+
     let path = ready??;
     blocking(move || Ok(replace_link(&link, &path)?)).await.map(drop)
 }
@@ -94,6 +100,7 @@ fn make_ready(job: &Job, volume: &str, mounted: MountedVolume, stop: &AtomicBool
     if takes_group && let Err(error) = external::change_group(&job.pod, &path, &job.host.paths, stop) {
         job.warn("", "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
     }
+
     Ok(path)
 }
 
@@ -106,6 +113,7 @@ pub(super) async fn unmount(job: &Job) -> Result<(), StepError> {
     // The unmount may take any time, and other pods need the devices and the disk space.
     let ended = job.clone();
     blocking(move || super::directories::free_resources(&ended)).await?;
+
     let slow = "a volume is not unmounted yet: its driver, disk or server is slow or silent".to_owned();
     let unmounted = Box::pin(job.host.mounter.unmount(&job.uid.0));
     match warn_if_slow(job, "FailedUnmount", slow, unmounted).await.pop() {
@@ -119,6 +127,7 @@ async fn warn_if_slow<T>(job: &Job, reason: &str, message: String, work: impl Fu
     if let Ok(result) = tokio::time::timeout(SLOW, &mut work).await {
         return result;
     }
+
     job.warn("", reason, message);
     work.await
 }

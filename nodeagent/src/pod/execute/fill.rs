@@ -41,6 +41,7 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
 
             let obtained = obtain_image(job, &container.image, &container.image_pull_policy, &container.name);
             let (image, _) = unless_cancelled(job, Box::pin(obtained)).await?;
+
             let layers = job.host.images.store.lower_dirs(&image);
             let pod_users = job.host.security.users_of(&job.uid);
             let users: Option<IdRange> = if is_in_memory(volume) { pod_users } else { None };
@@ -48,6 +49,7 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
             let dir = job.paths().volume(&volume.name);
             let mount_point = job.paths().fill_image();
             let path = path.to_owned();
+
             let copy = move |stop: &AtomicBool| {
                 let Some(empty) = EmptyVolume::open(&dir, group, stop)? else { return Ok(false) };
                 let Some(from) = open_directory(&layers, &mount_point, &path)? else { return Ok(false) };
@@ -69,11 +71,13 @@ async fn lacks_content(job: &Job, volume: &Volume) -> Result<bool, StepError> {
         if is_unfinished(&dir) {
             return Ok(true);
         }
+
         match EmptyVolume::open(&dir, None, &AtomicBool::new(true)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
             found => found.map(|empty| empty.is_some()),
         }
     };
+
     run(job, volume, Box::new(check)).await
 }
 
@@ -87,6 +91,7 @@ async fn run(job: &Job, volume: &Volume, work: VolumeWork) -> Result<bool, StepE
         let stop = Arc::clone(&stop);
         move || work(&stop)
     });
+
     let ended = unless_cancelled(job, async { (&mut task).await.map_err(|_| StepError::Interrupted) }).await;
     if matches!(ended, Err(StepError::Cancelled)) {
         stop.store(true, Ordering::Relaxed);

@@ -12,10 +12,12 @@ pub(super) async fn run_hook(mut job: Job, name: &str, attempt: u32, pre_stop: b
     let handler =
         lifecycle.and_then(|lifecycle| if pre_stop { &lifecycle.pre_stop } else { &lifecycle.post_start }.as_ref());
     let Some(handler) = handler.cloned() else { return Ok(StepOutput::Hooked(Ok(()))) };
+
     let address = if job.pod.spec().host_network { job.host.node.ip().to_string() } else { job.record.pod_ip.clone() };
     let target = Target { shim: job.shim.clone(), attempt, address, container };
     let has_run_ended =
         |state: &PodState| !state.runs.get(name).is_some_and(|run| run.attempt == attempt && run.running);
+
     tokio::select! {
         // If the run ends first, this drops the hook.
         outcome = hook(&target, &handler) => Ok(StepOutput::Hooked(outcome)),

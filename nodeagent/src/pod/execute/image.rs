@@ -50,6 +50,7 @@ impl ImageOrigin {
                 format!("Successfully pulled image \"{image}\" from the cluster in {ms} ms: {bytes} bytes")
             }
         };
+
         match record.platform_warning() {
             Some(warning) => format!("{message}; {warning}"),
             None => message,
@@ -78,6 +79,39 @@ pub(super) async fn obtain_image(
 ) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
     let images = &job.host.images.store;
     let puller = &job.host.images.puller;
+    let keys = pull_credentials(job, name);
+
+    if let Some(wanted) = job.host.images.cluster.find_for(image, policy) {
+        return Box::pin(obtain_version(job, image, wanted, name)).await;
+    }
+
+    if let Some(found) = find_image(&job.host.images, image, policy, &keys).await? {
+        return Ok(found);
+    }
+
+    job.add_event(name, "Pulling", format!("Pulling image \"{image}\""));
+    let began_ms = boot_ms();
+    let progress = Progress::default();
+    let pulled = tokio::select! {
+        // Boxed, because every step of every pod would otherwise have room for a pull.
+        pulled = Box::pin(puller.pull(image, &keys, &progress)) => pulled,
+        never = report_progress(job, name, image, &progress, PULL_WAITS) => match never {},
+    };
+
+    let record = pulled.map_err(|source| match job.host.images.cluster.find(image) {
+        Some(_) if policy == "Always" => StepError::RegistryBeforeCluster { image: image.to_owned(), source },
+        _ => StepError::Pull { image: image.to_owned(), source },
+    })?;
+
+    job.host.images.notify_loaded();
+    // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
+    // unused for a long time.
+    let record = images.get_for_use(record.id.as_str()).unwrap_or_else(|| Arc::new(record));
+    Ok((record, ImageOrigin::Pulled { ms: boot_ms() - began_ms }))
+}
+
+/// Collects the registry credentials for a container. Each unusable pull Secret causes a warning event.
+fn pull_credentials(job: &Job, name: &str) -> Keyring {
     let objects = job.host.sources.of_pod(&job.pod);
     let data_of = |name: &str| objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
     let (mut keys, mut problems) = secrets::credentials(&job.pod, data_of);
@@ -94,31 +128,8 @@ pub(super) async fn obtain_image(
     for problem in problems {
         job.warn("", "FailedToRetrieveImagePullSecret", problem);
     }
-    if let Some(wanted) = job.host.images.cluster.find_for(image, policy) {
-        return Box::pin(obtain_version(job, image, wanted, name)).await;
-    }
-    if let Some(found) = find_image(&job.host.images, image, policy, &keys).await? {
-        return Ok(found);
-    }
 
-    job.add_event(name, "Pulling", format!("Pulling image \"{image}\""));
-    let began_ms = boot_ms();
-    let progress = Progress::default();
-    let pulled = tokio::select! {
-        // Boxed, because every step of every pod would otherwise have room for a pull.
-        pulled = Box::pin(puller.pull(image, &keys, &progress)) => pulled,
-        never = report_progress(job, name, image, &progress, PULL_WAITS) => match never {},
-    };
-    let record = pulled.map_err(|source| match job.host.images.cluster.find(image) {
-        Some(_) if policy == "Always" => StepError::RegistryBeforeCluster { image: image.to_owned(), source },
-        _ => StepError::Pull { image: image.to_owned(), source },
-    })?;
-
-    job.host.images.notify_loaded();
-    // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
-    // unused for a long time.
-    let record = images.get_for_use(record.id.as_str()).unwrap_or_else(|| Arc::new(record));
-    Ok((record, ImageOrigin::Pulled { ms: boot_ms() - began_ms }))
+    keys
 }
 
 async fn obtain_version(
@@ -139,6 +150,7 @@ async fn obtain_version(
         fetched = images.fetch(&wanted, &progress) => fetched,
         never = report_progress(job, name, image, &progress, FETCH_WAITS) => match never {},
     };
+
     let record = fetched.map_err(|source| StepError::Fetch { image: image.to_owned(), source })?;
     Ok((record, ImageOrigin::Fetched { ms: boot_ms() - began_ms }))
 }
@@ -156,9 +168,11 @@ pub async fn find_image(
     let Images { store: images, puller, .. } = images;
     let pull_error = |source| StepError::Pull { image: image.to_owned(), source };
     let pod_credentials = |repository: &str| puller.credentials_for(repository, keys);
-    let may_use = |record: &ImageRecord| match Reference::parse(image).ok().filter(|_| Digest::parse(image).is_none()) {
-        Some(reference) => record.access.allows(&record.id, &reference.repository, pod_credentials),
-        None => record.access.allows_in_any_repository(&record.id, pod_credentials),
+    let may_use = |record: &ImageRecord| match Reference::parse(image) {
+        Ok(reference) if Digest::parse(image).is_none() => {
+            record.access.allows(&record.id, &reference.repository, pod_credentials)
+        }
+        _ => record.access.allows_in_any_repository(&record.id, pod_credentials),
     };
 
     match (policy, images.get_for_use(image)) {
@@ -168,14 +182,18 @@ pub async fn find_image(
         }
         ("Never", Some(_)) => return Err(StepError::ImageNeedsCredentials { image: image.to_owned() }),
         (_, Some(record)) => {
-            let must_ask = !may_use(&record);
+            let needs_authorization = !may_use(&record);
             let unconfirmed = |source| {
-                if must_ask { pull_error(source) } else { StepError::Unconfirmed { image: image.to_owned(), source } }
+                if needs_authorization {
+                    pull_error(source)
+                } else {
+                    StepError::Unconfirmed { image: image.to_owned(), source }
+                }
             };
 
             // Looks up the image again, because it may have been removed in the meantime. In that case the agent pulls
             // it.
-            if Box::pin(puller.confirm(image, keys, &record, must_ask)).await.map_err(unconfirmed)?
+            if Box::pin(puller.confirm(image, keys, &record, needs_authorization)).await.map_err(unconfirmed)?
                 && let Some(record) = images.get_for_use(record.id.as_str())
             {
                 return Ok(Some((record, ImageOrigin::Confirmed)));
@@ -190,11 +208,11 @@ pub async fn find_image(
 /// Reports the progress of a long pull as events. The time between two events doubles, so that even a very long pull
 /// has few events. `wait` is the reason for which the size may still be unknown.
 async fn report_progress(job: &Job, name: &str, image: &str, progress: &Progress, wait: &str) -> Infallible {
-    let mut pause = FIRST_PROGRESS_DELAY;
+    let mut delay = FIRST_PROGRESS_DELAY;
     let began = Instant::now();
     loop {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(delay).await;
         job.add_event(name, "Pulling", pull_progress(image, progress.now(), began.elapsed().as_secs(), wait));
-        pause = began.elapsed();
+        delay = began.elapsed();
     }
 }

@@ -30,15 +30,13 @@ pub(super) async fn wait(job: &Job, name: &str, attempt: u32) -> Result<StepOutp
         return Ok(StepOutput::Listens);
     }
 
-    let of_pod = Cgroups::detect()?.pod(job.host.cgroup_root(), &job.uid.0);
-    for pause_ms in POLL_DELAYS_MS {
-        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        let group = of_pod.child(&format!("{name}.{attempt}"));
+    let pod_cgroup = Cgroups::detect()?.pod(job.host.cgroup_root(), &job.uid.0);
+    for delay_ms in POLL_DELAYS_MS {
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        let group = pod_cgroup.child(&format!("{name}.{attempt}"));
         let ports = ports.clone();
-        if tokio::task::spawn_blocking(move || has_listener(&group.processes(), &ports))
-            .await
-            .map_err(|_| StepError::Interrupted)?
-        {
+        let check = tokio::task::spawn_blocking(move || has_listener(&group.processes(), &ports));
+        if check.await.map_err(|_| StepError::Interrupted)? {
             return Ok(StepOutput::Listens);
         }
     }
@@ -52,6 +50,7 @@ fn ports_of(container: &Container) -> Vec<u16> {
     if let Some(port) = probes.find_map(|probe| port_of(container, probe)) {
         return vec![port];
     }
+
     declared_ports(container)
 }
 
@@ -66,9 +65,11 @@ pub(crate) fn has_listener(pids: &[u32], ports: &[u16]) -> bool {
     let Some(first) = pids.first() else { return false };
     let tables = ["tcp", "tcp6"].into_iter().filter_map(|table| File::open(format!("/proc/{first}/net/{table}")).ok());
     // The kernel lists the listeners first. The connections after them may be tens of thousands.
-    let listeners = tables.flat_map(|table| BufReader::new(table).lines().skip(1).map_while(|it| listener(&it.ok()?)));
+    let listeners =
+        tables.flat_map(|table| BufReader::new(table).lines().skip(1).map_while(|line| listener(&line.ok()?)));
     let sockets: Vec<PathBuf> =
         listeners.filter(|(port, _)| ports.is_empty() || ports.contains(port)).map(|(_, link)| link).collect();
+
     let mut open = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok()).flatten().flatten();
     open.any(|file| fs::read_link(file.path()).is_ok_and(|target| sockets.contains(&target)))
 }
@@ -77,7 +78,9 @@ pub(crate) fn has_listener(pids: &[u32], ports: &[u16]) -> bool {
 fn listener(line: &str) -> Option<(u16, PathBuf)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { return None };
-    Some((u16::from_str_radix(local.rsplit(':').next()?, 16).ok()?, format!("socket:[{inode}]").into()))
+    let port = u16::from_str_radix(local.rsplit(':').next()?, 16).ok()?;
+
+    Some((port, format!("socket:[{inode}]").into()))
 }
 
 #[cfg(test)]

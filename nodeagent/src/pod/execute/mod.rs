@@ -146,6 +146,7 @@ impl Job {
 /// See [`StepError`]. A failed step is not rolled back: the next attempt reuses its partial results.
 pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     let host = job.host.clone();
+
     // This comes before the permit, so that a plugin that hangs delays no other pods.
     let devices = match step {
         Step::StartContainer { name, .. } => {
@@ -169,9 +170,11 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
 
     // The future is large. In a box it takes its memory only now, and not while the step waits for its permit.
     let outcome = Box::pin(perform_now(job, step, devices)).await;
+
     let failed = outcome.as_ref().is_err_and(|error| !matches!(error, StepError::Cancelled));
     host.metrics.step(name(step), began.elapsed(), failed);
     failpoint(after(step));
+
     outcome
 }
 
@@ -260,6 +263,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
         if let ImageOrigin::Pulled { .. } | ImageOrigin::Fetched { .. } = origin {
             job.add_event("", "Pulled", origin.message(&source.reference, &image));
         }
+
         lowers.insert(volume.name.clone(), job.host.images.store.lower_dirs(&image));
         images.insert(volume.name.clone(), image.id.as_str().to_owned());
     }
@@ -287,9 +291,11 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
             None => volumes::prepare(&job.pod, &paths, &inputs),
             injected => volumes::prepare_each(&job.pod, volumes_of(job.pod.spec(), injected), &paths, &inputs),
         }?;
+
         Ok(mirrors::add(host, &job.uid, &job.pod)?)
     })
     .await?;
+
     Ok(images)
 }
 

@@ -49,6 +49,7 @@ pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput
         failpoint("after:attach-network");
         Some(attached)
     };
+
     let (created, attached) = tokio::join!(shim.create_sandbox(spec), attach);
     let SandboxStarted { pause_pid, timing } = created.map_err(|error| StepError::Shim(blame_limit(job, error)))?;
     let (Some(prepared_netns), Some(Ok(network))) = (prepared_netns, attached) else {
@@ -171,6 +172,7 @@ pub(super) async fn detach_network(job: Job) -> Result<StepOutput, StepError> {
         Some(network) => network,
         None => job.host.network.for_new_pod().await.map_err(StepError::NodeNetwork)?,
     };
+
     job.host.policies.release(&job.uid.0);
     blocking(move || network.detach(&job.uid.0).map_err(StepError::Network)).await
 }

@@ -56,6 +56,7 @@ pub(super) async fn prepare(job: &Job, injected: &PodHelper) -> Result<StepOutpu
         write_files(&job, injected)?;
         dry_run_start(&job, injected)
     });
+
     let changes_user = checked.await.map_err(|_| StepError::Interrupted)??;
     let prepared = PreparedSidecar { pulled_as, volume_images, changes_user };
     Ok(StepOutput::Image(image, origin, Some(Box::new(prepared))))
@@ -89,6 +90,7 @@ async fn obtain_pinned_image(
         (Some(pin), _) if cluster.id_of(&pin.id).is_some() => (pin.id.clone(), "Never"),
         _ => (tag.clone(), policy),
     };
+
     let (image, origin) = obtain_image(job, &reference, policy, &injected.run_name).await?;
 
     // On another architecture, the cluster gives the version that was loaded together with the pinned one.
@@ -118,6 +120,7 @@ fn write_files(job: &Job, injected: &PodHelper) -> Result<(), StepError> {
             .map_err(file_error("write", &file))?;
         set_mode(&file, if content.starts_with("#!") { 0o755 } else { 0o644 })?;
     }
+
     Ok(())
 }
 
@@ -126,7 +129,7 @@ fn write_files(job: &Job, injected: &PodHelper) -> Result<(), StepError> {
 fn dry_run_start(job: &Job, injected: &PodHelper) -> Result<bool, StepError> {
     let record_of = |version: &PodHelper| job.record.containers.get(&version.run_name);
     let predecessor = job.pod.spec().helper_from(&injected.source, Role::Predecessor).and_then(record_of);
-    let Some(predecessor) = predecessor.filter(|it| it.run.as_ref().is_some_and(Run::is_running)) else {
+    let Some(predecessor) = predecessor.filter(|record| record.run.as_ref().is_some_and(Run::is_running)) else {
         return Ok(false);
     };
 
@@ -156,8 +159,10 @@ pub(super) async fn prepare_network(job: &Job, injected: &PodHelper) -> Result<(
                 format!("Container {name} may lose connections as it takes over: {MIGRATE_REQUESTS}: {error}");
             job.warn(&name, "StartWarning", message);
         }
+
         forward_ports(&job)?.map_or(Ok(()), |refusal| Err(StepError::NodeNetwork(refusal)))
     };
+
     blocking(work).await.map(drop)
 }
 
@@ -210,6 +215,7 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
             crate::volumes::generated::remove_dir(&paths, &paths.volume(volume))?;
             remove_tree(&paths.volume(volume))?;
         }
+
         for dir in logs.chain([paths.attempts(&name)]) {
             remove_tree(&dir)?;
         }

@@ -25,17 +25,19 @@ pub(super) async fn run<T: Send + 'static>(
 
 async fn run_in_slot<T: Send + 'static>(
     slots: &Semaphore,
-    turn_time: Duration,
+    slot_time: Duration,
     work: impl FnOnce() -> Result<T, StepError> + Send + 'static,
 ) -> Result<T, StepError> {
-    let turn = slots.acquire().await.map_err(|_| StepError::Interrupted)?;
+    let slot = slots.acquire().await.map_err(|_| StepError::Interrupted)?;
     let mut job = tokio::task::spawn_blocking(work);
-    let in_time = tokio::time::timeout(turn_time, &mut job).await;
-    drop(turn);
+    let in_time = tokio::time::timeout(slot_time, &mut job).await;
+    drop(slot);
+
     let joined = match in_time {
         Ok(joined) => joined,
         Err(_) => job.await,
     };
+
     joined.map_err(|_| StepError::Interrupted)?
 }
 
@@ -66,12 +68,12 @@ mod tests {
     #[tokio::test]
     async fn a_job_that_hangs_lets_the_next_one_run() {
         let one = Semaphore::new(1);
-        let turn_time = Duration::from_millis(10);
+        let slot_time = Duration::from_millis(10);
         let (sender, receiver) = mpsc::channel();
         let (first, second) = tokio::join!(
             biased;
-            run_in_slot(&one, turn_time, move || Ok(receiver.recv_timeout(Duration::from_secs(30)))),
-            run_in_slot(&one, turn_time, move || Ok(sender.send(()))),
+            run_in_slot(&one, slot_time, move || Ok(receiver.recv_timeout(Duration::from_secs(30)))),
+            run_in_slot(&one, slot_time, move || Ok(sender.send(()))),
         );
         assert!(first.expect("done").is_ok() && second.expect("done").is_ok());
     }

@@ -14,7 +14,8 @@ pub const BASE_MS: u64 = 10_000;
 /// The longest delay unless the node is configured otherwise (`--max-restart-backoff-ms`).
 pub const DEFAULT_MAX_MS: u64 = 300_000;
 /// First and longest delay after a failed step.
-const STEP_RETRY_MS: (u64, u64) = (250, 30_000);
+const FIRST_STEP_RETRY_MS: u64 = 250;
+const MAX_STEP_RETRY_MS: u64 = 30_000;
 
 /// The next restart delay of a container that ran for `ran_ms`, and whose last delay was `previous_ms`. A run of at
 /// least `2 * max_ms` (by default 10 minutes, as in Kubernetes) resets the delay to 0.
@@ -56,15 +57,21 @@ pub fn record_start(observed: &mut ObservedContainer, attempt: u32, sandbox: u32
     }
 
     if let Some(Run { state: RunState::Ended(ended), .. }) = observed.run.take() {
-        if let Some(injected) = observed.injected.as_mut().filter(|_| ended.reason == REPLACED) {
+        if ended.reason == REPLACED
+            && let Some(injected) = observed.injected.as_mut()
+        {
             injected.returns += 1;
         }
+
         observed.previous = Some(ended);
     }
 
     observed.run = Some(Run { attempt, sandbox, started_wall_ms, state: RunState::Running });
     observed.kill_at_ms = None;
-    (observed.health, observed.pre_stopped, observed.pending_kill) = Default::default();
+    observed.health = Default::default();
+    observed.pre_stopped = false;
+    observed.pending_kill = None;
+
     true
 }
 
@@ -102,7 +109,9 @@ pub fn record_exit(
 
 /// Resets the restart delay of a container that starts with another image or other resources.
 pub fn forget(observed: &mut ObservedContainer) {
-    (observed.retry_ms, observed.backoff_ms, observed.backoff) = (0, 0, Backoff::NONE);
+    observed.retry_ms = 0;
+    observed.backoff_ms = 0;
+    observed.backoff = Backoff::NONE;
 }
 
 /// Delay before the next attempt to get an image, after this many consecutive failures. The delay ends early if images
@@ -115,7 +124,7 @@ pub fn image_delay_ms(failures: u32) -> u64 {
 /// Delay before the next attempt of a step, after this many consecutive failures.
 #[must_use]
 pub fn step_delay_ms(failures: u32) -> u64 {
-    (STEP_RETRY_MS.0 << failures.saturating_sub(1).min(10)).min(STEP_RETRY_MS.1)
+    (FIRST_STEP_RETRY_MS << failures.saturating_sub(1).min(10)).min(MAX_STEP_RETRY_MS)
 }
 
 /// Reason and message of a container that waits for its image, after this many consecutive failures. After the first

@@ -70,6 +70,7 @@ impl<'a> Version<'a> {
         // A version to which the pod returns may have served all the time.
         let started_ms = |version: Self| version.state().run.as_ref().map_or(u64::MAX, |run| run.started_wall_ms);
         let came_later = |other: Self| other.is_rolled_back() && started_ms(other) > started_ms(self);
+
         self.injected.role == Role::Current
             && !self.state().health.listens
             && self.overlaps()
@@ -85,7 +86,9 @@ impl<'a> Version<'a> {
     /// Whether the change to this version has begun to start or end a process.
     #[must_use]
     pub fn has_begun(self) -> bool {
-        self.is_live() || self.state().run.is_some() || self.siblings().any(|it| it.state().pending_kill.is_some())
+        self.is_live()
+            || self.state().run.is_some()
+            || self.siblings().any(|version| version.state().pending_kill.is_some())
     }
 
     /// Whether the version is ready, and all others have ended.
@@ -110,8 +113,13 @@ impl<'a> Version<'a> {
 
     /// Whether the pod's cgroup has to grow for this version. Otherwise the version could take the app's memory.
     pub(super) fn awaits_pod_resize(self) -> bool {
-        let Some(applied) = self.observed.pod_applied.filter(|_| self.state().run.is_none()) else { return false };
-        let grows = |now: Option<u64>, wanted: Option<u64>| now.is_some_and(|now| wanted.is_none_or(|it| it > now));
+        let Some(applied) = self.observed.pod_applied else { return false };
+        if self.state().run.is_some() {
+            return false;
+        }
+
+        let grows =
+            |now: Option<u64>, wanted: Option<u64>| now.is_some_and(|now| wanted.is_none_or(|limit| limit > now));
         grows(applied.memory_limit_bytes, self.spec.resources.memory_limit_bytes)
             || grows(applied.cpu_limit_milli, self.spec.resources.cpu_limit_milli)
     }
@@ -134,6 +142,7 @@ impl<'a> Version<'a> {
             return self.is_ready()
                 || (has_crashed && self.sibling(Role::Predecessor).is_some_and(Self::is_rolled_back));
         }
+
         self.is_live() || (self.state().image == Image::Ready && !self.awaits_pod_resize())
     }
 
@@ -153,23 +162,22 @@ impl<'a> Version<'a> {
     #[must_use]
     pub fn stop_within_ms(self) -> Option<u64> {
         let has_failed = self.is_rolled_back() && !self.state().is_ready(self.container.gates);
-        (self.is_serving() && self.is_superseded()).then_some(if has_failed {
-            MINIMUM_GRACE_MS
-        } else {
-            self.spec.grace_ms
-        })
+        let grace_ms = if has_failed { MINIMUM_GRACE_MS } else { self.spec.grace_ms };
+
+        (self.is_serving() && self.is_superseded()).then_some(grace_ms)
     }
 
     /// Whether the version starts when it does not run. A predecessor does so only if it crashes while it is needed.
     #[must_use]
     pub fn is_wanted(self) -> bool {
         let has_served = self.state().run.is_some() && !self.was_replaced();
-        let leaves_room = |current: Self| current.overlaps() || current.state().run.is_none();
+        let can_coexist = |current: Self| current.overlaps() || current.state().run.is_none();
+
         self.injected.role == Role::Current
             || (has_served
                 && !self.is_superseded()
                 && !self.is_rolled_back()
-                && self.sibling(Role::Current).is_some_and(leaves_room))
+                && self.sibling(Role::Current).is_some_and(can_coexist))
     }
 
     pub(super) fn may_start(self) -> bool {
@@ -186,11 +194,15 @@ impl<'a> Version<'a> {
     /// Whether the status of the helper's container is that of this version.
     pub(super) fn is_shown(self) -> bool {
         let Some(current) = self.sibling(Role::Current) else { return false };
-        let still_works = |old: &Self| {
-            let is_behind = old.is_rolled_back() || !old.is_serving();
-            old.is_live() && !(is_behind && current.is_live())
-        };
-        self.sibling(Role::Predecessor).filter(still_works).unwrap_or(current).container.name == self.container.name
+        let shown = self.sibling(Role::Predecessor).filter(|old| old.takes_precedence_over(current)).unwrap_or(current);
+
+        shown.container.name == self.container.name
+    }
+
+    /// Whether the container status shows this predecessor instead of the current version.
+    fn takes_precedence_over(self, current: Self) -> bool {
+        let is_behind = self.is_rolled_back() || !self.is_serving();
+        self.is_live() && !(is_behind && current.is_live())
     }
 
     /// Whether the helper keeps its pod from being ready. A joining helper does not. Nor does one without probes
@@ -199,11 +211,13 @@ impl<'a> Version<'a> {
         let Some(current) = self.sibling(Role::Current) else { return false };
         let state = current.state();
         let gates = current.container.gates;
+
         let is_about_to_run = !(gates.readiness || gates.startup || matches!(state.image, Image::Failed { .. }))
             && (state.run.is_none() || current.was_replaced() || current.is_serving());
         let is_between_versions = is_about_to_run && self.sibling(Role::Predecessor).is_some_and(Self::was_replaced);
         let is_joining = current.injected.has_joined && self.siblings().all(|version| version.state().run.is_none());
         let is_any_ready = self.siblings().any(|version| version.state().is_ready(version.container.gates));
+
         current.injected.is_required && !(is_any_ready || is_between_versions || is_joining)
     }
 }
@@ -217,14 +231,17 @@ impl Planner<'_> {
     /// Plans the waits for listeners, and the removal of the versions that the pod no longer has.
     pub(super) fn plan_sidecar_versions(&mut self) {
         let Planner { spec, observed, .. } = *self;
-        for version in Version::all(spec, observed).filter(|it| it.is_serving() && it.awaits_listener()) {
+        for version in Version::all(spec, observed).filter(|version| version.is_serving() && version.awaits_listener())
+        {
             let attempt = version.state().run.as_ref().map_or(0, |run| run.attempt);
             let step = Step::AwaitListener { name: version.container.name.clone(), attempt };
             self.emit(step, "its predecessor may answer its probes");
         }
 
-        let dropped =
-            observed.containers.iter().filter(|(name, it)| it.injected.is_some() && spec.container(name).is_none());
+        let dropped = observed
+            .containers
+            .iter()
+            .filter(|(name, state)| state.injected.is_some() && spec.container(name).is_none());
 
         // The change of the cgroup counts as a helper's only while the version is known.
         let is_shrinking = pod_differs(spec, observed) && observed.resize_error.is_empty();

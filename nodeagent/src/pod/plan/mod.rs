@@ -78,7 +78,10 @@ pub fn plan(spec: &PodSpecView, observed: &ObservedPod, now_ms: u64) -> Plan {
     }
 
     let drained_ms = spec.deletion.map(|deletion| deletion.since_ms.saturating_add(deletion.drain_ms));
-    if let Some(drained_ms) = drained_ms.filter(|drained_ms| now_ms < *drained_ms && terminal.is_none()) {
+    if let Some(drained_ms) = drained_ms
+        && now_ms < drained_ms
+        && terminal.is_none()
+    {
         planner.wake_at(drained_ms);
     } else if let Some(deletion) = spec.deletion {
         // A node under pressure also evicts pods that are already being deleted. Then the grace period that ends first
@@ -158,6 +161,7 @@ impl Planner<'_> {
         if is_planned || self.observed.in_flight.contains(&step) {
             return;
         }
+
         match self.observed.blocked.get(&step.without_grace()) {
             Some(&until_ms) if until_ms > self.now_ms => self.wake_at(until_ms),
             _ => self.out.steps.push(Planned { step, why }),
@@ -171,27 +175,22 @@ impl Planner<'_> {
 
     /// The terminal phase that follows from the observed state, if any.
     fn reached_terminal(&mut self) -> Option<Terminal> {
-        let since_ms = self.now_ms;
-        let terminal = |succeeded, reason: &str, message: &str| {
-            let reason = reason.to_owned();
-            let message = message.to_owned();
-            Some(Terminal { succeeded, reason, message, since_ms, grace_ms: None })
-        };
         if let Some(evicted) = &self.spec.evicted {
-            let evicted_for = terminal(false, EVICTED, &evicted.message);
-            return evicted_for.map(|terminal| Terminal { grace_ms: Some(evicted.grace_ms), ..terminal });
+            let failed = self.terminal(false, EVICTED, &evicted.message);
+            return Some(Terminal { grace_ms: Some(evicted.grace_ms), ..failed });
         }
 
         let never_ran = self.observed.containers.values().all(|container| container.run.is_none());
-        if let Some(refusal) = self.spec.refusal.as_ref().filter(|_| never_ran) {
-            return terminal(false, refusal.reason, &format!("{REJECTED}{}", refusal.message));
+        if never_ran && let Some(refusal) = &self.spec.refusal {
+            return Some(self.terminal(false, refusal.reason, &format!("{REJECTED}{}", refusal.message)));
         }
 
         if let Some(deadline_ms) = self.spec.deadline_ms {
             if deadline_ms <= self.now_ms {
                 let message = "Pod was active on the node longer than the specified deadline";
-                return terminal(false, DEADLINE_EXCEEDED, message);
+                return Some(self.terminal(false, DEADLINE_EXCEEDED, message));
             }
+
             self.wake_at(deadline_ms);
         }
 
@@ -199,6 +198,22 @@ impl Planner<'_> {
             return None;
         }
 
+        self.terminal_from_exits()
+    }
+
+    /// A terminal phase that begins now.
+    fn terminal(&self, succeeded: bool, reason: &str, message: &str) -> Terminal {
+        Terminal {
+            succeeded,
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+            since_ms: self.now_ms,
+            grace_ms: None,
+        }
+    }
+
+    /// The terminal phase that results from exited containers or a lost sandbox, if any.
+    fn terminal_from_exits(&self) -> Option<Terminal> {
         let ended = |container: &ContainerSpecView| self.observed.container(&container.name).run.as_ref()?.ended();
         let of_kind = |kind| self.spec.containers.iter().filter(move |container| container.kind == kind);
         let failed_init =
@@ -206,16 +221,16 @@ impl Planner<'_> {
 
         // A pod that the machine's shutdown has ended has not finished its work, whatever its exit codes are.
         let is_cut_short = shutdown::has_cut_short(self.spec, self.observed);
-        let terminated = || terminal(false, shutdown::TERMINATED.0, shutdown::TERMINATED.1);
+        let terminated = || self.terminal(false, shutdown::TERMINATED_REASON, shutdown::TERMINATED_MESSAGE);
         if failed_init {
-            return if is_cut_short { terminated() } else { terminal(false, "", "") };
+            return Some(if is_cut_short { terminated() } else { self.terminal(false, "", "") });
         }
 
         let mut apps = of_kind(Kind::App).peekable();
         let all_done = apps.peek().is_some() && apps.all(|app| ended(app).is_some_and(|run| !app.restarts(run)));
         if all_done {
             let succeeded = of_kind(Kind::App).all(|app| ended(app).is_some_and(|run| run.exit_code == 0));
-            return if is_cut_short { terminated() } else { terminal(succeeded, "", "") };
+            return Some(if is_cut_short { terminated() } else { self.terminal(succeeded, "", "") });
         }
 
         // With restartPolicy Never, the containers that died with their sandbox do not start again, so the pod has
@@ -230,9 +245,9 @@ impl Planner<'_> {
             || of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
         if is_sandbox_lost && self.spec.restart == RestartPolicy::Never && !restarts && !self.anything_live() {
             if is_cut_short || self.spec.shutdown_ms.is_some() {
-                return terminated();
+                return Some(terminated());
             }
-            return terminal(false, "", "the pod's sandbox ended and restartPolicy is Never");
+            return Some(self.terminal(false, "", "the pod's sandbox ended and restartPolicy is Never"));
         }
 
         None
@@ -264,6 +279,7 @@ impl Planner<'_> {
                 container.image != *image || Version::of(container, spec, observed).is_some_and(Version::is_gone)
             })
         });
+
         if !self.observed.dir {
             self.emit(Step::EnsurePodDir, "the pod is new here");
             return;
@@ -345,6 +361,7 @@ impl Planner<'_> {
             self.emit(Step::AttachNetwork { attempt }, "the sandbox has no network");
             return false;
         }
+
         if self.observed.etc_attempt != attempt {
             self.emit(Step::WriteEtcFiles { attempt }, "the sandbox has no hosts, hostname and resolv.conf");
         }
@@ -355,10 +372,9 @@ impl Planner<'_> {
     /// Whether a running step works on a sandbox. The step that creates the sandbox can also set up its network. So the
     /// step may still run when the sandbox has already ended.
     fn is_setting_up_sandbox(&self) -> bool {
-        let is_sandbox_step = |step: &Step| {
+        self.observed.in_flight.iter().any(|step| {
             matches!(step, Step::CreateSandbox { .. } | Step::AttachNetwork { .. } | Step::WriteEtcFiles { .. })
-        };
-        self.observed.in_flight.iter().any(is_sandbox_step)
+        })
     }
 
     /// Plans the postStart hooks that are due, and the end of each run that has a [`model::PendingKill`].
@@ -384,9 +400,11 @@ impl Planner<'_> {
         if !container.gates.post_start {
             return false;
         }
+
         let observed = self.observed.container(&container.name);
         let start = |step: &Step| matches!(step, Step::StartContainer { name, .. } if *name == container.name);
         let running = observed.run.as_ref().is_some_and(model::Run::is_running);
+
         self.observed.is_starting(&container.name)
             || self.out.steps.iter().any(|planned| start(&planned.step))
             || (running && !observed.health.post_started && observed.pending_kill.is_none())
@@ -425,14 +443,19 @@ impl Planner<'_> {
 
     /// Whether a later container of the init list, or an app, was started in this sandbox.
     fn has_later_container_run(&self, later: &[&ContainerSpecView]) -> bool {
-        let ran = |container: &ContainerSpecView| {
-            let observed = self.observed.container(&container.name);
-            self.observed.is_starting(&container.name)
-                || observed.run.as_ref().is_some_and(|run| self.is_in_current_sandbox(run))
-        };
         // A helper may have had another place in the list when it ran.
-        later.iter().any(|container| container.injected.is_none() && ran(container))
-            || self.spec.containers.iter().any(|container| container.kind == Kind::App && ran(container))
+        later.iter().any(|container| container.injected.is_none() && self.has_run_in_sandbox(container))
+            || self
+                .spec
+                .containers
+                .iter()
+                .any(|container| container.kind == Kind::App && self.has_run_in_sandbox(container))
+    }
+
+    fn has_run_in_sandbox(&self, container: &ContainerSpecView) -> bool {
+        let observed = self.observed.container(&container.name);
+        self.observed.is_starting(&container.name)
+            || observed.run.as_ref().is_some_and(|run| self.is_in_current_sandbox(run))
     }
 
     /// Starts the init container if needed. Returns whether it has succeeded.
@@ -488,13 +511,16 @@ impl Planner<'_> {
         if self.observed.is_live(&container.name) || resize::waits_for_pod_limit(container, self.spec, self.observed) {
             return;
         }
+
         if Version::of(container, self.spec, self.observed).is_some_and(|version| !version.may_start()) {
             return;
         }
+
         if observed.run.is_some() && observed.retry_ms > self.now_ms {
             self.wake_at(observed.retry_ms);
             return;
         }
+
         if observed.image == Image::Ready {
             let attempt = observed.run.as_ref().map_or(0, |run| run.attempt + 1);
             self.emit(Step::StartContainer { name: container.name.clone(), attempt }, why);

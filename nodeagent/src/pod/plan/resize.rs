@@ -21,6 +21,7 @@ pub enum Change {
 pub fn change(container: &ContainerSpecView, observed: &ObservedContainer) -> Change {
     let Some(current) = observed.applied else { return Change::None };
     let desired = container.resources;
+
     let cpu = |all: Resources| (all.cpu_request_milli, all.cpu_ceiling_milli());
     let memory = |all: Resources| (all.memory_request_bytes, all.memory_ceiling_bytes());
     let cpu_differs = cpu(current) != cpu(desired);
@@ -60,6 +61,7 @@ pub fn waits_for_pod_limit(container: &ContainerSpecView, spec: &PodSpecView, ob
         let needed = limit(&container.resources);
         needed.is_some() && exceeds(needed, limit(&current)) && exceeds(limit(&spec.resources), limit(&current))
     };
+
     let lacks_cpu = observed.resize_error.is_empty() && lacks(Resources::cpu_ceiling_milli);
     let is_changed = observed.container(&container.name).applied != Some(container.resources);
     is_changed && (lacks_cpu || lacks(Resources::memory_ceiling_bytes))
@@ -71,13 +73,17 @@ pub fn waits_for_pod_limit(container: &ContainerSpecView, spec: &PodSpecView, ob
 fn waits_for_old_run(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     let Some(current) = observed.pod_applied else { return false };
     let shrinks = |limit: fn(&Resources) -> Option<u64>| exceeds(limit(&current), limit(&spec.resources));
-    let is_in_the_way = |container: &ContainerSpecView| match change(container, observed.container(&container.name)) {
+
+    (shrinks(Resources::cpu_ceiling_milli) || shrinks(Resources::memory_ceiling_bytes))
+        && spec.containers.iter().any(|container| keeps_old_limits(container, observed))
+}
+
+fn keeps_old_limits(container: &ContainerSpecView, observed: &ObservedPod) -> bool {
+    match change(container, observed.container(&container.name)) {
         Change::None => false,
         Change::InPlace => observed.is_starting(&container.name),
         Change::Restart => observed.is_live(&container.name),
-    };
-    (shrinks(Resources::cpu_ceiling_milli) || shrinks(Resources::memory_ceiling_bytes))
-        && spec.containers.iter().any(is_in_the_way)
+    }
 }
 
 /// Whether a change of the pod's cgroup alone comes from its helpers. For users that is no resize, unless it fails.
@@ -91,14 +97,19 @@ fn is_caused_by_sidecars(observed: &ObservedPod) -> bool {
 /// again first.
 #[must_use]
 pub fn is_in_progress(spec: &PodSpecView, observed: &ObservedPod) -> bool {
-    let is_pending = |container: &ContainerSpecView| {
-        let state = observed.container(&container.name);
-        let differs = change(container, state) != Change::None;
-        let ended = state.run.as_ref().and_then(Run::ended).filter(|_| container.injected.is_none());
-        let is_between_runs = ended.is_some_and(|ended| ended.restart && container.restarts(ended));
-        (differs && observed.is_live(&container.name)) || (is_between_runs && (differs || observed.is_resizing))
-    };
-    (pod_differs(spec, observed) && !is_caused_by_sidecars(observed)) || spec.containers.iter().any(is_pending)
+    (pod_differs(spec, observed) && !is_caused_by_sidecars(observed))
+        || spec.containers.iter().any(|container| is_pending(container, observed))
+}
+
+/// Whether the container has yet to run with its new resources.
+fn is_pending(container: &ContainerSpecView, observed: &ObservedPod) -> bool {
+    let state = observed.container(&container.name);
+    let differs = change(container, state) != Change::None;
+    let ended = state.run.as_ref().and_then(Run::ended);
+    let is_between_runs =
+        container.injected.is_none() && ended.is_some_and(|ended| ended.restart && container.restarts(ended));
+
+    (differs && observed.is_live(&container.name)) || (is_between_runs && (differs || observed.is_resizing))
 }
 
 impl Planner<'_> {
@@ -120,6 +131,7 @@ impl Planner<'_> {
                 (change(container, observed) == Change::InPlace).then(|| (container.name.clone(), run.attempt))
             })
             .collect();
+
         if !runs.is_empty() || pod_differs(self.spec, self.observed) {
             self.emit(Step::Resize { runs }, "its resources have changed");
         }

@@ -32,10 +32,12 @@ pub fn restart_reason(container: &ContainerSpecView, observed: &ObservedContaine
     if !observed.run.as_ref().is_some_and(Run::is_running) {
         return None;
     }
+
     let kept_running = matches!(container.kind, Kind::App | Kind::Sidecar);
     if kept_running && !observed.started_from.is_empty() && observed.started_from != container.image {
         return Some(RestartReason::Image);
     }
+
     (change(container, observed) == Change::Restart).then_some(RestartReason::Resources)
 }
 

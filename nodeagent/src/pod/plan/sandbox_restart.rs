@@ -24,9 +24,14 @@ pub fn cause<'a>(spec: &'a PodSpecView, observed: &'a ObservedPod) -> Option<(&'
     if observed.shim != Shim::Up || observed.sandbox != SandboxState::Up {
         return None;
     }
+
     spec.containers.iter().find_map(|container| {
         let run = observed.containers.get(&container.name).map_or(&UNKNOWN_CONTAINER, Box::as_ref).run.as_ref()?;
-        let ended = run.ended().filter(|_| run.sandbox == observed.sandbox_attempt)?;
+        if run.sandbox != observed.sandbox_attempt {
+            return None;
+        }
+
+        let ended = run.ended()?;
         container.restarts_all(ended).then_some((container, ended))
     })
 }

@@ -5,8 +5,10 @@ use minipod_proto::node_loss::SHUTDOWN;
 
 use super::model::{ContainerSpecView, Kind, ObservedPod, PodSpecView, RestartPolicy, Shim, Step};
 
-/// Reason and message in the status of a pod that has failed because of the shutdown. The reason is the kubelet's.
-pub const TERMINATED: (&str, &str) = ("Terminated", "the node has shut down before the pod was done");
+/// The status reason of a pod that failed because of the shutdown, as with the kubelet.
+pub const TERMINATED_REASON: &str = "Terminated";
+/// The status message that accompanies that reason.
+pub const TERMINATED_MESSAGE: &str = "the node has shut down before the pod was done";
 
 /// Whether a container that the shutdown has ended starts again. Its exit code does not matter, because its work was
 /// not done. A movable pod (one that moves when its node is lost) starts again with any policy, as it would on another
@@ -18,9 +20,11 @@ pub fn restarts(container: &ContainerSpecView, is_movable: bool) -> bool {
 
 /// Whether the shutdown has ended the newest run of an init container or an app.
 pub(super) fn has_cut_short(spec: &PodSpecView, observed: &ObservedPod) -> bool {
-    let workers = spec.containers.iter().filter(|container| matches!(container.kind, Kind::Init | Kind::App));
-    let mut ends = workers.filter_map(|container| observed.container(&container.name).run.as_ref()?.ended());
-    ends.any(|ended| ended.reason == SHUTDOWN)
+    spec.containers
+        .iter()
+        .filter(|container| matches!(container.kind, Kind::Init | Kind::App))
+        .filter_map(|container| observed.container(&container.name).run.as_ref()?.ended())
+        .any(|ended| ended.reason == SHUTDOWN)
 }
 
 /// Whether the pod is stopped for a shutdown: the machine is shutting down, the pod has no process, and no running step

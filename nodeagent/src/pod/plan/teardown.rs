@@ -12,16 +12,20 @@ impl Planner<'_> {
         if !self.stop_processes(deadline_ms) {
             return;
         }
+
         if self.observed.network_held {
             self.emit(Step::DetachNetwork, "the sandbox is gone");
             return;
         }
 
-        match (remove, self.observed.dir || self.observed.data || self.observed.logs, self.observed.data) {
-            (true, true, _) => self.emit(Step::RemovePodDir, "the pod is removed"),
-            (true, false, _) => self.out.finished = self.observed.in_flight.is_empty(),
-            (false, _, true) => self.emit(Step::RemovePodData, "the pod is done"),
-            (false, _, false) => {}
+        if remove {
+            if self.observed.dir || self.observed.data || self.observed.logs {
+                self.emit(Step::RemovePodDir, "the pod is removed");
+            } else {
+                self.out.finished = self.observed.in_flight.is_empty();
+            }
+        } else if self.observed.data {
+            self.emit(Step::RemovePodData, "the pod is done");
         }
     }
 
@@ -38,12 +42,15 @@ impl Planner<'_> {
             self.clean_up("the pod ends and its supervisor died");
             return false;
         }
+
         if self.observed.shim == Shim::Up && self.observed.sandbox == SandboxState::Up {
             self.stop_containers(deadline_ms);
         }
+
         if is_creating || self.anything_live() {
             return false;
         }
+
         if self.observed.shim == Shim::Up {
             self.emit(Step::StopSandbox, "no container is left in it");
             return false;
@@ -57,6 +64,7 @@ impl Planner<'_> {
     fn stop_containers(&mut self, deadline_ms: u64) {
         let (sidecars, others): (Vec<&ContainerSpecView>, Vec<&ContainerSpecView>) =
             self.spec.containers.iter().partition(|container| container.kind == Kind::Sidecar);
+
         let mut apps_live = false;
         for container in others {
             // Sidecars wait only for apps. A debug container, such as an open shell of a user, needs no sidecars and
@@ -111,6 +119,7 @@ impl Planner<'_> {
         if !observed.run.as_ref().is_some_and(super::model::Run::is_running) {
             return;
         }
+
         if self.plan_pre_stop(container, deadline_ms) {
             return;
         }
@@ -125,6 +134,7 @@ impl Planner<'_> {
         if self.observed.in_flight.iter().any(kills_container) {
             return;
         }
+
         self.emit(Step::KillContainer { name: name.clone(), grace_ms }, why);
     }
 }

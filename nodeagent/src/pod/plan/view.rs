@@ -123,7 +123,7 @@ pub struct PodView {
 pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Terminal>, now_ms: u64) -> PodView {
     let ending = spec.deletion.is_some() || terminal.is_some();
     let mut containers: Vec<ContainerView> =
-        spec.containers.iter().map(|container| container_view(spec, container, observed, (ending, now_ms))).collect();
+        spec.containers.iter().map(|container| container_view(spec, container, observed, ending, now_ms)).collect();
 
     // If the pod's supervisor process has died, containers may run on until the agent has cleaned up. So they count as
     // live.
@@ -172,7 +172,7 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
         apply_shutdown(&mut conditions, spec, observed);
     }
 
-    let applied = observed.pod_applied.filter(|_| observed.sandbox == SandboxState::Up);
+    let applied = if observed.sandbox == SandboxState::Up { observed.pod_applied } else { None };
     PodView { phase, reason, message, conditions, containers, helpers, applied }
 }
 
@@ -183,19 +183,20 @@ fn sidecar_status(
     observed: &ObservedPod,
 ) -> PodHelperStatus {
     let state = observed.container(&view.name);
-    let facts = state.injected.clone().unwrap_or_default();
+    let saved = state.injected.clone().unwrap_or_default();
     let awaits_turn = !observed.volumes || waits_for_init_list(spec, version.container, observed);
+
     let (reason, message) = match &view.state {
         _ if version.is_ready() || version.is_gone() => ("", ""),
         StateView::Running { .. } if state.pending_kill.is_some() => ("Terminating", "it is being ended"),
         StateView::Running { .. } if version.awaits_listener() => {
             ("NotReady", "none of its processes listens on its port")
         }
-        StateView::Running { .. } if facts.probe_failure.is_empty() => {
+        StateView::Running { .. } if saved.probe_failure.is_empty() => {
             ("NotReady", "its probes have not succeeded yet")
         }
-        StateView::Running { .. } => ("NotReady", facts.probe_failure.as_str()),
-        StateView::Terminated(ended) if ended.reason != REPLACED => (ended.reason.as_str(), facts.crash.as_str()),
+        StateView::Running { .. } => ("NotReady", saved.probe_failure.as_str()),
+        StateView::Terminated(ended) if ended.reason != REPLACED => (ended.reason.as_str(), saved.crash.as_str()),
         StateView::Waiting { reason, message } if !message.is_empty() => (reason.as_str(), message.as_str()),
         _ => match &state.image {
             Image::Failed { reason, message, .. } => (reason.as_str(), message.as_str()),
@@ -213,10 +214,10 @@ fn sidecar_status(
         ready: version.is_ready(),
         gone: version.is_gone(),
         attempt: state.run.as_ref().map(|run| number(run.attempt)),
-        restarts: number(view.restarts.saturating_sub(facts.returns)),
+        restarts: number(view.restarts.saturating_sub(saved.returns)),
         reason: reason.to_owned(),
         message: message.to_owned(),
-        crash: facts.crash.clone(),
+        crash: saved.crash.clone(),
         ..PodHelperStatus::default()
     }
 }
@@ -245,7 +246,8 @@ fn container_view(
     spec: &PodSpecView,
     container: &ContainerSpecView,
     observed: &ObservedPod,
-    (ending, now_ms): (bool, u64),
+    ending: bool,
+    now_ms: u64,
 ) -> ContainerView {
     let state = observed.container(&container.name);
     let running = state.run.as_ref().is_some_and(Run::is_running);
@@ -257,7 +259,7 @@ fn container_view(
         ready: false,
         started: false,
         restarts: state.run.as_ref().map_or(0, |run| run.attempt),
-        applied: state.applied.filter(|_| running),
+        applied: if running { state.applied } else { None },
         image: if running && !state.started_from.is_empty() { &state.started_from } else { &container.image }.clone(),
     };
 
@@ -272,7 +274,7 @@ fn container_view(
             };
         }
         Some(run @ Run { state: RunState::Ended(ended), .. }) => {
-            match state_between_runs(spec, container, state, (run, ended, observed), now_ms) {
+            match state_between_runs(spec, container, state, run, ended, observed, now_ms) {
                 Some(waiting) if observed.runs_again(container, run) && !ending => {
                     view.state = waiting;
                     view.last = Some(ended.clone());
@@ -330,12 +332,15 @@ fn state_between_runs(
     spec: &PodSpecView,
     container: &ContainerSpecView,
     state: &ObservedContainer,
-    (run, ended, observed): (&Run, &Ended, &ObservedPod),
+    run: &Run,
+    ended: &Ended,
+    observed: &ObservedPod,
     now_ms: u64,
 ) -> Option<StateView> {
     if spec.shutdown_ms.is_some() {
         return Some(waiting_for_boot());
     }
+
     if let Image::Failed { reason, message, .. } = &state.image {
         return Some(waiting(reason, message));
     }
@@ -345,6 +350,7 @@ fn state_between_runs(
         if ended.reason == "StartError" {
             return Some(waiting("RunContainerError", &ended.message));
         }
+
         let delay_s = state.backoff_ms.div_ceil(1000);
         let name = container.public_name();
         let pod = &spec.display_name;
@@ -459,9 +465,11 @@ fn phase_from_counts(counts: &StateCounts, apps_have_started: bool, is_terminal:
     if is_terminal && counts.running == 0 {
         return Phase::Failed;
     }
+
     if is_pending {
         return Phase::Pending;
     }
+
     if counts.running > 0 {
         return Phase::Running;
     }
@@ -526,6 +534,7 @@ fn conditions(
         None if unready.is_empty() && sandbox => true_condition(kind, ""),
         None => false_condition(kind, "ContainersNotReady", containers_message("unready", &unready)),
     };
+
     let mut all = vec![
         if sandbox {
             true_condition("PodReadyToStartContainers", "")

@@ -91,7 +91,7 @@ impl Task {
     async fn send(&mut self, call: Call) -> Result<(), ShimError> {
         let id = self.next_id();
         self.waiting.retain(|_, answer| !answer.is_closed());
-        self.waiting.insert(id, call.answer);
+        self.waiting.insert(id, call.reply);
         match self.write(&Request { id, kind: Some(call.request) }).await {
             // Nothing was sent, so only this request fails.
             Err(ShimError::Frame(error)) => {

@@ -42,6 +42,7 @@ pub(super) struct Subject {
     pub name: String,
     /// Whether the present run has been ready. The probes of a container that starts may fail.
     pub was_ready: bool,
+    #[serde(rename = "excuse")]
     pub prior_failures: PriorFailures,
     readiness: Option<Series>,
     liveness: Option<Series>,

@@ -22,18 +22,14 @@ struct Listener {
     ports: Vec<u16>,
 }
 
-fn awaited(spec: &PodSpec, of_services: &[u16]) -> Vec<Listener> {
+fn awaited(spec: &PodSpec, service_ports: &[u16]) -> Vec<Listener> {
     let has_sidecar = spec.init_containers.iter().any(|container| container.restart_policy == "Always");
     if !has_sidecar && spec.containers.len() == 1 {
         return Vec::new();
     }
 
-    let has_probe = |app: &Container| app.readiness_probe.is_some() || app.startup_probe.is_some();
-    let listener = |app: &Container| {
-        let ports = Some(declared_ports(app)).filter(|ports| !ports.is_empty() && !has_probe(app))?;
-        Some(Listener { containers: vec![app.name.clone()], ports: [&ports[..], of_services].concat() })
-    };
-    let mut all: Vec<Listener> = spec.containers.iter().filter_map(listener).collect();
+    let mut all: Vec<Listener> =
+        spec.containers.iter().filter_map(|app| declared_listener(app, service_ports)).collect();
     if all.is_empty() && has_sidecar && !spec.containers.iter().any(has_probe) {
         let containers = spec.containers.iter().map(|app| app.name.clone()).collect();
         all.push(Listener { containers, ports: Vec::new() });
@@ -42,10 +38,24 @@ fn awaited(spec: &PodSpec, of_services: &[u16]) -> Vec<Listener> {
     all
 }
 
+fn has_probe(app: &Container) -> bool {
+    app.readiness_probe.is_some() || app.startup_probe.is_some()
+}
+
+/// The listener to wait for, if the app declares ports but has no probe.
+fn declared_listener(app: &Container, service_ports: &[u16]) -> Option<Listener> {
+    let ports = declared_ports(app);
+    if ports.is_empty() || has_probe(app) {
+        return None;
+    }
+
+    Some(Listener { containers: vec![app.name.clone()], ports: [&ports[..], service_ports].concat() })
+}
+
 impl Worker {
     /// Ends when the present runs of the apps listen, or have had their time.
-    pub(super) fn until_apps_listen(&self, of_services: &[u16]) -> impl Future<Output = ()> + use<> {
-        let mut listeners = awaited(self.pod.spec(), of_services);
+    pub(super) fn until_apps_listen(&self, service_ports: &[u16]) -> impl Future<Output = ()> + use<> {
+        let mut listeners = awaited(self.pod.spec(), service_ports);
         for name in listeners.iter_mut().flat_map(|listener| &mut listener.containers) {
             *name = format!("{name}.{}", self.observed.container(name).run.as_ref().map_or(0, |run| run.attempt));
         }
@@ -56,10 +66,11 @@ impl Worker {
             let began = Instant::now();
             for Listener { containers, ports } in listeners {
                 let Ok(cgroups) = Cgroups::detect() else { return };
-                let of_pod = cgroups.pod(host.cgroup_root(), &uid.0);
+                let pod_cgroup = cgroups.pod(host.cgroup_root(), &uid.0);
                 let limit = if ports.is_empty() { UNDECLARED_WAIT } else { DECLARED_WAIT };
+
                 while began.elapsed() < limit {
-                    let groups: Vec<_> = containers.iter().map(|name| of_pod.child(name)).collect();
+                    let groups: Vec<_> = containers.iter().map(|name| pod_cgroup.child(name)).collect();
                     let ports = ports.clone();
                     let check = move || groups.iter().any(|group| has_listener(&group.processes(), &ports));
                     if tokio::task::spawn_blocking(check).await.unwrap_or(true) {

@@ -13,6 +13,7 @@ impl Worker {
             // Only the version of a helper can leave the spec.
             Some(Kind::Init | Kind::Sidecar) | None => "init_container",
         };
+
         let series = (container_type, ended.exit_code, ended.reason.clone());
         *self.host.metrics.counts().container_exits.entry(series).or_default() += 1;
     }
@@ -37,6 +38,7 @@ impl Worker {
                 .is_none_or(|run| run.sandbox != self.observed.sandbox_attempt),
             _ => false,
         };
+
         if is_of_start {
             self.count_failed_start();
         }

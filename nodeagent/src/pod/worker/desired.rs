@@ -36,10 +36,12 @@ impl Worker {
     pub(super) fn apply_desired(&mut self) {
         let mut desired = self.desired.borrow_and_update().clone();
         desired.pod = granted(desired.pod, Some(&self.pod));
+
         let changed = !same_but_status(&self.pod, &desired.pod);
         let deadline_s = desired.pod.spec().active_deadline_seconds;
         let same_deadline = self.pod.spec().active_deadline_seconds == deadline_s;
         let is_pod_resized = self.pod.spec().resources != desired.pod.spec().resources;
+
         self.reports.detect_image_change(&self.pod, &desired.pod);
         self.report_pending_resize(&desired.pod);
         self.pod = desired.pod;
@@ -52,6 +54,7 @@ impl Worker {
         let now_ms = boot_ms();
         let now_wall_ms = wall_ms();
         self.adopt_terminal_phase((now_ms, now_wall_ms));
+
         let old = std::mem::replace(&mut self.spec, pod_spec_view(&self.pod));
         self.forget_old_images(&old);
 
@@ -61,6 +64,7 @@ impl Worker {
             }
             deletion
         });
+
         self.spec.deletion = earlier_deletion(old.deletion, deletion);
         if desired.evicted.is_some() && old.evicted.is_none() && self.observed.terminal.is_none() {
             let message = desired.evicted.as_ref().map(|evicted| evicted.message.clone()).unwrap_or_default();
@@ -106,6 +110,7 @@ impl Worker {
         if !self.host.services.is_endpoint(&self.pod.status().pod_ip, false) {
             return None;
         }
+
         deletion.drain_ms = drain_ms(passed_ms, deletion.grace_ms);
         (passed_ms < deletion.drain_ms).then_some(now_ms + DRAIN_CHECK_MS)
     }
@@ -123,6 +128,7 @@ impl Worker {
         } else {
             "the node shuts down and starts no container".to_owned()
         };
+
         self.pod_event(Severity::Normal, SHUTDOWN, message);
         now_ms + grace_ms
     }
@@ -152,6 +158,7 @@ impl Worker {
         if self.observed.terminal.is_some() || !self.pod.is_terminal() {
             return;
         }
+
         let mut stored = ObservedPod::default();
         record::adopt_from_api(&self.pod, &mut stored, now);
         self.observed.terminal = stored.terminal;
@@ -166,6 +173,7 @@ impl Worker {
             if before.is_none_or(|before| before == container.image) {
                 continue;
             }
+
             self.failures.images.remove(&container.name);
             if let Some(observed) = self.observed.containers.get_mut(&container.name) {
                 observed.image = Image::Unknown;
@@ -199,6 +207,7 @@ fn deletion_of(pod: &Pod, is_deleted: bool, now_ms: u64) -> Option<Deletion> {
         // Nobody waits for the pod's status any more, so the containers get only the minimum grace period.
         return Some(Deletion { since_ms: now_ms, grace_ms: 0, drain_ms: 0 });
     }
+
     meta.and_then(|meta| meta.deletion_timestamp)?;
     let spec_s = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
     let seconds = meta.and_then(|meta| meta.deletion_grace_period_seconds).or(spec_s).unwrap_or(DEFAULT_GRACE_SECONDS);

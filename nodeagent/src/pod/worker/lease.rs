@@ -30,6 +30,7 @@ impl Worker {
             self.lease.0 = None;
             return;
         }
+
         if self.lease.0.is_none() && !self.host.leases.is_needed_by(&self.pod) {
             return;
         }
@@ -44,6 +45,7 @@ impl Worker {
             self.observed.lease_until_ms = Some(saved.term_at_ms);
             self.host.leases.hold(&self.uid.0, saved)
         });
+
         let newest = *deadlines.borrow_and_update();
         let has_dir = self.observed.dir && !self.observed.in_flight.contains(&Step::RemovePodDir);
 
@@ -63,7 +65,8 @@ impl Worker {
             return;
         }
 
-        match if self.observed.dir { Deadline::default().save(dir) } else { Ok(()) } {
+        let erased = if self.observed.dir { Deadline::default().save(dir) } else { Ok(()) };
+        match erased {
             Ok(()) => self.observed.lease_until_ms = Some(0),
             Err(error) => {
                 self.observed.lease_until_ms = Some(Deadline::load(dir).term_at_ms);

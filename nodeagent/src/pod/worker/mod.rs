@@ -133,6 +133,7 @@ impl Worker {
         let pod = desired.borrow_and_update().pod.clone();
         let state = watch::Sender::new(PodState { pod: pod.clone(), ..PodState::default() });
         host.states.insert(&uid, state.subscribe());
+
         Self {
             uid,
             desired,
@@ -165,6 +166,7 @@ impl Worker {
         if !self.work().await {
             return WorkerExit::AgentExiting;
         }
+
         self.host.states.remove(&self.uid);
         self.host.metrics.counts().probes.remove(&self.uid);
         WorkerExit::PodRemoved { is_reported: self.reports.has_reported_end }
@@ -181,6 +183,7 @@ impl Worker {
         let images = self.images_in_use();
         let shim = &self.supervisor.shim;
         let is_stopped = shutdown::is_stopped(&self.spec, &self.observed);
+
         self.state.send_if_modified(|state| {
             let same = state.is_known
                 && state.is_stopped == is_stopped
@@ -226,6 +229,7 @@ impl Worker {
         if self.observed.terminal.is_some() && !self.observed.data {
             return BTreeSet::new();
         }
+
         let started = self.record.containers.values().map(|container| container.image_id.clone());
         let prepared = self.images.values().map(|image| image.id.as_str().to_owned());
         let volumes = self.record.volume_images.values().cloned();
@@ -237,6 +241,7 @@ impl Worker {
         let paths = self.host.paths.pod(&self.uid);
         self.pod = granted(self.pod.clone(), record::load_spec(&paths.run).as_ref());
         self.spec = pod_spec_view(&self.pod);
+
         self.observed.dir = paths.run.is_dir();
         self.observed.data = paths.data.exists();
         self.observed.logs = self.host.paths.logs_of(&self.pod, &self.uid).exists();
@@ -320,12 +325,14 @@ impl Worker {
             self.cancel_fetches(&plan.cancelled);
             self.begin_steps(&plan, now_ms);
             self.save_and_publish();
+
             let probe_at_ms = self.begin_probes();
             let wake_at_ms = [plan.wake_at_ms, probe_at_ms, sidecars_at_ms].into_iter().flatten().min();
             let event = self.wait(wake_at_ms).await;
             if !self.handle(event).await {
                 return false;
             }
+
             self.handle_ready_events().await;
         }
     }
@@ -334,6 +341,7 @@ impl Worker {
         let check_ms = self.keep_draining(now_ms);
         let mut planned = plan(&self.spec, &self.observed, now_ms);
         planned.wake_at_ms = planned.wake_at_ms.into_iter().chain(check_ms).min();
+
         if planned.begins_round {
             if let Some(cause) = sandbox_restart::cause(&self.spec, &self.observed) {
                 self.pod_event(Severity::Normal, sandbox_restart::RESTARTING, sandbox_restart::message(cause));
@@ -347,9 +355,11 @@ impl Worker {
             if let Some(refusal) = self.spec.refusal.as_ref().filter(|refusal| refusal.reason == terminal.reason) {
                 self.pod_event(Severity::Warning, refusal.reason, refusal.message.clone());
             }
+
             if terminal.reason == DEADLINE_EXCEEDED {
                 self.pod_event(Severity::Normal, DEADLINE_EXCEEDED, terminal.message.clone());
             }
+
             self.observed.terminal = Some(terminal.clone());
             self.save();
         }
@@ -373,6 +383,7 @@ impl Worker {
 
         let waits_for_inputs = self.observed.blocked.contains_key(&Step::PrepareVolumes)
             || self.observed.containers.values().any(|observed| matches!(observed.image, Image::Failed { .. }));
+
         tokio::select! {
             changed = self.desired.changed() => changed.map_or(Event::AgentExiting, |()| Event::Desired),
             Some(joined) = self.steps.tasks.join_next() => match joined {
@@ -444,6 +455,7 @@ impl Worker {
         if !self.observed.dir || self.observed.in_flight.contains(&Step::RemovePodDir) {
             return;
         }
+
         let dir = self.host.paths.pod(&self.uid).run;
         if let Err(error) = self.record.save_if_changed(&dir, &mut self.saved_bytes) {
             self.warn("keep the pod's record", &error);

@@ -89,10 +89,13 @@ impl Worker {
     fn apply_output(&mut self, step: &Step, output: StepOutput) {
         match (step, output) {
             (Step::EnsurePodDir, _) => {
-                (self.observed.dir, self.observed.data, self.observed.logs) = (true, true, true);
+                self.observed.dir = true;
+                self.observed.data = true;
+                self.observed.logs = true;
             }
             (Step::SpawnShim, StepOutput::Shim(shim, events)) => {
-                (self.observed.shim, self.observed.sandbox) = (ShimState::Up, SandboxState::None);
+                self.observed.shim = ShimState::Up;
+                self.observed.sandbox = SandboxState::None;
                 self.supervisor = Supervisor { shim: Some(shim), events: Some(events) };
             }
             (Step::CreateSandbox { attempt }, output) => {
@@ -125,13 +128,22 @@ impl Worker {
                 self.record_run_start(name, *attempt, sandbox, wall_ms);
             }
             (Step::StopSandbox | Step::CleanUpShim, _) => {
-                (self.observed.shim, self.observed.sandbox) = (ShimState::Absent, SandboxState::None);
+                self.observed.shim = ShimState::Absent;
+                self.observed.sandbox = SandboxState::None;
                 self.supervisor = Supervisor::default();
             }
-            (Step::DetachNetwork, _) => (self.observed.network_held, self.observed.network_attempt) = (false, 0),
-            (Step::RemovePodData, _) => (self.observed.data, self.observed.volumes) = (false, false),
+            (Step::DetachNetwork, _) => {
+                self.observed.network_held = false;
+                self.observed.network_attempt = 0;
+            }
+            (Step::RemovePodData, _) => {
+                self.observed.data = false;
+                self.observed.volumes = false;
+            }
             (Step::RemovePodDir, _) => {
-                (self.observed.dir, self.observed.data, self.observed.logs) = (false, false, false);
+                self.observed.dir = false;
+                self.observed.data = false;
+                self.observed.logs = false;
             }
             (Step::KillContainer { .. } | Step::AwaitListener { .. }, _) => {}
             (Step::Resize { .. }, StepOutput::Resized { pod, runs }) => self.record_resize(pod, runs),
@@ -155,7 +167,9 @@ impl Worker {
         if attempt <= self.observed.sandbox_attempt {
             return;
         }
-        (self.observed.sandbox, self.observed.sandbox_attempt) = (SandboxState::Up, attempt);
+
+        self.observed.sandbox = SandboxState::Up;
+        self.observed.sandbox_attempt = attempt;
         if attempt > 1 && self.failures.sandboxes == 0 {
             let message = "Pod sandbox changed, it will be killed and re-created.".to_owned();
             self.pod_event(Severity::Normal, "SandboxChanged", message);
@@ -166,9 +180,11 @@ impl Worker {
         self.failures.images.remove(name);
         let reference = self.image_of(name);
         let message = origin.message(&reference, &image);
+
         let record = self.record.containers.entry(name.to_owned()).or_default();
         record.image_id = image.id.as_str().to_owned();
         record.image_pulled_as = image.pulled_as(&reference).unwrap_or_default();
+
         self.images.insert(name.to_owned(), image);
         self.observed.containers.entry(name.to_owned()).or_default().image = Image::Ready;
         self.container_event(name, Severity::Normal, "Pulled", message);
@@ -186,7 +202,7 @@ impl Worker {
         let is_ending = self.is_ending();
         let observed = self.observed.containers.entry(name.to_owned()).or_default();
         let is_newest_run = !is_ending && observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
-        let spec = self.spec.container(name).filter(|_| is_newest_run);
+        let spec = if is_newest_run { self.spec.container(name) } else { None };
 
         // Whether the run no longer fits the container's image or resources. Then the container starts again, even if
         // this agent has not ended the run: the agent may have ended it because of the change before its own restart.
@@ -201,28 +217,30 @@ impl Worker {
         // container's fault, so the container starts again whatever its restart policy is, as it would on another node.
         let is_expired = !is_ending && ended.reason == LEASE_EXPIRED;
         let is_by_shutdown = self.spec.shutdown_ms.is_some() && matches!(ended.reason.as_str(), "Completed" | "Error");
-        let stopped = spec.filter(|_| is_by_shutdown);
+        let stopped = if is_by_shutdown { spec } else { None };
         if stopped.is_some() {
             SHUTDOWN.clone_into(&mut ended.reason);
         }
 
         let resumes = stopped.is_some_and(|container| shutdown::restarts(container, is_movable(&self.pod)));
         ended.restart = changed || is_cut_short || is_expired || resumes;
-        let is_news =
+
+        let is_unrecorded =
             observed.run.as_ref().is_none_or(|run| run.attempt < attempt || (is_newest_run && run.is_running()));
-        if is_news && !is_newest_run && observed.injected.is_some() {
+        if is_unrecorded && !is_newest_run && observed.injected.is_some() {
             // The kill was meant for an earlier run.
             observed.pending_kill = None;
         }
 
-        let is_replaced = is_news && !is_ending && super::sidecars::record_termination(observed, &mut ended);
+        let is_replaced = is_unrecorded && !is_ending && super::sidecars::record_termination(observed, &mut ended);
         ended.is_stopped = changed || is_replaced || (observed.kill_at_ms.is_some() && observed.pending_kill.is_none());
         ended.is_unhealthy = observed.run.as_ref().is_some_and(|run| run.attempt == attempt)
             && observed.pending_kill.as_ref().is_some_and(|kill| kill.why != REPLACED)
             && self.spec.container(name).is_some_and(|container| restart_reason(container, observed).is_none());
-        if is_news && !is_ending && self.spec.shutdown_ms.is_none() {
+
+        if is_unrecorded && !is_ending && self.spec.shutdown_ms.is_none() {
             let is_done = ended.exit_code == 0 && spec.is_some_and(|container| !container.restarts(&ended));
-            let crash = super::sidecars::crash_of(observed, &ended).filter(|_| !changed && !is_done);
+            let crash = if changed || is_done { None } else { super::sidecars::crash_of(observed, &ended) };
             self.record.observations.record_termination(name, attempt, crash.as_deref());
         }
 
@@ -230,6 +248,7 @@ impl Worker {
         if !record_exit(observed, (attempt, sandbox), ended, times) {
             return;
         }
+
         if is_expired || changed || is_by_shutdown || is_replaced {
             forget(observed);
         }
@@ -268,6 +287,7 @@ impl Worker {
         if self.observed.volume_image.1 != message {
             self.pod_event(Severity::Normal, AWAITS_UPLOAD, message.clone());
         }
+
         self.observed.volume_image = (AWAITS_UPLOAD.to_owned(), message);
         self.observed.blocked.insert(Step::PrepareVolumes, boot_ms() + UPLOAD_CHECK_MS);
     }
@@ -277,6 +297,7 @@ impl Worker {
         let text = crate::report::chain(error);
         tracing::warn!(pod = %self.spec.display_name, ?step, error = %text, "step failed");
         self.count_failure(&step);
+
         let now_ms = boot_ms();
         if let (Step::PrepareImage { name, .. } | Step::StartContainer { name, .. }, Some(reason)) =
             (&step, error.waiting_reason())
@@ -285,6 +306,7 @@ impl Worker {
             *failures += 1;
             let retry_ms = now_ms + image_delay_ms(*failures);
             let (reason, message) = waiting_for_image(reason, *failures, &text);
+
             let is_repeated =
                 matches!(&self.observed.container(name).image, Image::Failed { message: old, .. } if *old == message);
             self.observed.containers.entry(name.clone()).or_default().image =
@@ -300,6 +322,7 @@ impl Worker {
             let finished_wall_ms = wall_ms();
             let reason = "StartError".to_owned();
             let ended = Ended { exit_code: 128, reason, message: text.clone(), finished_wall_ms, ..Ended::default() };
+
             self.container_event(name, Severity::Warning, "Failed", format!("Error: {text}"));
             self.record_run_end(name, (*attempt, self.observed.sandbox_attempt), ended);
             self.save();
@@ -343,15 +366,7 @@ impl Worker {
         }
 
         if (failures.is_power_of_two() || has_new_reason) && !matches!(error, StepError::NoSandbox) {
-            let reason = match &step {
-                Step::PrepareVolumes => "FailedMount",
-                Step::Resize { .. } => "ResizeError",
-                Step::SpawnShim | Step::CreateSandbox { .. } | Step::AttachNetwork { .. } => "FailedCreatePodSandBox",
-                Step::KillContainer { .. } | Step::StopSandbox | Step::CleanUpShim => "FailedKillPod",
-                _ if matches!(error, StepError::Volume(VolumeError::Mount { .. })) => "FailedMount",
-                _ if matches!(error, StepError::Volume(VolumeError::Unmount { .. })) => "FailedUnmount",
-                _ => "FailedSync",
-            };
+            let reason = failure_event_reason(&step, error);
             self.pod_event(Severity::Warning, reason, step_failure(reason, text));
         }
 
@@ -376,5 +391,18 @@ impl Worker {
         if first && observed.pending_kill.is_none() {
             self.container_event(name, Severity::Normal, "Killing", format!("Stopping container {name}"));
         }
+    }
+}
+
+/// The reason of the warning event for a failed step.
+fn failure_event_reason(step: &Step, error: &StepError) -> &'static str {
+    match step {
+        Step::PrepareVolumes => "FailedMount",
+        Step::Resize { .. } => "ResizeError",
+        Step::SpawnShim | Step::CreateSandbox { .. } | Step::AttachNetwork { .. } => "FailedCreatePodSandBox",
+        Step::KillContainer { .. } | Step::StopSandbox | Step::CleanUpShim => "FailedKillPod",
+        _ if matches!(error, StepError::Volume(VolumeError::Mount { .. })) => "FailedMount",
+        _ if matches!(error, StepError::Volume(VolumeError::Unmount { .. })) => "FailedUnmount",
+        _ => "FailedSync",
     }
 }

@@ -103,6 +103,7 @@ impl Worker {
 
     pub(super) fn handle_probe_result(&mut self, result: &ProbeResult) {
         self.report_to_observations(result);
+
         let ProbeResult { name, attempt, kind, outcome, .. } = result;
         let Some(probes) = self.probes.containers.get_mut(name).filter(|probes| probes.attempt == *attempt) else {
             return;
@@ -161,10 +162,10 @@ impl Worker {
             return;
         };
 
-        let has_prior_failures = || probes.is_early(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
+        let is_inconclusive = || probes.is_early(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
         let failure = match outcome {
             Outcome::Success(_) => None,
-            Outcome::Failure(why) if !has_prior_failures() => Some(quote(why)),
+            Outcome::Failure(why) if !is_inconclusive() => Some(quote(why)),
             Outcome::Failure(_) | Outcome::Unknown(_) => return,
         };
 
@@ -202,6 +203,7 @@ impl Worker {
         let deadline_ms = boot_ms().saturating_add(grace_ms.unwrap_or(self.spec.grace_ms));
         let message = if restarts { format!("{why}, will be restarted") } else { why.clone() };
         self.container_event(name, Severity::Normal, "Killing", message);
+
         let observed = self.observed.containers.entry(name.to_owned()).or_default();
         observed.pending_kill = Some(PendingKill { why, deadline_ms });
     }
@@ -221,6 +223,7 @@ impl Worker {
             let reason = restart_reason(container, observed)?;
             Some((container.name.clone(), reason.why(&container.name)))
         });
+
         for (name, why) in due.collect::<Vec<_>>() {
             self.request_kill(&name, why, None);
         }

@@ -103,6 +103,7 @@ impl Worker {
         let due = self.reports.minor_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
         let is_ending = self.spec.shutdown_ms.is_some() || self.spec.deletion.is_some();
         let stays_ready = now_ms < self.reports.stays_ready_until_ms && !is_ending;
+
         match &self.reports.last {
             _ if plan.finished => {}
             _ if self.reports.was_terminal_on_arrival => return,
@@ -135,8 +136,11 @@ impl Worker {
             return;
         }
 
-        (self.reports.minor_at_ms, self.reports.correction_at_ms) = (None, None);
-        (self.reports.last, self.reports.last_at_ms) = (Some(status.clone()), now_ms);
+        self.reports.minor_at_ms = None;
+        self.reports.correction_at_ms = None;
+        self.reports.last = Some(status.clone());
+        self.reports.last_at_ms = now_ms;
+
         let report = PodStatusReport {
             namespace: self.pod.namespace().to_owned(),
             name: self.pod.name().to_owned(),
@@ -145,6 +149,7 @@ impl Worker {
             sequence: 0,
             finished: plan.finished,
         };
+
         self.host.outbox.report(&self.uid, report);
         self.reports.has_reported_end = plan.finished;
     }
@@ -187,6 +192,7 @@ impl Worker {
     fn is_minor(&self, reported: Option<&PodStatus>, status: &PodStatus) -> bool {
         let was_pending = reported.is_none_or(|reported| reported.phase == "Pending");
         let starting = || self.observed.in_flight.iter().any(|step| matches!(step, Step::StartContainer { .. }));
+
         match reported {
             // The agent ends soon, and waits only for reports in the outbox.
             _ if self.spec.shutdown_ms.is_some() => false,
@@ -223,25 +229,32 @@ fn is_overwritten(pod: &Pod, reported: &PodStatus) -> bool {
 }
 
 fn conditions_of_node(status: &PodStatus) -> BTreeSet<(&str, &str, &str)> {
-    let all = status.conditions.iter().map(|one| (one.r#type.as_str(), one.status.as_str(), one.reason.as_str()));
-    all.filter(|(kind, _, _)| is_for_node(kind) && *kind != DISRUPTION_TARGET).collect()
+    status
+        .conditions
+        .iter()
+        .map(|condition| (condition.r#type.as_str(), condition.status.as_str(), condition.reason.as_str()))
+        .filter(|(kind, _, _)| is_for_node(kind) && *kind != DISRUPTION_TARGET)
+        .collect()
 }
 
 /// Whether a pod stops being ready and keeps its phase.
 fn loses_readiness(old: &PodStatus, new: &PodStatus) -> bool {
-    let is_ready = |status: &PodStatus| status.conditions.iter().any(|it| it.r#type == "Ready" && it.status == "True");
+    let is_ready = |status: &PodStatus| {
+        status.conditions.iter().any(|condition| condition.r#type == "Ready" && condition.status == "True")
+    };
     old.phase == new.phase && is_ready(old) && !is_ready(new)
 }
 
 /// Whether somebody may be waiting for this change: a change of the phase, of the `Ready` condition, or of the
 /// condition which says that all containers restart.
 fn is_urgent_change(old: &PodStatus, new: &PodStatus) -> bool {
-    let status_of = |status: &PodStatus, kind: &str| {
-        status.conditions.iter().find(|condition| condition.r#type == kind).map(|condition| condition.status.clone())
-    };
     // All containers restart so quickly that a delayed report would miss the condition.
     let changed = |kind| status_of(old, kind) != status_of(new, kind);
     old.phase != new.phase || changed("Ready") || changed(sandbox_restart::RESTARTING)
+}
+
+fn status_of(status: &PodStatus, kind: &str) -> Option<String> {
+    status.conditions.iter().find(|condition| condition.r#type == kind).map(|condition| condition.status.clone())
 }
 
 #[cfg(test)]

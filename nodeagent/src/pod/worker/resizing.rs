@@ -18,11 +18,12 @@ impl Worker {
             return;
         }
 
-        let (reason, words) = if condition.reason == INFEASIBLE {
+        let (reason, summary) = if condition.reason == INFEASIBLE {
             ("ResizeInfeasible", "Pod resize infeasible")
         } else {
             ("ResizeDeferred", "Pod resize deferred")
         };
+
         self.pod_event(Severity::Warning, reason, format!("{words}: {}", condition.message));
     }
 
@@ -31,6 +32,7 @@ impl Worker {
         let has_changed = |container: &ContainerSpecView| {
             old.container(&container.name).is_some_and(|before| before.resources != container.resources)
         };
+
         if old.resources == self.spec.resources && !self.spec.containers.iter().any(has_changed) {
             return;
         }
@@ -52,13 +54,17 @@ impl Worker {
     }
 
     fn set_resizing(&mut self, is_resizing: bool) {
-        if std::mem::replace(&mut self.observed.is_resizing, is_resizing) == is_resizing || self.is_stopping() {
+        let was_resizing = std::mem::replace(&mut self.observed.is_resizing, is_resizing);
+        if was_resizing == is_resizing || self.is_stopping() {
             return;
         }
-        let (reason, message) = match is_resizing {
-            true => ("ResizeStarted", "Pod resize started: the pod's resources are being changed"),
-            false => ("ResizeCompleted", "Pod resize completed: the pod's resources have been changed"),
+
+        let (reason, message) = if is_resizing {
+            ("ResizeStarted", "Pod resize started: the pod's resources are being changed")
+        } else {
+            ("ResizeCompleted", "Pod resize completed: the pod's resources have been changed")
         };
+
         self.pod_event(Severity::Normal, reason, message.to_owned());
     }
 

@@ -85,20 +85,25 @@ impl Worker {
                 .collect(),
             name => vec![self.image_of(name)],
         };
+
         let versions = images.iter().filter_map(|image| self.host.images.cluster.find(image)).collect();
         let images = images.iter().map(|image| Some(self.host.images.store.get(image)?.id)).collect();
-        let container = self.pod.spec().container(name).filter(|it| self.host.devices.concerns(self.pod.spec(), it));
+
+        let container =
+            self.pod.spec().container(name).filter(|container| self.host.devices.concerns(self.pod.spec(), container));
         let devices = container.map(|_| *self.host.devices.generation().borrow());
+
         let sources = self.host.sources.of_pod(&self.pod);
         let mut credentials = sources.clone();
         credentials.retain(|reference, _| is_pull_secret(self.pod.spec(), reference));
+
         RetryInputs { images, versions, sources, credentials, devices, fills: self.host.fills.load(Ordering::SeqCst) }
     }
 
     /// The images from which the pod's volumes get their first content.
     fn images_that_fill(&self) -> Vec<String> {
-        let volumes = volumes_to_fill(&self.pod, FillSource::Image).into_iter();
-        volumes
+        volumes_to_fill(&self.pod, FillSource::Image)
+            .into_iter()
             .flat_map(|volume| whole_mounts(&self.pod, &volume.name))
             .map(|(container, _)| container.image.clone())
             .collect()

@@ -34,6 +34,7 @@ pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<St
         }
         (None, _) => return None,
     };
+
     Some(crash.trim_end_matches([' ', '.']).to_owned())
 }
 
@@ -42,6 +43,7 @@ pub(super) fn record_termination(observed: &mut ObservedContainer, ended: &mut E
     if let (Some(crash), Some(injected)) = (crash_of(observed, ended), &mut observed.injected) {
         injected.crash = crash;
     }
+
     let is_replaced = observed.pending_kill.as_ref().is_some_and(|kill| kill.why == REPLACED);
     if is_replaced {
         REPLACED.clone_into(&mut ended.reason);
@@ -61,6 +63,7 @@ pub(super) struct Drain {
 fn moved_ports(spec: &PodSpec, run_name: &str) -> Vec<u32> {
     let Some(old) = spec.helper_run_as(run_name) else { return Vec::new() };
     let Some(new) = spec.helper_from(&old.source, Role::Current) else { return Vec::new() };
+
     let named = old.ports().iter().filter(|port| !port.name.is_empty()).map(|port| port.container_port);
     named
         .filter(|number| new.ports().iter().all(|port| port.container_port != *number))
@@ -77,10 +80,10 @@ impl Worker {
     pub(super) fn record_sidecar_files(&mut self) {
         let spec = self.pod.spec();
         for injected in &spec.helpers {
-            let facts =
+            let saved =
                 self.observed.containers.entry(injected.run_name.clone()).or_default().injected.get_or_insert_default();
-            facts.volumes = volumes_of(spec, Some(injected)).map(|volume| volume.name.clone()).collect();
-            facts.earlier_logs.extend(Some(injected.previous_run_name.clone()).filter(|name| !name.is_empty()));
+            saved.volumes = volumes_of(spec, Some(injected)).map(|volume| volume.name.clone()).collect();
+            saved.earlier_logs.extend(Some(injected.previous_run_name.clone()).filter(|name| !name.is_empty()));
         }
 
         if !spec.helpers.is_empty() {
@@ -96,6 +99,7 @@ impl Worker {
 
         self.update_drains(now_ms);
         self.stop_superseded_sidecars(now_ms);
+
         let Self { pod, spec, observed, probes, record, .. } = self;
         let snapshot = PodSnapshot { pod, spec, observed, probes: &probes.containers, now_ms, now_wall_ms: wall_ms() };
         if record.observations.update(snapshot) {
@@ -108,7 +112,7 @@ impl Worker {
 
     fn update_drains(&mut self, now_ms: u64) {
         let known = std::mem::take(&mut self.drains);
-        for old in Version::all(&self.spec, &self.observed).filter(|it| it.serves_beside_successor()) {
+        for old in Version::all(&self.spec, &self.observed).filter(|version| version.serves_beside_successor()) {
             let run_name = old.container.name.clone();
             let ports = moved_ports(self.pod.spec(), &run_name);
             if ports.is_empty() {
@@ -138,6 +142,7 @@ impl Worker {
         for (name, grace_ms) in due {
             let message = format!("Stopping container {name}, because its Sidecar has changed");
             self.container_event(&name, Severity::Normal, "Killing", message);
+
             let kill = PendingKill { why: REPLACED.to_owned(), deadline_ms: boot_ms().saturating_add(grace_ms) };
             self.observed.containers.entry(name).or_default().pending_kill = Some(kill);
             // Otherwise the next agent would take the end for a crash.
@@ -148,8 +153,8 @@ impl Worker {
     pub(super) fn record_prepared_sidecar(&mut self, name: &str, prepared: PreparedSidecar) {
         self.record.volume_images.extend(prepared.volume_images);
         self.record.containers.entry(name.to_owned()).or_default().image_pulled_as = prepared.pulled_as;
-        if let Some(facts) = self.sidecar_mut(name) {
-            facts.changes_user = prepared.changes_user;
+        if let Some(saved) = self.sidecar_mut(name) {
+            saved.changes_user = prepared.changes_user;
         }
     }
 
@@ -163,8 +168,8 @@ impl Worker {
     }
 
     pub(super) fn record_probe_failure(&mut self, name: &str, message: &str) {
-        if let Some(facts) = self.sidecar_mut(name) {
-            quote(message).clone_into(&mut facts.probe_failure);
+        if let Some(saved) = self.sidecar_mut(name) {
+            quote(message).clone_into(&mut saved.probe_failure);
         }
     }
 

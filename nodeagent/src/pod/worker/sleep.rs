@@ -62,7 +62,7 @@ impl SleepTracker {
         self.0.as_ref().is_some_and(|state| {
             state.settings.depth == Depth::Stop
                 && state.settings.after_seconds.is_some()
-                && state.start.as_ref().is_some_and(|it| it.began.elapsed() < LONGEST_WAIT)
+                && state.start.as_ref().is_some_and(|start| start.began.elapsed() < LONGEST_WAIT)
         })
     }
 
@@ -74,6 +74,7 @@ impl SleepTracker {
             (None, Some((_, rest))) => rest.changed().await.ok()?,
             (None, None) => return None,
         }
+
         Some(())
     }
 
@@ -86,6 +87,7 @@ impl SleepTracker {
             IdleState::Woken(waker) => ("False", "Woken", format!("{WOKEN_BY}{waker}")),
             IdleState::Failed(problem) => ("False", FAILED, problem.clone()),
         };
+
         Some(PodCondition {
             r#type: POD_CONDITION.to_owned(),
             status: status.to_owned(),
@@ -129,11 +131,13 @@ impl Worker {
         }
 
         self.await_ports(plan);
-        let is_ready = plan.view.conditions.iter().any(|it| it.kind == "Ready" && it.status);
-        let held_until_ms = self.awake_for_sidecars_until_ms(now_ms);
-        plan.wake_at_ms = plan.wake_at_ms.into_iter().chain(held_until_ms).min();
-        let is_idle = plan.steps.is_empty() && self.observed.in_flight.is_empty() && held_until_ms.is_none();
-        let is_calm = is_ready && is_idle && !self.is_stopping();
+        let is_ready = plan.view.conditions.iter().any(|condition| condition.kind == "Ready" && condition.status);
+        let awake_until_ms = self.awake_for_sidecars_until_ms(now_ms);
+        plan.wake_at_ms = plan.wake_at_ms.into_iter().chain(awake_until_ms).min();
+
+        let is_idle = plan.steps.is_empty() && self.observed.in_flight.is_empty() && awake_until_ms.is_none();
+        let may_sleep = is_ready && is_idle && !self.is_stopping();
+
         let Some(state) = &mut self.sleep.0 else { return };
         let after_seconds = if may_sleep && state.start.is_none() { state.settings.after_seconds } else { None };
         let config = after_seconds.and_then(|after_s| {
@@ -141,6 +145,7 @@ impl Worker {
             let ignored = Ignoring::of(&state.settings.ignored, &self.pod);
             Some(SleepConfig { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth, ignored })
         });
+
         if state.allowed.take_if(|(allowed, _)| Some(&*allowed) != config.as_ref()).is_some() {
             self.host.sleep.keep_awake(&self.uid.0);
         }
@@ -173,16 +178,17 @@ impl Worker {
 
         let limit_ms = self.spec.grace_ms.saturating_add(2 * sidecars.iter().map(deadline_ms).max()?);
         let is_changing = !Version::all(&self.spec, &self.observed).all(Version::is_settled);
-        let of_change = is_changing.then(|| state.changed_ms.saturating_add(limit_ms));
-        of_change.max(self.record.observations.end_ms()).filter(|until_ms| *until_ms > now_ms)
+        let update_deadline_ms = is_changing.then(|| state.changed_ms.saturating_add(limit_ms));
+        update_deadline_ms.max(self.record.observations.end_ms()).filter(|until_ms| *until_ms > now_ms)
     }
 
     /// Waits until a new pod listens. With the depth `Stop` it is unready until then: without a probe it would refuse
     /// the clients that wait for it.
     fn await_ports(&mut self, plan: &mut Plan) {
         let Some(State { settings, start: Some(start), .. }) = self.sleep.0.as_deref() else { return };
-        let ready = plan.view.conditions.iter_mut().find(|it| it.kind == "Ready" && it.status);
+        let ready = plan.view.conditions.iter_mut().find(|condition| condition.kind == "Ready" && condition.status);
         let apps = (ready.is_some() && start.listening.is_empty()).then(|| self.until_apps_listen(&settings.ports));
+
         let Some(State { settings, start, .. }) = self.sleep.0.as_deref_mut() else { return };
         start.take_if(|start| ready.is_some() && (start.is_listening || settings.ports.is_empty()));
 

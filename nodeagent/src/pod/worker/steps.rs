@@ -43,7 +43,10 @@ impl Worker {
             match &step {
                 // These flags are set before the step ends, because a step that fails can leave some of the
                 // directories.
-                Step::EnsurePodDir => (self.observed.data, self.observed.logs) = (true, true),
+                Step::EnsurePodDir => {
+                    self.observed.data = true;
+                    self.observed.logs = true;
+                }
                 Step::AttachNetwork { .. } => self.observed.network_held = true,
                 Step::KillContainer { name, grace_ms } => self.record_kill(name, now_ms + grace_ms),
                 Step::CreateSandbox { .. } => {

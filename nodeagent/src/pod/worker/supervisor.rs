@@ -55,6 +55,7 @@ impl Worker {
         }
 
         self.save();
+
         // The event is in the saved record, so the supervisor can drop it.
         if let Some(shim) = &self.supervisor.shim {
             shim.acknowledge(event.sequence);
@@ -80,13 +81,15 @@ impl Worker {
             return;
         }
 
-        (self.observed.sandbox, self.observed.sandbox_attempt) = (SandboxState::Ended, sandbox);
+        self.observed.sandbox = SandboxState::Ended;
+        self.observed.sandbox_attempt = sandbox;
         if self.is_stopping() {
             return;
         }
 
         tracing::warn!(pod = %self.spec.display_name, sandbox, error = message, "a sandbox ended");
         self.forget_steps_in(sandbox);
+
         let mut runs = self.observed.containers.values().filter_map(|observed| observed.run.as_ref());
         if runs.any(|run| run.sandbox == sandbox) {
             self.failures.sandboxes = 0;
@@ -106,14 +109,8 @@ impl Worker {
 
     /// Drops the failures of steps for this sandbox and earlier ones, because these steps are never tried again.
     fn forget_steps_in(&mut self, sandbox: u32) {
-        let is_over = |step: &Step| match step {
-            Step::CreateSandbox { attempt } | Step::AttachNetwork { attempt } | Step::WriteEtcFiles { attempt } => {
-                *attempt <= sandbox
-            }
-            _ => false,
-        };
-        self.failures.steps.retain(|step, _| !is_over(step));
-        self.observed.blocked.retain(|step, _| !is_over(step));
+        self.failures.steps.retain(|step, _| !sets_up_sandbox_up_to(step, sandbox));
+        self.observed.blocked.retain(|step, _| !sets_up_sandbox_up_to(step, sandbox));
     }
 
     /// Puts the container's termination message into `ended`. If there is no message, and the container ran out of
@@ -141,6 +138,7 @@ impl Worker {
         if self.observed.in_flight.contains(&Step::StopSandbox) {
             return;
         }
+
         self.supervisor.shim = None;
         self.find_supervisor().await;
         self.save();
@@ -153,6 +151,7 @@ impl Worker {
                 self.observed.shim = ShimState::Up;
                 self.observed.sandbox = sandbox_state(&state);
                 self.observed.sandbox_attempt = self.observed.sandbox_attempt.max(state.sandbox);
+
                 for (run, ended) in state.runs.into_iter().filter_map(|run| Some((run.started?, run.ended))) {
                     // An older supervisor still lists the versions of helpers that were removed.
                     if !self.knows(&run.name) && ended.is_some() {
@@ -179,9 +178,11 @@ impl Worker {
         for event in unread_events(&self.host.paths.pod(&self.uid)) {
             self.handle_shim_event(event);
         }
+
         let message = "the pod's supervisor died; its containers are killed";
         self.pod_event(Severity::Warning, "SandboxLost", message.to_owned());
-        (self.observed.shim, self.observed.sandbox) = (ShimState::Dead, SandboxState::Ended);
+        self.observed.shim = ShimState::Dead;
+        self.observed.sandbox = SandboxState::Ended;
         self.mark_runs_killed(message);
     }
 
@@ -211,5 +212,15 @@ impl Worker {
             };
             self.record_run_end(&name, (attempt, sandbox), ended);
         }
+    }
+}
+
+/// Whether the step sets up this sandbox or an earlier one.
+fn sets_up_sandbox_up_to(step: &Step, sandbox: u32) -> bool {
+    match step {
+        Step::CreateSandbox { attempt } | Step::AttachNetwork { attempt } | Step::WriteEtcFiles { attempt } => {
+            *attempt <= sandbox
+        }
+        _ => false,
     }
 }

@@ -45,11 +45,14 @@ impl Worker {
         if !self.record.stages.is_open() {
             return;
         }
+
         let mut conditions = self.reports.last.iter().flat_map(|status| &status.conditions);
         let is_ready = conditions.any(|condition| condition.r#type == "Ready" && condition.status == "True");
         let progress = Progress { spec: &self.spec, observed: &self.observed, view: &plan.view, is_ready };
         let ended = self.record.stages.update(progress, wall_us());
-        ended.iter().for_each(|stage| self.send_spans(stage));
+        for stage in &ended {
+            self.send_spans(stage);
+        }
         self.has_unsaved_changes |= !ended.is_empty() || !self.record.stages.is_open();
     }
 
@@ -64,6 +67,7 @@ impl Worker {
             if state.stages != self.record.stages {
                 state.stages = self.record.stages.clone();
             }
+
             // No task waits for a change of the stages.
             false
         });
@@ -75,7 +79,7 @@ impl Worker {
             return;
         }
 
-        let (name, of_supervisor) = match stage.kind() {
+        let (name, supervisor_span_name) = match stage.kind() {
             Kind::Received => ("receive", ""),
             Kind::Volumes => ("volumes", ""),
             Kind::Image => ("image", ""),
@@ -104,13 +108,14 @@ impl Worker {
             attributes: &attributes,
             error: if stage.is_aborted { "the pod ended during this stage" } else { "" },
         };
+
         let parent = span.send(traceparent);
 
         if let Some((began_us, ended_us)) = stage.supervisor_us {
             let began = system_time(began_us);
             let ended = system_time(ended_us);
             let attributes = &attributes[..common];
-            PastSpan { service: Service::Supervisor, name: of_supervisor, began, ended, attributes, error: "" }
+            PastSpan { service: Service::Supervisor, name: supervisor_span_name, began, ended, attributes, error: "" }
                 .send(&parent);
         }
     }
