@@ -9,7 +9,7 @@ mod link;
 pub mod server;
 pub mod tls;
 
-#[allow(missing_docs, clippy::all, reason = "made from proto/peer.proto, which has the words")]
+#[allow(missing_docs, clippy::all, clippy::too_many_lines, reason = "generated from proto/peer.proto")]
 pub mod proto {
     tonic::include_proto!("minipod.store.peer.v1");
 }

@@ -8,13 +8,13 @@ pub(crate) mod requests;
 pub(crate) mod socket;
 
 /// Generated code for the CSI node service.
-#[allow(missing_docs, clippy::all)]
+#[allow(missing_docs, clippy::all, clippy::too_many_lines)]
 pub mod v1 {
     tonic::include_proto!("csi.v1");
 }
 
 /// Generated code for the kubelet's plugin registration service.
-#[allow(missing_docs, clippy::all)]
+#[allow(missing_docs, clippy::all, clippy::too_many_lines)]
 pub mod registration {
     tonic::include_proto!("pluginregistration");
 }
