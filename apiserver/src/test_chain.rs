@@ -48,8 +48,12 @@ impl TestChain {
         let registry = Arc::new(Registry::new(storage, cache, &metrics));
         let (recorder, events) = Recorder::new(&metrics);
         let binder = Arc::new(Binder::new(Arc::clone(&registry), recorder.clone(), Arc::clone(&metrics)));
-        let extensions =
-            Arc::new(Extensions::new(Arc::clone(&registry), Arc::new(NoAnswers), Arc::clone(&access), metrics));
+        let extensions = Arc::new(Extensions::new(
+            Arc::clone(&registry),
+            Arc::new(FailingWebhookSender),
+            Arc::clone(&access),
+            metrics,
+        ));
         let chain =
             Arc::new(WriteChain { registry, binder, recorder, access, extensions, injectors: Default::default() });
         TestChain { chain, events, store, _feed: trigger, _dir: dir }
@@ -67,9 +71,9 @@ pub async fn until(holds: impl Fn() -> bool) {
 }
 
 /// Lets each call of a webhook fail, without a connection.
-struct NoAnswers;
+struct FailingWebhookSender;
 
-impl WebhookSender for NoAnswers {
+impl WebhookSender for FailingWebhookSender {
     fn post<'a>(&'a self, _: &'a WebhookClientConfig, _: &'a str, _: String) -> BoxFuture<'a, Result<Json, SendError>> {
         Box::pin(async { Err("no answer".into()) })
     }

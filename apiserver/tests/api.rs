@@ -69,7 +69,7 @@ fn patch(name: &str, json: &str) -> PatchRequest {
 }
 
 async fn next(events: &mut Streaming<WatchEvent>) -> WatchEvent {
-    let event = tokio::time::timeout(PATIENCE, events.message()).await.expect("an event in time");
+    let event = tokio::time::timeout(WAIT_TIMEOUT, events.message()).await.expect("an event in time");
     event.expect("the watch goes on").expect("an event")
 }
 
@@ -382,7 +382,7 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
 
 /// A feed that missed the deletion would leave the cache with a deleted object, and behind the store's revision.
 #[tokio::test]
-async fn a_feed_does_not_miss_a_deletion_at_the_revision_of_a_compaction() {
+async fn a_store_watch_sees_a_deletion_at_the_compaction_revision() {
     let etcd = Etcd::start();
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
     let key = b"/other/a".to_vec();

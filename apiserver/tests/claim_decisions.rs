@@ -420,7 +420,7 @@ fn a_node_needs_a_pod_that_tolerates_it_and_comes_first_with_the_images() {
 }
 
 #[test]
-fn a_node_gets_only_the_logins_of_the_pods_secrets() {
+fn a_node_gets_only_the_registry_credentials_of_the_pods_secrets() {
     let mut world = World::default();
     world.put(parse(
         "{apiVersion: v1, kind: Secret, metadata: {namespace: n, name: s}, data: {.dockercfg: e30=, key: e30=}}",

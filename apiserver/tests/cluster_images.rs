@@ -241,7 +241,7 @@ async fn report_loss(server: &Server, node: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_sends_new_blobs_and_nodes_read_them_from_either_keeper() {
+async fn a_load_sends_new_blobs_and_nodes_read_them_from_either_replica() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("old", "4", "4Gi", "10")).await;

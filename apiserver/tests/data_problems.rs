@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use minipod_apiserver::{
-    serve::{Config, StoreAt},
+    serve::{Config, StoreBackend},
     tasks::snapshots::{Schedule, Timing},
 };
 use minipod_apiserver_problems::TimeScale;
@@ -42,13 +42,13 @@ async fn failing_snapshots_an_expired_certificate_and_a_full_store_are_listed() 
     let snapshots = dir.path().join("snapshots");
     std::fs::write(&snapshots, "no directory").expect("written");
     let server = Server::start(Config {
-        store: StoreAt::Embedded(dir.path().join("store")),
+        store: StoreBackend::Embedded(dir.path().join("store")),
         store_quota_bytes: 4 << 20,
         // A snapshot has the cluster's keys.
         pki: minipod_apiserver_pki::PkiSettings { dir: dir.path().join("pki"), ..Default::default() },
         snapshots: Some(Schedule { timing: Timing::Every(Duration::from_secs(1)), keep: 1, dir: snapshots.clone() }),
         node_grace: Duration::from_millis(600),
-        problem_patience: TimeScale::divided_by(1_000),
+        problem_time_scale: TimeScale::divided_by(1_000),
         ..config(&etcd)
     })
     .await;
@@ -82,7 +82,7 @@ async fn failing_snapshots_an_expired_certificate_and_a_full_store_are_listed() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_claim_is_listed_while_its_node_reports_it_and_json_does_not_show_the_report() {
-    let cluster = Cluster::with(|config| config.problem_patience = TimeScale::divided_by(1_000)).await;
+    let cluster = Cluster::with(|config| config.problem_time_scale = TimeScale::divided_by(1_000)).await;
     let server = &cluster.server;
     let now = minipod_clock::now().into();
     server.until_cache_is_filled().await;

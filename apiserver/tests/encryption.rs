@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use crate::sessions::until_event;
-use crate::support::{Cluster, PATIENCE, Server, config, delete, eventually, get, node, register};
+use crate::support::{Cluster, Server, WAIT_TIMEOUT, config, delete, eventually, get, node, register};
 
 /// The node `nNUMBER` with a key of its own, as its agent describes it.
 fn node_at(number: u8, address: &str) -> Node {
@@ -99,7 +99,7 @@ impl Agent {
     }
 
     async fn next(&mut self) -> Result<server_message::Message, Status> {
-        let message = tokio::time::timeout(PATIENCE, self.receive.message()).await.expect("a message in time")?;
+        let message = tokio::time::timeout(WAIT_TIMEOUT, self.receive.message()).await.expect("a message in time")?;
         Ok(message.and_then(|message| message.message).expect("the session goes on"))
     }
 

@@ -307,7 +307,7 @@ async fn preemption_marks_with_grace_and_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn releases_of_helpers_and_evictions_share_a_budget() {
+async fn sidecar_rollouts_and_evictions_share_a_budget() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     let second = Server::start(config(&cluster.etcd)).await;

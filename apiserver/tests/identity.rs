@@ -33,22 +33,22 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{Code, Status, transport::Channel};
 
 use crate::support;
-use crate::support::{Cluster, PATIENCE, create, delete, eventually, get, list, node, pod};
+use crate::support::{Cluster, WAIT_TIMEOUT, create, delete, eventually, get, list, node, pod};
 
 /// A server with a secure port, and its CA.
-struct Secure {
+struct SecureCluster {
     cluster: Cluster,
     authority: CertificateAuthority,
     address: SocketAddr,
     _files: TempDir,
 }
 
-impl Secure {
-    async fn start() -> Secure {
-        Secure::with_config(|_| ()).await
+impl SecureCluster {
+    async fn start() -> SecureCluster {
+        SecureCluster::with_config(|_| ()).await
     }
 
-    async fn with_config(change: impl FnOnce(&mut Config)) -> Secure {
+    async fn with_config(change: impl FnOnce(&mut Config)) -> SecureCluster {
         let files = tempfile::tempdir().expect("a directory");
         let cluster = Cluster::with(|config| {
             let address = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -63,7 +63,7 @@ impl Secure {
         cluster.server.until_cache_is_filled().await;
         let authority = CertificateAuthority::from_pem(&pki.shared.authority_certificate, &pki.shared.authority_key);
         let address = cluster.server.secure.expect("a secure port");
-        Secure { cluster, authority: authority.expect("the CA"), address, _files: files }
+        SecureCluster { cluster, authority: authority.expect("the CA"), address, _files: files }
     }
 
     fn url(&self) -> String {
@@ -122,8 +122,8 @@ async fn list_pods(channel: Channel) -> Result<usize, Status> {
 }
 
 #[tokio::test]
-async fn only_a_valid_certificate_is_a_login() {
-    let secure = Secure::start().await;
+async fn only_a_valid_certificate_authenticates() {
+    let secure = SecureCluster::start().await;
     assert_eq!(list_pods(secure.user("admin", MASTERS)).await.expect("an administrator"), 0);
 
     let now = SystemTime::now();
@@ -149,7 +149,7 @@ async fn only_a_valid_certificate_is_a_login() {
 
 #[tokio::test]
 async fn a_connection_without_tls_learns_what_to_do() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let plain = Channel::from_shared(format!("http://{}", secure.address)).expect("an address").connect().await;
     let refused = list_pods(plain.expect("a connection")).await.expect_err("no TLS");
     assert!(refused.message().contains("use https://"), "{refused}");
@@ -162,7 +162,7 @@ async fn a_connection_without_tls_learns_what_to_do() {
 
 #[tokio::test]
 async fn requests_that_are_not_grpc_need_a_login_too() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let config = minipod_identity::tls::client(&secure.trust(), None).expect("TLS");
     let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new({
         let mut config = config.as_ref().clone();
@@ -190,7 +190,7 @@ async fn requests_that_are_not_grpc_need_a_login_too() {
 
 #[tokio::test]
 async fn a_user_without_roles_learns_which_role_would_help() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let eve = || secure.user("eve", "");
     let who = IdentitiesClient::new(eve()).who_am_i(WhoAmIRequest {}).await.expect("a login").into_inner();
     assert_eq!((who.user.as_str(), who.groups.as_slice()), ("eve", &["system:authenticated".to_owned()][..]));
@@ -214,7 +214,7 @@ async fn a_user_without_roles_learns_which_role_would_help() {
 
 #[tokio::test]
 async fn a_node_joins_once_and_acts_only_for_itself() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let token = secure.join_token("node", 1).await;
     let own = secure.join(&token, "a", "machine-1").await.expect("the first machine joins");
     secure.join(&token, "a", "machine-1").await.expect("the same machine may repeat its request");
@@ -261,7 +261,7 @@ async fn a_node_joins_once_and_acts_only_for_itself() {
 
 #[tokio::test]
 async fn only_api_servers_get_the_key_of_the_ca() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     for channel in [secure.user("system:node:a", NODES), secure.user("admin", MASTERS)] {
         let request = SharedFilesRequest { replica: "x".into(), key: "y".into() };
         let refused = KeyPeersClient::new(channel).shared_files(request).await.expect_err("no key");
@@ -272,7 +272,7 @@ async fn only_api_servers_get_the_key_of_the_ca() {
 
 #[tokio::test]
 async fn a_token_for_a_machine_serves_only_an_api_server_and_a_client_that_knows_it() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let token = secure.join_token("machine", 1).await;
     assert_eq!(daemon::examine(&token).await.expect("a valid token").daemon, "machine");
     let of_old_client = JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..JoinRequest::default() };
@@ -292,7 +292,7 @@ async fn a_token_for_a_machine_serves_only_an_api_server_and_a_client_that_knows
 
 #[tokio::test]
 async fn an_old_api_server_cannot_join_an_encrypted_cluster() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let for_server = secure.join_token("apiserver", 1).await;
     let for_node = secure.join_token("node", 1).await;
     let of_old_client =
@@ -311,7 +311,7 @@ async fn an_old_api_server_cannot_join_an_encrypted_cluster() {
 
 #[tokio::test]
 async fn the_secure_port_takes_both_families_and_sees_plain_ipv4_addresses() {
-    let secure = Secure::with_config(|config| {
+    let secure = SecureCluster::with_config(|config| {
         config.secure = Some(SecureListen { address: (Ipv6Addr::UNSPECIFIED, 0).into(), or_any_port: false });
         config.serves_both_families = true;
         config.advertise = "[::1]:6443".to_owned();
@@ -331,7 +331,7 @@ async fn the_secure_port_takes_both_families_and_sees_plain_ipv4_addresses() {
 
 #[tokio::test]
 async fn a_second_server_gets_the_same_ca() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let files = tempfile::tempdir().expect("a directory");
     let mut config = support::config(&secure.cluster.etcd);
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -339,7 +339,7 @@ async fn a_second_server_gets_the_same_ca() {
     config.pki = PkiSettings { dir: files.path().join("pki"), ..PkiSettings::default() };
 
     let second = support::Server::start(config).await;
-    let pki = tokio::time::timeout(PATIENCE, second.pki.wait()).await.expect("the CA in time");
+    let pki = tokio::time::timeout(WAIT_TIMEOUT, second.pki.wait()).await.expect("the CA in time");
     assert_eq!(pki.authority.certificate(), secure.authority.certificate());
     assert!(files.path().join("pki/ca-key.pem").exists() && files.path().join("pki/admin.conf").exists());
 }

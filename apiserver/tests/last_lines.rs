@@ -9,7 +9,7 @@ const KEY: &str = "/minipod/lastlines/default/gone";
 const LINES: &[u8] = b"the password hunter2 is wrong";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lines_go_with_their_verdict_and_are_encrypted_as_secrets_are() {
+async fn lines_are_deleted_with_their_rollout_failure_and_encrypted_like_secrets() {
     let etcd = Etcd::start();
     let store = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
     // The verdict has ended while no API server ran.

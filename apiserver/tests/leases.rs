@@ -55,7 +55,7 @@ async fn lease(server: &Server, boot_id: &str, pods: &[&Pod]) -> LeaseGrant {
 
 /// Registers two more nodes again and again. The server moves pods only while it hears from at least half of all nodes,
 /// and the test's other two nodes are silent.
-async fn keep_half_heard(server: &Server) {
+async fn keep_half_reachable(server: &Server) {
     loop {
         for name in ["heard-1", "heard-2"] {
             register(server, node(name, "8", "1Gi", "10")).await;
@@ -93,7 +93,7 @@ async fn a_move_is_one_transaction_and_leaves_alone_what_the_first_release_made(
         let now = read(server, "Pod", "default", "mover").await;
         if now.meta().uid == mover.uid() { Err(format!("{now:?}")) } else { Ok(now) }
     });
-    let moved = tokio::select! { moved = moved => moved, () = keep_half_heard(server) => unreachable!() };
+    let moved = tokio::select! { moved = moved => moved, () = keep_half_reachable(server) => unreachable!() };
     assert_eq!(lease(server, "two", &[&mover, &old_pod]).await.pods, [old_pod.uid()], "a moved pod gets no lease");
     for pod in [&old_pod, &under_old_agent] {
         let now = read(server, "Pod", "default", pod.name()).await;

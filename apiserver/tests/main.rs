@@ -4,13 +4,13 @@
 mod support;
 
 // Tests.
-mod alarms;
+mod alerts;
 mod api;
 mod backup_model;
 mod binders;
 mod claim_decisions;
 mod claim_disks;
-mod claim_places;
+mod claim_job_slots;
 mod claims;
 mod cluster_images;
 mod data_problems;
@@ -18,15 +18,15 @@ mod direct;
 mod encryption;
 mod evictions;
 mod gateway;
-mod gathering;
 mod identity;
-mod kept_logs;
 mod last_lines;
 mod leases;
 mod ledgers;
 mod process;
 mod replicas;
 mod resize;
+mod retained_logs;
 mod rules;
 mod sessions;
 mod volumes;
+mod write_batching;

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tonic::{Code, transport::Channel};
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
-use crate::support::{PATIENCE, create, eventually, free_port, get, list, pod, watch};
+use crate::support::{WAIT_TIMEOUT, create, eventually, free_port, get, list, pod, watch};
 
 struct Member {
     name: &'static str,
@@ -84,7 +84,7 @@ impl Servers {
         let kill_status = Command::new("kill").args(["-TERM", &child.id().to_string()]).status().expect("kill runs");
         assert!(kill_status.success());
 
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             if let Some(status) = child.try_wait().expect("it is ours") {
                 assert!(status.success(), "{status}");
@@ -244,7 +244,7 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
     }
 
     let mut seen: BTreeSet<String> = ["first".to_owned()].into();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while seen != pods {
         let left = deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, added_names.recv()).await {

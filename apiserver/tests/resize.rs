@@ -90,7 +90,7 @@ async fn report_applied(server: &Server, name: &str, cpu: &str) {
 }
 
 #[tokio::test]
-async fn a_wish_is_granted_waits_or_is_never_possible() {
+async fn a_resize_is_granted_deferred_or_infeasible() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n", "4", "1Gi", "110")).await;
@@ -180,7 +180,7 @@ async fn pod_level_resources_are_granted_alike(server: &Server) {
 
 /// A request that was not granted must not use the node's resources, even if the container had no requests before.
 #[tokio::test]
-async fn a_wish_of_a_container_without_requests_takes_no_room() {
+async fn a_pending_resize_of_a_container_without_requests_uses_no_capacity() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n", "14", "1Gi", "110")).await;
@@ -209,7 +209,7 @@ async fn a_wish_of_a_container_without_requests_takes_no_room() {
 }
 
 #[tokio::test]
-async fn a_wish_that_waits_is_granted_when_room_comes() {
+async fn a_deferred_resize_is_granted_when_capacity_is_freed() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n", "4", "1Gi", "110")).await;
@@ -246,7 +246,7 @@ async fn a_wish_that_waits_is_granted_when_room_comes() {
 }
 
 #[tokio::test]
-async fn wishes_that_make_no_sense_are_refused() {
+async fn invalid_resizes_are_refused() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     let made = create_pod(server, pod("a", "1", "1Mi")).await;

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use minipod_apiserver::serve::StoreAt;
+use minipod_apiserver::serve::StoreBackend;
 use minipod_apiserver_storage::{
     RawEvent, Storage,
     keys::{self, ParsedKey},
@@ -23,7 +23,7 @@ use minipod_proto::{
         scheduling_client::SchedulingClient,
     },
 };
-use ruled_pods::{away, near, spread};
+use ruled_pods::{spread, with_affinity, with_anti_affinity};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -87,7 +87,7 @@ impl Pair {
     async fn start(late: Duration, nodes: &[(&str, &str)]) -> Pair {
         let cluster = Cluster::start().await;
         let mut config = config(&cluster.etcd);
-        config.store = StoreAt::Etcd(vec![start_delaying_proxy(cluster.etcd.address(), late).await]);
+        config.store = StoreBackend::Etcd(vec![start_delaying_proxy(cluster.etcd.address(), late).await]);
         let second = Server::start(config).await;
         let mut made = Vec::new();
 
@@ -209,17 +209,20 @@ fn pairs(n: usize) -> Vec<(&'static str, [(Pod, &'static str); 2])> {
     vec![
         (
             "anti-affinity towards a pod without rules",
-            [(away(one("lonely", 0), &app("plain"), "zone"), "a1"), (one("plain", 1), "a2")],
+            [(with_anti_affinity(one("lonely", 0), &app("plain"), "zone"), "a1"), (one("plain", 1), "a2")],
         ),
         (
             "anti-affinity by host towards its own kind",
-            [(away(one("host", 0), &app("host"), HOST), "b1"), (away(one("host", 1), &app("host"), HOST), "b1")],
+            [
+                (with_anti_affinity(one("host", 0), &app("host"), HOST), "b1"),
+                (with_anti_affinity(one("host", 1), &app("host"), HOST), "b1"),
+            ],
         ),
         (
             "affinity: both are the first of their kind",
             [
-                (near(one("flock", 0), &app("flock"), "zone"), "a1"),
-                (near(one("flock", 1), &app("flock"), "zone"), "b1"),
+                (with_affinity(one("flock", 0), &app("flock"), "zone"), "a1"),
+                (with_affinity(one("flock", 1), &app("flock"), "zone"), "b1"),
             ],
         ),
         (
@@ -319,7 +322,7 @@ async fn of_two_that_race_one_is_bound() {
 async fn a_gang_breaks_no_rule_and_its_own_order_counts() {
     let pair = Pair::start(LATE, &NODES).await;
     let mut servers = pair.schedulings().await;
-    let flock = |n: usize| near(labelled(&format!("g{n}"), "gang"), "gang", "zone");
+    let flock = |n: usize| with_affinity(labelled(&format!("g{n}"), "gang"), "gang", "zone");
     let gang = [pair.create(flock(0)).await, pair.create(flock(1)).await, pair.create(flock(2)).await];
     // The gang's affinity demands one zone, but this proposal uses two. The server must refuse it, although it could
     // bind each pod alone.
@@ -394,13 +397,13 @@ async fn eight_binders_that_propose_anything_break_no_rule() {
         let next = format!("app{}", (n + 1) % 24);
         pods.push(
             pair.create(match n % 24 {
-                0..4 => away(one, &app, HOST),
-                4..8 => away(one, &app, "zone"),
+                0..4 => with_anti_affinity(one, &app, HOST),
+                4..8 => with_anti_affinity(one, &app, "zone"),
                 8..12 => spread(one, &app, "zone"),
                 12..15 => spread(one, &app, HOST),
-                15..18 => near(one, &app, "zone"),
-                18..20 => near(one, &next, "zone"),
-                20..22 => away(one, &next, HOST),
+                15..18 => with_affinity(one, &app, "zone"),
+                18..20 => with_affinity(one, &next, "zone"),
+                20..22 => with_anti_affinity(one, &next, HOST),
                 _ => one,
             })
             .await,
@@ -425,13 +428,13 @@ async fn eight_binders_that_propose_anything_break_no_rule() {
 async fn announcements_come_and_go_and_no_rule_is_forgotten() {
     let pair = Pair::start(LATE, &NODES).await;
     let mut servers = pair.schedulings().await;
-    let lasting = pair.create(away(labelled("lasting", "lasting"), "victim", "zone")).await;
+    let lasting = pair.create(with_anti_affinity(labelled("lasting", "lasting"), "victim", "zone")).await;
     assert_eq!(bind_one(&mut servers[0], &lasting, "a1").await.code(), Code::Bound);
 
     let mut objects = pair.cluster.server.objects().await;
     for n in 0..150 {
         let name = format!("passing{n}");
-        let pod = pair.create(away(labelled(&name, &name), &name, HOST)).await;
+        let pod = pair.create(with_anti_affinity(labelled(&name, &name), &name, HOST)).await;
         let binding = bind_one(&mut servers[0], &pod, "b1").await;
         assert_eq!(binding.code(), Code::Bound, "{name}: {}", binding.message);
         let mut request = delete("Pod", "default", &name);
@@ -463,7 +466,7 @@ async fn a_server_that_is_far_behind_is_not_starved() {
     let pair = Pair::start(LATE, &NODES[..2]).await;
     let [mut prompt, mut late] = pair.schedulings().await;
     let flock = |name: String| {
-        let mut pod = near(labelled(&name, "flock"), "flock", "zone");
+        let mut pod = with_affinity(labelled(&name, "flock"), "flock", "zone");
         pod.spec_mut().containers[0].resources = None;
         pod
     };

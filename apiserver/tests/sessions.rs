@@ -57,7 +57,7 @@ impl Agent {
     /// The next message, except route tables.
     async fn next_message(&mut self) -> server_message::Message {
         loop {
-            let message = tokio::time::timeout(PATIENCE, self.receive.message()).await;
+            let message = tokio::time::timeout(WAIT_TIMEOUT, self.receive.message()).await;
             let message = message.expect("a message in time").expect("the session goes on").expect("a message");
             match message.message.expect("a message of a kind") {
                 server_message::Message::Routes(_) => {}
@@ -73,7 +73,7 @@ impl Agent {
 
     async fn routes_message(&mut self) -> minipod_proto::v1::Routes {
         loop {
-            let message = tokio::time::timeout(PATIENCE, self.receive.message()).await;
+            let message = tokio::time::timeout(WAIT_TIMEOUT, self.receive.message()).await;
             let message = message.expect("a message in time").expect("the session goes on").expect("a message");
             if let Some(server_message::Message::Routes(routes)) = message.message {
                 return routes;
@@ -133,7 +133,7 @@ impl Agent {
     /// Waits for the end of the session and returns the error message.
     async fn end(&mut self) -> String {
         loop {
-            let message = tokio::time::timeout(PATIENCE, self.receive.message()).await;
+            let message = tokio::time::timeout(WAIT_TIMEOUT, self.receive.message()).await;
             match message.expect("an end in time") {
                 Ok(Some(_)) => {}
                 Ok(None) => return "without a word".to_owned(),
@@ -229,7 +229,7 @@ async fn the_watch_of_a_scheduler_skips_reports_until_the_pod_ends() {
     for (mut events, expected) in watches {
         let mut phases: Vec<String> = Vec::new();
         while phases.last().is_none_or(|last| last != "Failed") {
-            let event = tokio::time::timeout(PATIENCE, events.message()).await.expect("an event in time");
+            let event = tokio::time::timeout(WAIT_TIMEOUT, events.message()).await.expect("an event in time");
             let object = event.expect("the watch goes on").expect("an event").object;
             phases.extend(object.as_ref().and_then(|object| object.as_pod()).map(|pod| pod.status().phase.clone()));
         }
@@ -475,7 +475,7 @@ async fn a_second_session_ends_the_first_and_foreign_reports_are_refused() {
     assert_eq!(stored_pod(server, "p").await.expect("there").status().phase, "Pending");
 
     // Each node must get the other nodes' addresses.
-    let message = tokio::time::timeout(PATIENCE, async {
+    let message = tokio::time::timeout(WAIT_TIMEOUT, async {
         let mut third = Agent::connect(server, "n2").await;
         loop {
             let message = third.receive.message().await.expect("open").expect("a message").message;
@@ -606,10 +606,10 @@ async fn a_silent_node_is_marked_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_server_writes_nothing_while_its_node_rests() {
+async fn the_only_server_writes_nothing_while_its_node_is_idle() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let etcd = Etcd::start();
-    let store = minipod_apiserver::serve::StoreAt::Embedded(dir.path().join("store"));
+    let store = minipod_apiserver::serve::StoreBackend::Embedded(dir.path().join("store"));
 
     // With this grace, a summary is due every second.
     let node_grace = Duration::from_secs(3);
@@ -634,7 +634,7 @@ async fn the_only_server_writes_nothing_while_its_node_rests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_speaks_is_ready_whoever_takes_it_for_silent() {
+async fn a_node_with_heartbeats_is_ready_whoever_marks_it_unreachable() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n1", "4", "4Gi", "10")).await;
@@ -984,7 +984,7 @@ async fn exec_is_relayed(
 
     drop((output, input));
     let left = async { while let Ok(Some(_)) = inbound.message().await {} };
-    tokio::time::timeout(PATIENCE, left).await.expect("the agent sees that the user is gone");
+    tokio::time::timeout(WAIT_TIMEOUT, left).await.expect("the agent sees that the user is gone");
 }
 
 /// Checks that the server refuses a relayed request that does not name this server, or that lacks its start frame.

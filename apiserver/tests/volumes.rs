@@ -289,11 +289,11 @@ async fn a_hanging_webhook_for_ephemeral_claims_delays_no_other_controller() {
     let template = format!("{{metadata: {{labels: {{hangs: 'yes'}}}}, {spec}}}");
     let volume = format!("{{name: tmp, ephemeral: {{volumeClaimTemplate: {template}}}}}");
     let spec = format!("spec: {{containers: [{{name: c, image: x}}], volumes: [{volume}]}}");
-    for number in 0..8 * (PATIENCE.as_secs() / 30 + 2) {
+    for number in 0..8 * (WAIT_TIMEOUT.as_secs() / 30 + 2) {
         add(server, "Pod", &format!("waiting-{number}"), &spec).await;
     }
 
-    let _call = tokio::time::timeout(PATIENCE, listener.accept()).await.expect("the server calls the webhook");
+    let _call = tokio::time::timeout(WAIT_TIMEOUT, listener.accept()).await.expect("the server calls the webhook");
     add_claim(server, "disk", claims::ONE_NODE).await;
     provision(server, "disk", claims::ONE_NODE).await;
     propose(server, &new_user(server, "user", "disk").await, "a", None).await;

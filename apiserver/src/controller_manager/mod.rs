@@ -10,7 +10,7 @@
 
 mod autoscalers;
 mod built_in;
-mod failed_releases;
+mod failed_rollouts;
 mod leader;
 mod orphaning;
 mod perform;
@@ -43,7 +43,7 @@ use minipod_decisions::{ControllerPlan, PlanContext};
 use minipod_proto::{Kind, v1::Time};
 pub(crate) use queue::{TaskOutcome, TaskQueue};
 pub(crate) use queue_metrics::QueueMetrics;
-use runner::STANDBY_PAUSE;
+use runner::STANDBY_POLL_INTERVAL;
 pub(crate) use runner::{Controller, ObjectChange, RunsOn};
 pub(crate) use setup::SetupController;
 use tokio::sync::{Semaphore, SetOnce};
@@ -66,9 +66,9 @@ pub struct Controllers {
     triggers: Mutex<Triggers>,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
     histories: Mutex<HashMap<String, autoscaler::ScalingHistory>>,
-    releases: sidecars::Releases,
+    rollouts: sidecars::SidecarRollouts,
     /// The brakes that know of writes without effect. A running task takes its brake out.
-    brakes: Mutex<HashMap<ControllerTask, WriteThrottle>>,
+    throttles: Mutex<HashMap<ControllerTask, WriteThrottle>>,
     wake_checks: wake_checks::WakeChecks,
     running: orphaning::RunningTasks,
 }
@@ -95,8 +95,8 @@ impl Controllers {
             queue_metrics: QueueMetrics::new(metrics, Self::NAME),
             triggers: Mutex::default(),
             histories: Mutex::default(),
-            releases: sidecars::Releases::default(),
-            brakes: Mutex::default(),
+            rollouts: sidecars::SidecarRollouts::default(),
+            throttles: Mutex::default(),
             wake_checks: wake_checks::WakeChecks::default(),
             running: orphaning::RunningTasks::default(),
         })
@@ -130,7 +130,7 @@ impl Controllers {
     /// Drops what the controllers remember of a removed object.
     fn forget(&self, kind: Kind, key: &str, queue: &mut TaskQueue<ControllerTask>) {
         let control = ControllerTask::Control(kind, key.to_owned());
-        lock(&self.brakes).remove(&control);
+        lock(&self.throttles).remove(&control);
         queue.forget(control);
         queue.forget(ControllerTask::Collect(kind, key.to_owned()));
         if kind == Kind::HorizontalPodAutoscaler {
@@ -144,7 +144,7 @@ impl Controllers {
             // The writes that were held back may have an effect now.
             Kind::MutatingWebhookConfiguration
             | Kind::MutatingAdmissionPolicy
-            | Kind::MutatingAdmissionPolicyBinding => lock(&self.brakes).drain().map(|(task, _)| task).collect(),
+            | Kind::MutatingAdmissionPolicyBinding => lock(&self.throttles).drain().map(|(task, _)| task).collect(),
             // An object that named its owner before the owner's kind was defined has no other trigger.
             Kind::CustomResourceDefinition if changed.summary.is_terminating => {
                 let needs_it =
@@ -174,20 +174,25 @@ impl Controllers {
         }
 
         self.keep_last_lines(task).await;
-        let mut brake = lock(&self.brakes).remove(task).unwrap_or_default();
-        let refusal = refusal.or_else(|| brake.refusal().map(str::to_owned));
-        let outcome = self.step_with(task, refusal.as_deref(), &mut brake).await;
+        let mut throttle = lock(&self.throttles).remove(task).unwrap_or_default();
+        let refusal = refusal.or_else(|| throttle.refusal().map(str::to_owned));
+        let outcome = self.step_with(task, refusal.as_deref(), &mut throttle).await;
         if let ControllerTask::Control(kind, key) = task
-            && !brake.is_idle()
+            && !throttle.is_idle()
             && self.cache().has(*kind, key)
         {
-            lock(&self.brakes).insert(task.clone(), brake);
+            lock(&self.throttles).insert(task.clone(), throttle);
         }
 
         outcome
     }
 
-    async fn step_with(&self, task: &ControllerTask, refusal: Option<&str>, brake: &mut WriteThrottle) -> TaskOutcome {
+    async fn step_with(
+        &self,
+        task: &ControllerTask,
+        refusal: Option<&str>,
+        throttle: &mut WriteThrottle,
+    ) -> TaskOutcome {
         let mut plan = match task {
             ControllerTask::Control(Kind::HorizontalPodAutoscaler, key) => {
                 Box::pin(self.plan_autoscaler(key, refusal)).await
@@ -200,10 +205,10 @@ impl Controllers {
         if let ControllerTask::Control(kind, key) = task
             && let Some(subject) = ClusterView::get(self.cache(), *kind, key)
         {
-            brake.hold(&mut plan, &subject, &self.context(refusal));
+            throttle.hold(&mut plan, &subject, &self.context(refusal));
         }
 
-        self.perform_as_leader(task, plan, brake).await
+        self.perform_as_leader(task, plan, throttle).await
     }
 
     /// Performs a plan if this server still leads, and waits until the cache shows its writes.
@@ -211,7 +216,7 @@ impl Controllers {
         &self,
         task: &ControllerTask,
         plan: ControllerPlan,
-        brake: &mut WriteThrottle,
+        throttle: &mut WriteThrottle,
     ) -> TaskOutcome {
         let registry = &self.chain.registry;
         let wait_ms = |at: Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
@@ -223,14 +228,14 @@ impl Controllers {
             return TaskOutcome::Outdated;
         }
 
-        let outcome = self.perform(task, plan, brake).await;
+        let outcome = self.perform(task, plan, throttle).await;
         self.until_cached().await;
         outcome.err().unwrap_or(TaskOutcome::Done { again_at })
     }
 
     async fn until_cached(&self) {
         while self.chain.registry.catch_up().await.is_err() {
-            tokio::time::sleep(STANDBY_PAUSE).await;
+            tokio::time::sleep(STANDBY_POLL_INTERVAL).await;
         }
     }
 }
@@ -240,7 +245,7 @@ impl Controller for Controllers {
 
     const NAME: &'static str = "controllers";
 
-    fn follows(_: Kind) -> bool {
+    fn watches(_: Kind) -> bool {
         true
     }
 
@@ -280,7 +285,7 @@ impl Controller for Controllers {
         let pod = new.as_ref().or(old.as_ref()).and_then(|object| object.as_pod());
         for task in sources.filter_map(|source| sidecar::task_of_source(source, entry.namespace())) {
             if pod.is_some_and(|pod| pod.is_terminal()) && self.leader.may_lead() {
-                self.releases.note_ended(&task, entry);
+                self.rollouts.note_ended(&task, entry);
             }
             queue.push(task);
         }

@@ -36,7 +36,7 @@ impl Controllers {
         &self,
         task: &ControllerTask,
         plan: ControllerPlan,
-        brake: &mut WriteThrottle,
+        throttle: &mut WriteThrottle,
     ) -> Result<(), TaskOutcome> {
         let (ControllerTask::Control(kind, key) | ControllerTask::Collect(kind, key)) = task;
         let subject = self.cache().get(*kind, key).filter(|_| matches!(task, ControllerTask::Control(..)));
@@ -63,7 +63,7 @@ impl Controllers {
         }
         let creator = subject.as_ref().filter(|_| has_trial);
         let counting = creator.map(|creator| OwnershipCheck::of(creator.object.decoded())).unwrap_or_default();
-        let observer = Observer { counting, needs_dry_run: brake.needs_dry_run(), effects: Mutex::default() };
+        let observer = Observer { counting, needs_dry_run: throttle.needs_dry_run(), effects: Mutex::default() };
         let mut failed = self.write_all(first, &observer).await;
         if !failed.iter().any(|(is_creation, _)| *is_creation) {
             failed.extend(self.write_all(creations, &observer).await);
@@ -72,7 +72,7 @@ impl Controllers {
         if failed.iter().all(|(is_creation, error)| *is_creation && !is_outdated(error)) {
             failed.extend(self.write_all(deletions, &observer).await);
         }
-        brake.learn(std::mem::take(&mut *lock(&observer.effects)), self.chain.registry.now());
+        throttle.learn(std::mem::take(&mut *lock(&observer.effects)), self.chain.registry.now());
         match failed.iter().find(|(is_creation, error)| !is_outdated(error) || *is_creation) {
             Some((is_creation, error)) => {
                 tracing::debug!(?task, %error, "a controller's write has failed");

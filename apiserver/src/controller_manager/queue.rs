@@ -17,7 +17,7 @@ use super::queue_metrics::QueueMetrics;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(20);
 /// The pause before an outdated plan is made again. It gives the cache time to catch up with the store.
-const REPLAN: Duration = Duration::from_millis(5);
+const REPLAN_DELAY: Duration = Duration::from_millis(5);
 
 /// How a task has ended.
 #[derive(Debug)]
@@ -134,7 +134,7 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
             // If the previous run had a refusal, the object's status may still show it. So the task runs again at once.
             TaskOutcome::Done { again_at } => (old.refusal.map(|_| now).or(again_at), 0, None),
             TaskOutcome::Waiting => (None, 0, None),
-            TaskOutcome::Outdated => (Some(now + REPLAN), old.failures, old.refusal),
+            TaskOutcome::Outdated => (Some(now + REPLAN_DELAY), old.failures, old.refusal),
             TaskOutcome::Failed { refusal } => (
                 Some(now + (INITIAL_BACKOFF * (1 << old.failures.min(10))).min(MAX_BACKOFF)),
                 old.failures + 1,

@@ -33,9 +33,9 @@ use super::{
 };
 
 /// Pause between two checks whether this server may take over.
-pub(super) const STANDBY_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const STANDBY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Enough that writes share transactions, and that one slow webhook or node leaves room for the other tasks.
-const USUAL_MAX_RUNNING: usize = 8;
+const DEFAULT_MAX_RUNNING: usize = 8;
 
 /// Brings objects into their wanted state, one key at a time.
 pub(crate) trait Controller: Send + Sync + 'static {
@@ -48,11 +48,11 @@ pub(crate) trait Controller: Send + Sync + 'static {
     const WARNING: Option<&'static str> = None;
 
     /// Whether [`Controller::on_change`] gets the changes of this kind.
-    fn follows(kind: Kind) -> bool;
+    fn watches(kind: Kind) -> bool;
 
     /// Whether it also gets the changes of this kind while the queue has a task. So a controller for rare events costs
     /// nothing in between.
-    fn follows_while_busy(_kind: Kind) -> bool {
+    fn watches_while_busy(_kind: Kind) -> bool {
         false
     }
 
@@ -67,7 +67,7 @@ pub(crate) trait Controller: Send + Sync + 'static {
 
     /// Maximum number of tasks that run at the same time.
     fn max_running(&self) -> usize {
-        USUAL_MAX_RUNNING
+        DEFAULT_MAX_RUNNING
     }
 
     /// Whether a running task counts against [`Controller::max_running`]. No task starts while that number is reached.
@@ -131,7 +131,7 @@ pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registr
     let mut queue = TaskQueue::new(metrics);
     let is_busy = Arc::clone(&queue.is_busy);
     let follower =
-        registry.cache.follow(move |kind, _| C::follows(kind) || (C::follows_while_busy(kind) && is_busy.load(SeqCst)));
+        registry.cache.follow(move |kind, _| C::watches(kind) || (C::watches_while_busy(kind) && is_busy.load(SeqCst)));
     let mut signals = controller.signals().fuse();
     let mut running = JoinSet::new();
     let mut uncounted = JoinSet::new();
@@ -154,12 +154,12 @@ pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registr
         queue.note_depth(may_start, Instant::now());
         let wake = match may_start {
             true => queue.next_timer().filter(|_| running.len() < controller.max_running()),
-            false => Some(Instant::now() + STANDBY_PAUSE),
+            false => Some(Instant::now() + STANDBY_POLL_INTERVAL),
         };
 
         // All arms are cancel safe.
         tokio::select! {
-            changes = follower.next() => note_all(&*controller, changes, &registry.cache, &mut queue).await,
+            changes = follower.next() => dispatch_changes(&*controller, changes, &registry.cache, &mut queue).await,
             Some(key) = signals.next() => queue.push(key),
             Some(Ok((key, outcome))) = running.join_next() => queue.finish(key, outcome, Instant::now()),
             Some(Ok((key, outcome))) = uncounted.join_next() => queue.finish(key, outcome, Instant::now()),
@@ -197,7 +197,7 @@ fn log_failure(controller: &str, warning: Option<&str>, key: &dyn Debug, error: 
 }
 
 /// If `changes` is `None`, all objects count as new.
-async fn note_all<C: Controller>(
+async fn dispatch_changes<C: Controller>(
     controller: &C,
     changes: Option<Vec<States>>,
     cache: &Cache,
@@ -213,7 +213,7 @@ async fn note_all<C: Controller>(
 }
 
 fn relist<C: Controller>(controller: &C, cache: &Cache, queue: &mut TaskQueue<C::Key>) -> Vec<States> {
-    let kinds = [Kind::Custom].into_iter().chain(Kind::ALL).filter(|kind| C::follows(*kind));
+    let kinds = [Kind::Custom].into_iter().chain(Kind::ALL).filter(|kind| C::watches(*kind));
     let mut listed: Vec<Arc<CachedObject>> = kinds.flat_map(|kind| cache.all(kind)).collect();
     queue.repeat_all();
     controller.after_relist(&mut listed, queue);

@@ -52,7 +52,7 @@ impl Controller for SetupController {
     const NAME: &'static str = "setup";
     const WARNING: Option<&'static str> = Some("a deleted built-in Service is not back yet");
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         kind == Kind::Service
     }
 
@@ -99,20 +99,24 @@ impl Controller for SetupController {
 /// Repeats each step by itself. The queue's pauses would be too long, because all workloads wait for the setup.
 async fn set_up(chain: &WriteChain, started: Time) {
     let registry = &chain.registry;
-    retry("the controllers wait for the store", || note_old_dependents(registry, started)).await;
+    retry("the controllers wait for the store", || record_legacy_dependents(registry, started)).await;
     retry("the address of the Service kubernetes is not checked yet", || delete_outdated_api_service(chain)).await;
     let services = registry.settings.until(|_| true).await.services;
     let create = |object: Object| async move {
-        persist(registry, &object.key(), || create_unless_cached(chain, object.clone())).await;
+        retry_while_unavailable(registry, &object.key(), || create_unless_cached(chain, object.clone())).await;
     };
 
     // The registry joins writes of the same moment into one transaction.
     join_all(built_in::objects(services).into_iter().map(create)).await;
-    persist(registry, "the ServiceCIDR", || update_service_cidr(registry, services)).await;
+    retry_while_unavailable(registry, "the ServiceCIDR", || update_service_cidr(registry, services)).await;
 }
 
 /// Repeats the write of a built-in object while the store is unavailable, and gives up after any other error.
-async fn persist<F: Future<Output = Result<(), ApiError>>>(registry: &Registry, object: &str, write: impl Fn() -> F) {
+async fn retry_while_unavailable<F: Future<Output = Result<(), ApiError>>>(
+    registry: &Registry,
+    object: &str,
+    write: impl Fn() -> F,
+) {
     // The controllers must not wait for space in the store, because it may be their deletions that free it.
     let attempt = || async {
         match write().await {
@@ -149,7 +153,7 @@ async fn update_service_cidr(registry: &Registry, services: ServiceRange) -> Res
 /// Version 0.1.0 stored `ownerReferences` without effect, for example those of a pod that was exported from Kubernetes.
 /// An upgrade must not delete such a pod. So the first server with a garbage collector stores a list of all existing
 /// objects that have owners. Every server loads this list into its cache.
-async fn note_old_dependents(registry: &Registry, started: Time) -> Result<(), ApiError> {
+async fn record_legacy_dependents(registry: &Registry, started: Time) -> Result<(), ApiError> {
     loop {
         registry.catch_up().await?;
         if let (Some(list), _) = registry.storage.get(keys::old_dependents()).await? {

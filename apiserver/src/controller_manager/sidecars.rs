@@ -27,15 +27,15 @@ use super::{Controllers, perform::WRITES_AT_ONCE, queue::TaskOutcome};
 /// Maximum number of pods that one plan changes, so that a failure or a pause stops a large step soon.
 const CHANGES_PER_PLAN: usize = 512;
 /// Each report of a pod triggers a plan, and each plan reads all pods. So a task rests after a plan: for at least this
-/// time, and for [`REST_FACTOR`] times as long as the plan took.
-const SHORTEST_REST: Duration = Duration::from_millis(50);
-const REST_FACTOR: u32 = 10;
+/// time, and for [`COOLDOWN_FACTOR`] times as long as the plan took.
+const MIN_COOLDOWN: Duration = Duration::from_millis(50);
+const COOLDOWN_FACTOR: u32 = 10;
 /// A machine that stalls during a plan must not delay a rollback.
-const LONGEST_REST: Duration = Duration::from_secs(2);
+const MAX_COOLDOWN: Duration = Duration::from_secs(2);
 
 /// The state that the tasks of Sidecars keep and share.
 #[derive(Default)]
-pub(super) struct Releases {
+pub(super) struct SidecarRollouts {
     /// A running task takes its entry out.
     memories: Mutex<HashMap<ControllerTask, RolloutMemory>>,
     /// The workloads whose pods each running task changes. A task holds the lock while it plans, so that two Sidecars
@@ -43,7 +43,7 @@ pub(super) struct Releases {
     busy: tokio::sync::Mutex<HashMap<ControllerTask, HashSet<String>>>,
 }
 
-impl Releases {
+impl SidecarRollouts {
     /// Shows a pod that has ended to the task's next plan, even if the pod is gone by then.
     pub fn note_ended(&self, task: &ControllerTask, pod: &Arc<CachedObject>) {
         lock(&self.memories).entry(task.clone()).or_default().note_pod(SharedObject(Arc::<CachedObject>::clone(pod)));
@@ -61,8 +61,8 @@ impl Releases {
 impl Controllers {
     /// Makes the plan for a Sidecar and performs it.
     pub(super) async fn step_sidecar(&self, task: &ControllerTask, object: (Kind, &str)) -> TaskOutcome {
-        let mut busy = self.releases.busy.lock().await;
-        let mut memory = lock(&self.releases.memories).remove(task).unwrap_or_default();
+        let mut busy = self.rollouts.busy.lock().await;
+        let mut memory = lock(&self.rollouts.memories).remove(task).unwrap_or_default();
         let began = Instant::now();
         let now = self.chain.registry.now();
         let of_others: HashSet<String> = busy.values().flatten().cloned().collect();
@@ -70,10 +70,10 @@ impl Controllers {
         busy.insert(task.clone(), std::mem::take(&mut plan.workloads));
         drop(busy);
 
-        let rested_at = began + (began.elapsed() * REST_FACTOR).clamp(SHORTEST_REST, LONGEST_REST);
+        let rested_at = began + (began.elapsed() * COOLDOWN_FACTOR).clamp(MIN_COOLDOWN, MAX_COOLDOWN);
         let outcome = self.perform_sidecar(task, plan, &mut memory).await;
-        self.releases.busy.lock().await.remove(task);
-        self.releases.put_back(task, memory);
+        self.rollouts.busy.lock().await.remove(task);
+        self.rollouts.put_back(task, memory);
         tokio::time::sleep_until(rested_at.into()).await;
         outcome
     }

@@ -27,17 +27,17 @@ use tokio::sync::Notify;
 
 use super::{Controllers, queue::TaskOutcome};
 
-/// The pause after a round lasts [`PAUSE_FACTOR`] times as long as the round, within these limits.
+/// The pause after a round lasts [`INTERVAL_FACTOR`] times as long as the round, within these limits.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
-const PAUSE_FACTOR: u32 = 200;
+const INTERVAL_FACTOR: u32 = 200;
 /// A webhook may change its answer although no object changes. So the check calls it again after these times.
 const ADMITTED_FOR: Duration = Duration::from_secs(600);
 const REFUSED_FOR: Duration = Duration::from_secs(20);
 /// A webhook that hangs must not hold up the other workloads for long.
 const CHECKS_AT_ONCE: usize = 16;
 /// The kinds that the admission of a pod reads, beside its namespace.
-const RULES: [Kind; 12] = [
+const ADMISSION_KINDS: [Kind; 12] = [
     Kind::ServiceAccount,
     Kind::LimitRange,
     Kind::Sidecar,
@@ -57,21 +57,21 @@ type Key = (Kind, String);
 /// The workloads of the rounds.
 #[derive(Default)]
 pub(super) struct WakeChecks {
-    watched: Mutex<BTreeMap<Key, Memory>>,
+    watched: Mutex<BTreeMap<Key, LastCheck>>,
     added: Notify,
 }
 
 #[derive(Default)]
-enum Memory {
+enum LastCheck {
     #[default]
     Nothing,
     /// The last round has agreed with the workload's status.
-    Agreed(Admitted),
+    Agreed(AdmissionResult),
     /// The last round has not. The next one writes if it disagrees too, so that a short gap raises no alarm.
     Disagreed,
 }
 
-struct Admitted {
+struct AdmissionResult {
     /// Encoded, because a decoded pod takes ten times the memory.
     pods: Result<Vec<Vec<u8>>, WakeFinding>,
     /// The workload's generation, and the [`digest_of_rules`].
@@ -125,7 +125,7 @@ impl Controllers {
                 self.check_in_round(key, rules)
             };
             stream::iter(keys).for_each_concurrent(CHECKS_AT_ONCE, check).await;
-            pause = (began.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
+            pause = (began.elapsed() * INTERVAL_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
     }
 
@@ -135,9 +135,9 @@ impl Controllers {
         let Some(subject) = self.subject(&key) else { return };
         let inputs = (subject.object().meta().generation, rules);
         let memory = lock(&self.wake_checks.watched).get_mut(&key).map(std::mem::take).unwrap_or_default();
-        let has_disagreed = matches!(memory, Memory::Disagreed);
+        let has_disagreed = matches!(memory, LastCheck::Disagreed);
         let admitted = match memory {
-            Memory::Agreed(known) if known.inputs == inputs && Instant::now() < known.expires => Some(known),
+            LastCheck::Agreed(known) if known.inputs == inputs && Instant::now() < known.expires => Some(known),
             _ => Box::pin(self.admit_next_pods(&subject, inputs)).await,
         };
         let Some(admitted) = admitted else { return };
@@ -153,12 +153,12 @@ impl Controllers {
         }
 
         if let Some(memory) = lock(&self.wake_checks.watched).get_mut(&key) {
-            *memory = if agrees { Memory::Agreed(admitted) } else { Memory::Disagreed };
+            *memory = if agrees { LastCheck::Agreed(admitted) } else { LastCheck::Disagreed };
         }
     }
 
     /// `None` if the server cannot tell now.
-    async fn admit_next_pods(&self, subject: &CheckedWorkload, inputs: (i64, u64)) -> Option<Admitted> {
+    async fn admit_next_pods(&self, subject: &CheckedWorkload, inputs: (i64, u64)) -> Option<AdmissionResult> {
         let next = subject.next_pods(&self.context(None));
         let mut pods = Vec::new();
         for pod in next {
@@ -169,15 +169,15 @@ impl Controllers {
                 }
                 Err(refusal) => {
                     let pods = Err(wake_check::refused(&refusal.to_string()));
-                    return Some(Admitted { pods, inputs, expires: Instant::now() + REFUSED_FOR });
+                    return Some(AdmissionResult { pods, inputs, expires: Instant::now() + REFUSED_FOR });
                 }
             }
         }
 
-        (!pods.is_empty()).then(|| Admitted { pods: Ok(pods), inputs, expires: Instant::now() + ADMITTED_FOR })
+        (!pods.is_empty()).then(|| AdmissionResult { pods: Ok(pods), inputs, expires: Instant::now() + ADMITTED_FOR })
     }
 
-    fn plan_check(&self, subject: &CheckedWorkload, admitted: &Admitted) -> ControllerPlan {
+    fn plan_check(&self, subject: &CheckedWorkload, admitted: &AdmissionResult) -> ControllerPlan {
         let finding = match &admitted.pods {
             Ok(encoded) => {
                 let pods: Vec<Pod> = encoded.iter().filter_map(|bytes| Pod::decode(bytes.as_slice()).ok()).collect();
@@ -196,7 +196,8 @@ impl Controllers {
 /// A number that changes with each object that the admission of a pod in this namespace reads.
 fn digest_of_rules(view: &dyn ClusterView, namespace: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
-    let rules = RULES.into_iter().flat_map(|kind| view.list(kind, if kind.namespaced() { namespace } else { "" }));
+    let rules =
+        ADMISSION_KINDS.into_iter().flat_map(|kind| view.list(kind, if kind.namespaced() { namespace } else { "" }));
     for object in rules.chain(view.get(Kind::Namespace, namespace)) {
         object.meta().resource_version.hash(&mut hasher);
     }

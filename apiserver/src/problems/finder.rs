@@ -12,22 +12,22 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::survey::{FoundProblems, ProblemSources, Survey};
+use super::scanner::{FoundProblems, ProblemScanner, ProblemSources};
 
 /// A survey stays for this time after its last use, so that the next scrape or request reads only the changes. It is
 /// longer than the wait for a state without a stored start.
 const KEEP_UNUSED: Duration = Duration::from_secs(900);
 /// The shortest time between two looks for subscribers. It joins the changes that belong together.
-const GATHER: Duration = Duration::from_secs(1);
+const DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// A list, and the time for which it stands unless an object or a fact changes.
-type Lasting = (Arc<FoundProblems>, Duration);
+type CachedProblems = (Arc<FoundProblems>, Duration);
 
 /// Finds the problems of the cluster in this server's cache.
 pub struct ProblemFinder {
     sources: ProblemSources,
     /// Locked during a whole look.
-    survey: Mutex<Option<Survey>>,
+    survey: Mutex<Option<ProblemScanner>>,
     /// Requests wait here during a look, so that each of them needs no thread of its own.
     turn: tokio::sync::Mutex<()>,
     subscribers: watch::Sender<Option<Arc<FoundProblems>>>,
@@ -52,20 +52,20 @@ impl ProblemFinder {
     }
 
     /// As [`ProblemFinder::current`], for a user who may ask right after a fault.
-    pub(super) async fn newest(self: &Arc<Self>) -> Lasting {
+    pub(super) async fn newest(self: &Arc<Self>) -> CachedProblems {
         let turn = self.turn.lock().await;
         if let Ok(Some(survey)) = self.survey.try_lock().as_deref_mut() {
-            survey.skip_pause();
+            survey.skip_cooldown();
         }
         drop(turn);
         self.current().await
     }
 
     /// The present list. A look, if one is due, runs on another thread.
-    pub(super) async fn current(self: &Arc<Self>) -> Lasting {
+    pub(super) async fn current(self: &Arc<Self>) -> CachedProblems {
         let _turn = self.turn.lock().await;
-        if let Some(lasting) = self.survey.try_lock().ok().and_then(|survey| self.still_standing(survey.as_ref())) {
-            return lasting;
+        if let Some(cached) = self.survey.try_lock().ok().and_then(|survey| self.cached_if_valid(survey.as_ref())) {
+            return cached;
         }
         let finder = Arc::clone(self);
         tokio::task::spawn_blocking(move || finder.current_blocking()).await.unwrap_or_else(|error| {
@@ -75,20 +75,20 @@ impl ProblemFinder {
     }
 
     /// The present list. A look, if one is due, runs on this thread.
-    pub(super) fn current_blocking(&self) -> Lasting {
+    pub(super) fn current_blocking(&self) -> CachedProblems {
         let mut kept = lock(&self.survey);
-        self.still_standing(kept.as_ref()).unwrap_or_else(|| {
-            let survey = Survey::evaluate(&self.sources, kept.take());
+        self.cached_if_valid(kept.as_ref()).unwrap_or_else(|| {
+            let survey = ProblemScanner::evaluate(&self.sources, kept.take());
             let survey = kept.insert(survey);
-            (Arc::clone(&survey.found), survey.lasts(&self.sources))
+            (Arc::clone(&survey.found), survey.valid_for(&self.sources))
         })
     }
 
     /// Counts as a use of the survey. `None` if a look is due.
-    fn still_standing(&self, survey: Option<&Survey>) -> Option<Lasting> {
+    fn cached_if_valid(&self, survey: Option<&ProblemScanner>) -> Option<CachedProblems> {
         self.used.notify_one();
-        let lasting = survey.map(|survey| (Arc::clone(&survey.found), survey.lasts(&self.sources)));
-        lasting.filter(|(_, lasts)| !lasts.is_zero())
+        let cached = survey.map(|survey| (Arc::clone(&survey.found), survey.valid_for(&self.sources)));
+        cached.filter(|(_, lasts)| !lasts.is_zero())
     }
 
     /// Serves the subscribers, and frees a survey that nobody uses.
@@ -115,9 +115,9 @@ impl ProblemFinder {
         loop {
             let revision = self.cache().revision();
             let (found, lasts) = self.current().await;
-            self.subscribers.send_if_modified(|told| told.replace(Arc::clone(&found)) != Some(found));
+            self.subscribers.send_if_modified(|published| published.replace(Arc::clone(&found)) != Some(found));
             let due = sleep(lasts);
-            sleep(GATHER).await;
+            sleep(DEBOUNCE).await;
 
             // All arms are cancel safe. A wake-up costs little, because only a change for the rules causes a look.
             tokio::select! {
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn users_share_a_look_until_a_fact_changes() {
+    async fn users_share_a_scan_until_an_input_changes() {
         let data = watch::Sender::default();
         let scheduler = watch::Sender::default();
         let cache = Cache::new(Limits::default(), &Registry::default());
@@ -156,13 +156,13 @@ mod tests {
         assert!(lock(&finder.survey).is_none(), "nobody has asked");
 
         let mut subscriber = finder.subscribe();
-        let told = subscriber.wait_for(Option::is_some).await.expect("the finder lives").clone().expect("a list");
-        assert!(!told.is_certain(), "the cache is empty");
-        assert!(Arc::ptr_eq(&told, &finder.current().await.0));
+        let published = subscriber.wait_for(Option::is_some).await.expect("the finder lives").clone().expect("a list");
+        assert!(!published.is_certain(), "the cache is empty");
+        assert!(Arc::ptr_eq(&published, &finder.current().await.0));
 
         scheduler.send_replace(SchedulerLink::Connected);
         let looks_again = async {
-            while subscriber.borrow().as_ref().is_some_and(|newest| Arc::ptr_eq(newest, &told)) {
+            while subscriber.borrow().as_ref().is_some_and(|newest| Arc::ptr_eq(newest, &published)) {
                 sleep(Duration::from_millis(20)).await;
             }
         };

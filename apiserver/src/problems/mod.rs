@@ -11,13 +11,13 @@
 
 mod finder;
 mod metric;
+mod scanner;
 mod service;
-mod survey;
 mod visible;
 
 pub use finder::ProblemFinder;
 pub(crate) use metric::register_metric;
+pub use scanner::FoundProblems;
+pub(crate) use scanner::ProblemSources;
 pub(crate) use service::ProblemsApi;
-pub use survey::FoundProblems;
-pub(crate) use survey::ProblemSources;
 pub use visible::in_namespace;

@@ -49,7 +49,7 @@ impl Viewer<'_> {
     }
 
     /// Whether the user has the rights for the usual problems of the request.
-    fn has_usual_rights(&self) -> bool {
+    fn has_usual_permissions(&self) -> bool {
         let kinds = [Kind::Pod, Kind::Deployment, Kind::PersistentVolumeClaim];
         kinds.into_iter().all(|kind| self.may_list(kind, self.namespace))
             && (!self.namespace.is_empty() || (self.may_list(Kind::Node, "") && self.may_see_store()))
@@ -68,7 +68,7 @@ impl Viewer<'_> {
 
     /// The part of all problems that the user gets.
     pub fn select(&self, all: &[Problem]) -> ProblemList {
-        let mut list = ProblemList { is_partial: !self.has_usual_rights(), ..ProblemList::default() };
+        let mut list = ProblemList { is_partial: !self.has_usual_permissions(), ..ProblemList::default() };
         for problem in all {
             if self.gets(&problem.object_kind, &problem.namespace) {
                 add(&mut list, || Some(problem.clone()));

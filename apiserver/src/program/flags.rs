@@ -22,7 +22,7 @@ use minipod_store::{
 
 use super::cluster_flags::ClusterFlags;
 use crate::{
-    serve::{Config, EtcdFlags, JoinFlags, MemberSettings, Replica, SecureListen, StoreAt, StoreListen},
+    serve::{Config, EtcdFlags, JoinFlags, MemberSettings, Replica, SecureListen, StoreBackend, StoreListen},
     tasks::snapshots::{Schedule, Timing},
 };
 
@@ -177,7 +177,7 @@ impl Args {
             return Err(FlagsError::Grace);
         }
 
-        let store = self.store_at()?;
+        let store = self.store_backend()?;
         let settings = self.cluster.chosen().map_err(FlagsError::Other)?;
         Ok(Config {
             etcd: self.etcd.load(&store).map_err(FlagsError::Other)?,
@@ -188,7 +188,7 @@ impl Args {
                 StoreArg::Etcd(_) => DEFAULT_MAX_OPS,
                 StoreArg::Embedded => EMBEDDED_MAX_OPS,
             }),
-            listen: self.plain(),
+            listen: self.plaintext(),
             secure: self.secure(),
             serves_both_families: self.ipv6,
             pki: self.pki(),
@@ -197,7 +197,7 @@ impl Args {
             settings,
             controller_tasks: crate::controller_manager::TASKS_AT_ONCE,
             node_grace: self.node_grace,
-            problem_patience: TimeScale::divided_by(self.problem_haste),
+            problem_time_scale: TimeScale::divided_by(self.problem_haste),
             keep_history: Some(self.keep_history).filter(|keep| !keep.is_zero()),
             audit: self.audit.clone(),
             oidc: self.oidc.clone(),
@@ -224,7 +224,7 @@ impl Args {
     }
 
     /// The address of the plain port, and which clients it admits; `None` if the port is off.
-    fn plain(&self) -> Option<(SocketAddr, PlaintextAccess)> {
+    fn plaintext(&self) -> Option<(SocketAddr, PlaintextAccess)> {
         match self.listen {
             None => Some(((Ipv4Addr::LOCALHOST, self.local_port).into(), PlaintextAccess::LocalRoot)),
             Some(Port::At(address)) => Some((address, PlaintextAccess::Everybody)),
@@ -259,11 +259,11 @@ impl Args {
         pki::PkiSettings { dir: self.data_dir.join("pki"), given, names: self.tls_san.clone() }
     }
 
-    fn store_at(&self) -> Result<StoreAt, FlagsError> {
+    fn store_backend(&self) -> Result<StoreBackend, FlagsError> {
         match (&self.store, &self.peers) {
             (StoreArg::Etcd(_), Some(_)) => Err(FlagsError::PeersOfEtcd),
-            (StoreArg::Etcd(addresses), None) => Ok(StoreAt::Etcd(addresses.clone())),
-            (StoreArg::Embedded, None) => Ok(StoreAt::Embedded(self.data_dir.clone())),
+            (StoreArg::Etcd(addresses), None) => Ok(StoreBackend::Etcd(addresses.clone())),
+            (StoreArg::Embedded, None) => Ok(StoreBackend::Embedded(self.data_dir.clone())),
             (StoreArg::Embedded, Some(members)) => {
                 let name = self.name.clone().unwrap_or_default();
                 let listen = match self.peer_listen {
@@ -279,7 +279,7 @@ impl Args {
 
                 let dir = self.data_dir.clone();
                 let members = members.clone();
-                Ok(StoreAt::Replica(Replica { dir, name, members, listen, tls }))
+                Ok(StoreBackend::Replica(Replica { dir, name, members, listen, tls }))
             }
         }
     }

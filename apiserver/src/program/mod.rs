@@ -23,7 +23,7 @@ use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_store::replica::wal_dir;
 use recovery::Recovery;
 
-use crate::serve::{self, ServeError, StartError, StoreAt};
+use crate::serve::{self, ServeError, StartError, StoreBackend};
 
 #[derive(Debug, thiserror::Error)]
 enum MainError {
@@ -129,7 +129,7 @@ fn has_store(dir: &Path) -> bool {
     has_log(dir) || matches!(MemberRecord::read(dir), Ok(Some(_)))
 }
 
-fn explain_missing_store(args: &Args, store: &StoreAt) {
+fn explain_missing_store(args: &Args, store: &StoreBackend) {
     let recovery = Recovery::examine(store, args.snapshot_dir(), args.data_mark.as_deref());
 
     if recovery.has_snapshot() {
@@ -141,7 +141,7 @@ fn explain_missing_store(args: &Args, store: &StoreAt) {
     }
 }
 
-fn add_advice(error: StartError, args: &Args, store: &StoreAt) -> MainError {
+fn add_advice(error: StartError, args: &Args, store: &StoreBackend) -> MainError {
     if !recovery::is_damage(&error) {
         return error.into();
     }

@@ -10,7 +10,7 @@ use minipod_identity::rbac::shell_quote;
 use minipod_store::{replica::ReplicaError, service::StoreError, snapshot::SnapshotError, wal::WalError};
 
 use crate::{
-    serve::{Replica, StartError, StoreAt},
+    serve::{Replica, StartError, StoreBackend},
     tasks::snapshots::SnapshotDir,
 };
 
@@ -53,7 +53,7 @@ enum Launcher {
 
 /// The facts that decide on the remedy.
 pub(super) struct Recovery<'a> {
-    store: &'a StoreAt,
+    store: &'a StoreBackend,
     launcher: Launcher,
     /// `None`: the server has joined others, and their number is unknown.
     other_members: Option<usize>,
@@ -62,12 +62,12 @@ pub(super) struct Recovery<'a> {
 
 impl<'a> Recovery<'a> {
     /// Reads the data directory, and verifies the snapshots.
-    pub fn examine(store: &'a StoreAt, snapshot_dir: PathBuf, data_mark: Option<&Path>) -> Self {
+    pub fn examine(store: &'a StoreBackend, snapshot_dir: PathBuf, data_mark: Option<&Path>) -> Self {
         let other_members = match store {
-            StoreAt::Replica(replica) => Some(replica.members.len().saturating_sub(1)),
-            StoreAt::Embedded(dir) if matches!(MemberRecord::read(dir), Ok(None)) => Some(0),
-            StoreAt::Embedded(dir) => saved_peer_urls(dir).map(|others| others.len()),
-            StoreAt::Etcd(_) => None,
+            StoreBackend::Replica(replica) => Some(replica.members.len().saturating_sub(1)),
+            StoreBackend::Embedded(dir) if matches!(MemberRecord::read(dir), Ok(None)) => Some(0),
+            StoreBackend::Embedded(dir) => saved_peer_urls(dir).map(|others| others.len()),
+            StoreBackend::Etcd(_) => None,
         };
         let launcher = if data_mark == Some(Path::new(SERVICE_MARK)) {
             Launcher::Service { has_node: Path::new(AGENT_MARK).exists() }
@@ -112,7 +112,7 @@ impl<'a> Recovery<'a> {
         }
 
         let steps = match (self.store, self.launcher) {
-            (StoreAt::Replica(_), _) => "Move --data-dir and any --data-mark away, and start this server again",
+            (StoreBackend::Replica(_), _) => "Move --data-dir and any --data-mark away, and start this server again",
             (_, Launcher::Service { .. }) => {
                 "Run `minictl token create --for=apiserver` on one of them, and `minictl join TOKEN` here"
             }
@@ -130,7 +130,7 @@ impl<'a> Recovery<'a> {
         let in_place = format!("minictl store restore {snapshot} --data-dir {dir} --set-aside");
 
         match (self.store, self.launcher) {
-            (StoreAt::Replica(replica), _) => format!("{in_place} {}", member_flags(replica)),
+            (StoreBackend::Replica(replica), _) => format!("{in_place} {}", member_flags(replica)),
             (_, Launcher::Service { has_node: true }) => format!("minictl init --restore {snapshot}"),
             (_, Launcher::Service { has_node: false }) => format!("minictl init --restore {snapshot} --no-node"),
             (_, Launcher::Other) => in_place,
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn only_a_lone_server_is_told_to_restore_its_snapshot() {
-        let store = StoreAt::Embedded("/data".into());
+        let store = StoreBackend::Embedded("/data".into());
         let service = Launcher::Service { has_node: true };
 
         for (launcher, other_members, expected) in [

@@ -15,8 +15,8 @@ pub(super) fn shown_flags(command: &Command, matches: &ArgMatches) -> BTreeMap<S
         let values = matches.get_raw(arg.get_id().as_str()).into_iter().flatten();
         let value = values.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(",");
         // An address may have a password before its `@`.
-        let has_login = value.contains("://") && value.contains('@');
-        let is_secret = has_login || (arg.is_hide_env_values_set() && !value.is_empty());
+        let has_credentials = value.contains("://") && value.contains('@');
+        let is_secret = has_credentials || (arg.is_hide_env_values_set() && !value.is_empty());
         Some((name.to_owned(), if is_secret { CLASSIFIED.to_owned() } else { value }))
     };
     command.get_arguments().filter_map(shown).collect()

@@ -8,14 +8,14 @@ use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_component_base::ip;
 use minipod_store::peer::tls::{PeerTls, check_urls};
 
-use super::{Config, StartError, StoreAt};
+use super::{Config, StartError, StoreBackend};
 
 /// The identity of this server, and its certificates for other API servers. A server with a replicated embedded store
 /// receives relayed requests at the store's peer address, and any other server at the address of the API. `bound` is
 /// the address of the secure port.
 pub fn identity(
     config: &Config,
-    plain: Option<SocketAddr>,
+    plaintext: Option<SocketAddr>,
     bound: Option<SocketAddr>,
 ) -> Result<(Identity, Option<PeerTls>), StartError> {
     if is_ambiguous(&config.advertise) {
@@ -29,9 +29,9 @@ pub fn identity(
     let secure = bound.map(|bound| secure_address(&config.advertise, bound, &of_machine)).unwrap_or_default();
     let for_both = bound.filter(|_| config.serves_both_families);
     let second = for_both.and_then(|bound| second_address(&secure, bound, &of_machine)).unwrap_or_default();
-    let address = match plain {
+    let address = match plaintext {
         _ if !config.advertise.is_empty() => config.advertise.clone(),
-        Some(plain) => plain.to_string(),
+        Some(plaintext) => plaintext.to_string(),
         None => secure.clone(),
     };
     let named = |relay| Identity {
@@ -41,7 +41,7 @@ pub fn identity(
         ..Identity::new(address.clone(), relay)
     };
 
-    if let StoreAt::Replica(replica) = &config.store {
+    if let StoreBackend::Replica(replica) = &config.store {
         check_urls(replica.members.values().flatten(), replica.tls.is_some())?;
         let tls = replica.tls.as_ref().map(PeerTls::load).transpose()?;
         let own = replica.members.get(&replica.name).and_then(|urls| urls.first()).cloned();
@@ -52,7 +52,7 @@ pub fn identity(
     let is_open = matches!(config.listen, Some((_, PlaintextAccess::Everybody)));
     if is_open || secure.is_empty() {
         let is_unspecified = config.listen.is_some_and(|(listen, _)| listen.ip().is_unspecified());
-        if matches!(config.store, StoreAt::Etcd(_)) && config.advertise.is_empty() && is_unspecified {
+        if matches!(config.store, StoreBackend::Etcd(_)) && config.advertise.is_empty() && is_unspecified {
             tracing::warn!(
                 address,
                 "--advertise is not given: other API servers of the store cannot pass requests for nodes on to this one"

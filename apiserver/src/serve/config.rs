@@ -14,7 +14,7 @@ use crate::tasks::snapshots::Schedule;
 
 /// The store of the cluster's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StoreAt {
+pub enum StoreBackend {
     /// An etcd, or another store with etcd's API, at `host:port` addresses.
     Etcd(Vec<String>),
     /// An embedded store in this directory. It starts with one member, and other API servers can join it.
@@ -38,7 +38,7 @@ pub struct Replica {
     pub tls: Option<TlsFiles>,
 }
 
-/// The name and the address that a [`StoreAt::Embedded`] gets when the store has several members.
+/// The name and the address that a [`StoreBackend::Embedded`] gets when the store has several members.
 #[derive(Debug, Clone, Default)]
 pub struct MemberSettings {
     /// `None`: the host name.
@@ -47,22 +47,22 @@ pub struct MemberSettings {
     pub listen: Option<SocketAddr>,
 }
 
-impl StoreAt {
+impl StoreBackend {
     /// The directory of an embedded store.
     pub(crate) fn dir(&self) -> Option<PathBuf> {
         match self {
-            StoreAt::Embedded(dir) | StoreAt::Replica(Replica { dir, .. }) => Some(dir.clone()),
+            StoreBackend::Embedded(dir) | StoreBackend::Replica(Replica { dir, .. }) => Some(dir.clone()),
             _ => None,
         }
     }
 }
 
-impl std::fmt::Display for StoreAt {
+impl std::fmt::Display for StoreBackend {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            StoreAt::Etcd(addresses) => write!(f, "etcd://{}", addresses.join(",")),
-            StoreAt::Embedded(dir) => write!(f, "embedded in {}", dir.display()),
-            StoreAt::Replica(replica) => {
+            StoreBackend::Etcd(addresses) => write!(f, "etcd://{}", addresses.join(",")),
+            StoreBackend::Embedded(dir) => write!(f, "embedded in {}", dir.display()),
+            StoreBackend::Replica(replica) => {
                 let name = &replica.name;
                 let dir = replica.dir.display();
                 let all = replica.members.len();
@@ -101,7 +101,7 @@ pub struct SecureListen {
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The store of the cluster's objects.
-    pub store: StoreAt,
+    pub store: StoreBackend,
     /// This server's name and address as a member of a store that other API servers join.
     pub member: MemberSettings,
     /// The schedule for automatic snapshots of the store, if any.
@@ -134,7 +134,7 @@ pub struct Config {
     /// How long a node may be silent before it is not ready.
     pub node_grace: Duration,
     /// How long bad states last before they are problems.
-    pub problem_patience: TimeScale,
+    pub problem_time_scale: TimeScale,
     /// How long the store keeps its history; `None`: somebody else compacts the store.
     pub keep_history: Option<Duration>,
     /// The audit log.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use minipod_apiserver_storage::EtcdAccess;
 use minipod_identity::credentials::Secret;
 
-use super::StoreAt;
+use super::StoreBackend;
 
 /// The flags `--etcd-…`.
 #[derive(Debug, clap::Args)]
@@ -37,8 +37,8 @@ impl EtcdFlags {
     ///
     /// # Errors
     /// When a file cannot be used, or these flags are given for an embedded store.
-    pub fn load(&self, store: &StoreAt) -> Result<EtcdAccess, String> {
-        if !matches!(store, StoreAt::Etcd(_)) && (self.etcd_cafile.is_some() || self.etcd_user.is_some()) {
+    pub fn load(&self, store: &StoreBackend) -> Result<EtcdAccess, String> {
+        if !matches!(store, StoreBackend::Etcd(_)) && (self.etcd_cafile.is_some() || self.etcd_user.is_some()) {
             return Err(
                 "--etcd-cafile and --etcd-user are for --store=etcd://HOST:PORT, not for --store=embedded".into()
             );

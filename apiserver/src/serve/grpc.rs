@@ -58,15 +58,15 @@ use tonic_health::{
 };
 use tower::Layer;
 
-use super::{Config, Parts, StartError, StoreAt, upgrades};
-use crate::{problems::ProblemsApi, tasks::alarms::AlarmsApi};
+use super::{Components, Config, StartError, StoreBackend, upgrades};
+use crate::{problems::ProblemsApi, tasks::alerts::AlarmsApi};
 
-/// Interval of the pings to each client. If a client does not answer within [`PING_PATIENCE`], its connection is
+/// Interval of the pings to each client. If a client does not answer within [`PING_TIMEOUT`], its connection is
 /// closed, which ends its sessions and watches. The timer wakes up even a connection that needs no ping. With this
 /// interval, that happens once in three heartbeats of a node.
 const PING_EVERY: Duration = Duration::from_secs(16);
 /// Time limit for the answer to a ping.
-const PING_PATIENCE: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a scheduler's answer to why a pod is pending, in bytes. It may have an entry for every node.
 const EXPLANATION_LIMIT_BYTES: usize = 64 << 20;
 
@@ -96,7 +96,7 @@ pub async fn serve(
         .accept_http1(true)
         .http2_max_header_list_size(upgrades::HEADER_LIMIT_BYTES)
         .http2_keepalive_interval(Some(PING_EVERY))
-        .http2_keepalive_timeout(Some(PING_PATIENCE))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
         // Many small calls share a connection. With the default window of 64 KiB they would wait for each other.
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -108,22 +108,22 @@ pub async fn serve(
 
 /// Puts all services together.
 pub fn services(
-    parts: &Parts,
+    components: &Components,
     config: &Config,
     of_sessions: session::SessionContext,
     health: HealthReporter,
 ) -> Result<Services, StartError> {
-    let registry = || Arc::clone(&parts.registry);
-    let tunnels = || Arc::clone(&parts.tunnels);
-    let chain = || Arc::clone(&parts.chain);
+    let registry = || Arc::clone(&components.registry);
+    let tunnels = || Arc::clone(&components.tunnels);
+    let chain = || Arc::clone(&components.chain);
     let objects = Arc::new(ObjectsApi { registry: registry(), chain: chain() });
     let scheduling = SchedulingApi { chain: chain() };
-    let explaining = ExplainingApi::new(chain(), parts.scheduler_link.clone());
+    let explaining = ExplainingApi::new(chain(), components.scheduler_link.clone());
     let pod_access = PodAccessApi(PodStreams::new(chain(), tunnels()));
-    let images = ImagesApi { registry: registry(), tunnels: tunnels(), replicas: parts.image_keepers.clone() };
-    let stores = StoresApi { registry: registry(), members: parts.members.clone() };
-    let gateway = GatewayApi { chain: chain(), tunnels: tunnels(), tables: parts.gateway.subscribe() };
-    let inspections = InspectionsApi { registry: registry(), members: parts.members.clone(), tunnels: tunnels() };
+    let images = ImagesApi { registry: registry(), tunnels: tunnels(), replicas: components.image_keepers.clone() };
+    let stores = StoresApi { registry: registry(), members: components.members.clone() };
+    let gateway = GatewayApi { chain: chain(), tunnels: tunnels(), tables: components.gateway.subscribe() };
+    let inspections = InspectionsApi { registry: registry(), members: components.members.clone(), tunnels: tunnels() };
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
@@ -132,12 +132,12 @@ pub fn services(
     services.add_service(HealthServer::new(HealthService::from_health_reporter(health)));
     services.add_service(reflection.build_v1()?);
     services.add_service(encoded::Objects::new(objects));
-    services.add_service(encoded::Nodes::new(Arc::new(nodes(parts, of_sessions))));
+    services.add_service(encoded::Nodes::new(Arc::new(nodes(components, of_sessions))));
     services.add_service(SchedulingServer::new(scheduling).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
-    let cluster_images = ClusterImagesApi { replicas: parts.image_keepers.clone(), chain: chain() };
+    let cluster_images = ClusterImagesApi { replicas: components.image_keepers.clone(), chain: chain() };
     services.add_service(ClusterImagesServer::new(cluster_images.clone()));
     services.add_service(ImageBlobsServer::new(cluster_images));
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
@@ -145,53 +145,62 @@ pub fn services(
     services.add_service(UsageServer::new(UsageApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(KeptLogsServer::new(KeptLogsApi(DeletedPodLogs { registry: registry(), tunnels: tunnels() })));
     services.add_service(GatewayServer::new(gateway));
-    services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&parts.chain.access))));
-    services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
-    services.add_service(ImageRecoveryServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
-    services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
+    services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&components.chain.access))));
+    services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
+    services.add_service(ImageRecoveryServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
+    services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&components.claim_data))));
     services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
     services.add_service(EncryptionServer::new(EncryptionApi(registry())));
-    let problems = ProblemsApi { finder: Arc::clone(&parts.problems), access: Arc::clone(&parts.chain.access) };
+    let problems =
+        ProblemsApi { finder: Arc::clone(&components.problems), access: Arc::clone(&components.chain.access) };
     services.add_service(ProblemsServer::new(problems));
     services.add_service(AlarmsServer::new(AlarmsApi(registry())));
     services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(InspectionsServer::new(inspections));
-    services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&parts.keeper))));
-    let own = parts.sessions.identity().clone();
-    let identities =
-        Arc::new(IdentitiesApi { chain: chain(), pki: parts.pki.clone(), own, members: parts.members.clone() });
+    services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&components.keeper))));
+    let own = components.sessions.identity().clone();
+    let identities = Arc::new(IdentitiesApi {
+        chain: chain(),
+        pki: components.pki.clone(),
+        own,
+        members: components.members.clone(),
+    });
     services.add_service(IdentitiesServer::from_arc(Arc::clone(&identities)));
     services.add_service(NodeVolumesServer::new(NodeVolumesApi { chain: chain(), identities }));
     // A server with a replicated embedded store receives relayed requests at the store's peer address instead.
-    if !matches!(config.store, StoreAt::Replica(_)) {
-        let relays = RelayApi::new(tunnels(), parts.pki.clone());
+    if !matches!(config.store, StoreBackend::Replica(_)) {
+        let relays = RelayApi::new(tunnels(), components.pki.clone());
         services.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));
     }
     let kubernetes = KubernetesApi {
-        outbound: Arc::clone(&parts.outbound),
+        outbound: Arc::clone(&components.outbound),
         pods: PodStreams::new(chain(), tunnels()),
         tunnels: tunnels(),
         node_leases: NodeLeases {
-            cache: Arc::clone(&parts.registry.cache),
-            sessions: Arc::clone(&parts.sessions),
+            cache: Arc::clone(&components.registry.cache),
+            sessions: Arc::clone(&components.sessions),
             grace: config.node_grace,
         },
         process: ProcessPages::new(config.shown_flags.clone()),
-        metrics: Arc::clone(&parts.metrics),
+        metrics: Arc::clone(&components.metrics),
         chain: chain(),
     };
     Ok(Services(services.routes(), KubernetesLayer(Arc::new(kubernetes))))
 }
 
 /// The service for the nodes' agents.
-fn nodes(parts: &Parts, shared: session::SessionContext) -> NodesApi {
+fn nodes(components: &Components, shared: session::SessionContext) -> NodesApi {
     let heartbeat = (shared.grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
-    let registrar =
-        Registrar::new(Arc::clone(&parts.chain), Arc::clone(&parts.sessions), shared.routes.clone(), heartbeat_ms);
-    let access = Arc::clone(&parts.chain.access);
-    let tunnels = Arc::clone(&parts.tunnels);
+    let registrar = Registrar::new(
+        Arc::clone(&components.chain),
+        Arc::clone(&components.sessions),
+        shared.routes.clone(),
+        heartbeat_ms,
+    );
+    let access = Arc::clone(&components.chain.access);
+    let tunnels = Arc::clone(&components.tunnels);
     NodesApi { registrar, access, shared: Arc::new(shared), tunnels }
 }

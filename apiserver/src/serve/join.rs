@@ -9,7 +9,7 @@ use minipod_identity::{join::JoinToken, tls::fingerprint};
 use minipod_proto::v1::JoiningMachine;
 use minipod_store::members::host_and_port;
 
-use super::{Config, StartError, StoreAt, advertise, store};
+use super::{Config, StartError, StoreBackend, advertise, store};
 
 /// The flags with which an API server joins a cluster.
 #[derive(Debug, clap::Args)]
@@ -52,7 +52,7 @@ impl JoinFlags {
             return if is_ours { Ok(()) } else { Err(other_cluster(&directory.0, "the keys").into()) };
         }
 
-        let store_dir = if let StoreAt::Embedded(dir) = &config.store { Some(dir) } else { None };
+        let store_dir = if let StoreBackend::Embedded(dir) = &config.store { Some(dir) } else { None };
         let record = store_dir.map(|dir| MemberRecord::read(dir)).transpose()?.flatten();
         if let Some(dir) = store_dir.filter(|dir| record.is_none() && has_log(dir)) {
             return Err(other_cluster(dir, "the store").into());
@@ -76,7 +76,7 @@ impl JoinFlags {
     fn describe_member(&self, dir: &Path, record: MemberRecord, config: &Config) -> Result<JoiningMachine, StartError> {
         let plain = config.listen.map(|(address, _)| address);
         let (identity, _) = advertise::identity(config, plain, config.secure.map(|secure| secure.address))?;
-        let MemberRecord { name, url, .. } = store::seat(dir, record, config, &identity).record;
+        let MemberRecord { name, url, .. } = store::member_identity(dir, record, config, &identity).record;
 
         let mut joining = daemon::this_machine();
         joining.hosts.extend(host_and_port(&url).map(|(host, _)| host.to_owned()));

@@ -15,14 +15,14 @@
 //! | `workload_metrics.rs` | the metrics of sleep and of releases |
 //! | `upgrades.rs` | serves connections that may switch to WebSocket or SPDY |
 
+mod address_change;
 mod advertise;
 mod config;
-mod early;
+mod early_listener;
 mod error;
 mod etcd_flags;
 mod grpc;
 mod join;
-mod moved;
 mod peer_list;
 mod ports;
 mod state_metrics;
@@ -76,7 +76,7 @@ use tokio::{
 };
 use tonic_health::server::HealthReporter;
 
-pub use config::{Config, MemberSettings, Replica, SecureListen, StoreAt, StoreListen};
+pub use config::{Config, MemberSettings, Replica, SecureListen, StoreBackend, StoreListen};
 pub use error::{ServeError, StartError};
 pub use etcd_flags::EtcdFlags;
 pub use join::JoinFlags;
@@ -87,33 +87,33 @@ use crate::{
     tasks::{
         self,
         accounts::AccountController,
-        alarms::AlarmsTask,
+        alerts::AlertsTask,
         api_endpoints::ApiEndpointController,
         api_services::ApiServiceController,
         budgets::BudgetController,
         claim_directories::DirectoryController,
         claims::ClaimRemovalController,
-        contact::ContactTask,
         credentials::CredentialController,
-        data_facts::{DataFactsTask, OwnFailures},
+        data_facts::{DataFactsTask, LocalFailures},
         images::ImageController,
-        moving_addresses::AddressController,
         namespaces::NamespaceController,
+        node_monitor::NodeMonitor,
         roles::RoleController,
         service_ranges::ServiceRangeController,
         snapshots::Snapshotter,
         taints::TaintController,
+        virtual_ips::VirtualIpController,
         volumes::{AttachmentController, EphemeralClaimController, VolumeBindingController},
     },
 };
 
 /// After the shutdown has begun, connections have this long to end by themselves.
-const DRAIN: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of new sessions that wait for the controller of the claims' directories, which takes them at once.
-const BEGUN_SESSIONS: usize = 256;
+const NEW_SESSION_QUEUE_SIZE: usize = 256;
 
 /// A running server.
-pub struct Running {
+pub struct RunningServer {
     /// The address of the plain port, or of the secure port if there is no plain port.
     pub address: SocketAddr,
     /// The address of the secure port.
@@ -127,14 +127,14 @@ pub struct Running {
 }
 
 /// The parts that the loops and the services share.
-struct Parts {
+struct Components {
     /// The newest list of the addresses that move between the nodes.
     addresses: watch::Sender<Option<minipod_proto::v1::MovingAddresses>>,
     /// The newest table of the gateway.
     gateway: watch::Sender<Option<Arc<GatewayTable>>>,
     /// The newest facts about the store, the API servers and the certificates.
     data_facts: watch::Sender<Arc<minipod_apiserver_problems::data::DataFacts>>,
-    own_failures: Arc<OwnFailures>,
+    own_failures: Arc<LocalFailures>,
     scheduler_link: watch::Sender<SchedulerLink>,
     problems: Arc<ProblemFinder>,
     /// Takes the name of each node whose session begins.
@@ -155,7 +155,7 @@ struct Parts {
 
 /// The components of a server that does not serve yet, and the values that each go to a single task.
 struct Assembly {
-    parts: Parts,
+    components: Components,
     embedded_store: Option<Store>,
     /// The Kubernetes events that are waiting to be written.
     event_queue: Queue,
@@ -167,43 +167,46 @@ struct Assembly {
 ///
 /// # Errors
 /// When the server cannot listen or cannot open its embedded store, or its configuration is invalid.
-pub fn start(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<Running, StartError>> {
+pub fn start(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<RunningServer, StartError>> {
     // Without the box, each crate that awaits the start would compile the start and its tasks again.
-    Box::pin(start_parts(config, shutdown))
+    Box::pin(start_server(config, shutdown))
 }
 
-async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
+async fn start_server(config: Config, shutdown: Shutdown) -> Result<RunningServer, StartError> {
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
     let ports = Ports::bind(&config)?;
     let audit = AuditLog::open(&config.audit)?;
-    let Assembly { parts, embedded_store, event_queue, new_sessions } = assemble(&config, &ports, &shutdown).await?;
+    let Assembly { components, embedded_store, event_queue, new_sessions } =
+        assemble(&config, &ports, &shutdown).await?;
 
     let metrics_address = match config.metrics_listen {
         Some(wanted) => {
-            let bound = http::serve_checks(wanted, Arc::clone(&parts.metrics), parts.checks(), shutdown.clone()).await;
+            let bound =
+                http::serve_checks(wanted, Arc::clone(&components.metrics), components.checks(), shutdown.clone())
+                    .await;
             Some(bound.map_err(|source| StartError::Listen { address: wanted, source })?)
         }
         None => None,
     };
 
     let reporter = HealthReporter::new();
-    let session_context = parts.start_loops(&config, event_queue, reporter.clone(), &shutdown);
-    let plain = ports.plain_address;
+    let session_context = components.start_loops(&config, event_queue, reporter.clone(), &shutdown);
+    let plaintext = ports.plaintext_address;
     let secure = ports.secure_address;
-    parts.start_leading(&config, &shutdown);
-    parts.start_controllers(secure, new_sessions, &shutdown);
-    let services = grpc::services(&parts, &config, session_context, reporter)?;
-    parts.start_pki(&config, &shutdown);
+    components.start_leading(&config, &shutdown);
+    components.start_controllers(secure, new_sessions, &shutdown);
+    let services = grpc::services(&components, &config, session_context, reporter)?;
+    components.start_pki(&config, &shutdown);
 
-    let connections = ports.open(parts.pki.clone(), &shutdown);
+    let connections = ports.open(components.pki.clone(), &shutdown);
     let is_open_to_all = matches!(config.listen, Some((_, PlaintextAccess::Everybody)));
-    let open_port = if is_open_to_all { plain } else { None };
-    let auth = AuthLayer::new(Arc::clone(&parts.chain.access), audit, open_port, Arc::clone(&parts.metrics));
+    let open_port = if is_open_to_all { plaintext } else { None };
+    let auth = AuthLayer::new(Arc::clone(&components.chain.access), audit, open_port, Arc::clone(&components.metrics));
     let ended = tokio::spawn(serve(connections, services, auth, embedded_store, shutdown));
 
     // The fallback is never used, because `Ports::bind` refuses a configuration without any port.
-    let address = plain.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
-    Ok(Running { address, secure, pki: parts.pki, metrics_address, ended })
+    let address = plaintext.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
+    Ok(RunningServer { address, secure, pki: components.pki, metrics_address, ended })
 }
 
 /// Opens the datastore and connects the components of the server to each other.
@@ -215,7 +218,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
 
     // The server reaches nodes through its own sessions, and through relays to other API servers.
     let slot = PkiSlot::default();
-    let (identity, tls) = advertise::identity(config, ports.plain_address, ports.secure_address)?;
+    let (identity, tls) = advertise::identity(config, ports.plaintext_address, ports.secure_address)?;
     let sessions = Sessions::new(identity, Arc::clone(&cache), &metrics);
     let dialer = Dialer { tls, pki: slot.clone() };
     let tunnels = Tunnels::new(Arc::clone(&sessions), Arc::clone(&cache), dialer.clone());
@@ -223,7 +226,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
     let store = ports.prepare_during(store::open(config, dialer.clone(), &tunnels, &metrics)).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
-    tasks::spawn(moved::watch(config, sessions.identity()), shutdown);
+    tasks::spawn(address_change::watch(config, sessions.identity()), shutdown);
 
     let access = AccessControl::new(Arc::clone(&cache), slot.clone(), provider);
     let storage = store.storage.with_keys(slot.keys.clone());
@@ -262,7 +265,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
 
     let image_keepers = ImageReplicas::new(&registry, &tunnels);
     let claim_data = claim_data::Cluster::new(&chain, &image_keepers, &sessions, &keeper, config.node_grace);
-    let (begun_sessions, new_sessions) = mpsc::channel(BEGUN_SESSIONS);
+    let (begun_sessions, new_sessions) = mpsc::channel(NEW_SESSION_QUEUE_SIZE);
 
     let data_facts = watch::Sender::default();
     let scheduler_link = watch::Sender::default();
@@ -272,12 +275,12 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         sessions: Arc::clone(&sessions),
         data: data_facts.subscribe(),
         scheduler: scheduler_link.subscribe(),
-        patience: config.problem_patience,
+        patience: config.problem_time_scale,
     });
     register_metric(&metrics, Arc::clone(&problems));
 
     let replica = store.embedded.as_ref().map(|store| store.replica().clone());
-    let parts = Parts {
+    let components = Components {
         snapshots: config.snapshots.clone().map(|schedule| Snapshotter::new(schedule, Arc::clone(&keeper), replica)),
         scheduler_link,
         problems,
@@ -299,7 +302,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         claim_data,
     };
 
-    Ok(Assembly { parts, embedded_store: store.embedded, event_queue, new_sessions })
+    Ok(Assembly { components, embedded_store: store.embedded, event_queue, new_sessions })
 }
 
 /// Serves the API until the shutdown, or until the embedded store ends.
@@ -312,7 +315,7 @@ async fn serve(
 ) -> Result<(), ServeError> {
     let drained = async {
         shutdown.requested().await;
-        tokio::time::sleep(DRAIN).await;
+        tokio::time::sleep(DRAIN_TIMEOUT).await;
     };
 
     // Watches never end by themselves. They are dropped after the drain time.
@@ -328,7 +331,7 @@ async fn serve(
     outcome
 }
 
-impl Parts {
+impl Components {
     /// Starts the work that only the leader performs, and the setup that its controllers wait for.
     fn start_leading(&self, config: &Config, shutdown: &Shutdown) {
         let usage = UsageApi { registry: Arc::clone(&self.registry), tunnels: Arc::clone(&self.tunnels) };
@@ -394,8 +397,8 @@ impl Parts {
 
         let api_port = secure.map_or(0, |address| address.port());
         let lists = self.addresses.clone();
-        let told = Mutex::default();
-        self.start_controller(AddressController { chain: chain(), pki: pki(), api_port, lists, told }, shutdown);
+        let reported = Mutex::default();
+        self.start_controller(VirtualIpController { chain: chain(), pki: pki(), api_port, lists, reported }, shutdown);
 
         if secure.is_some() {
             let sessions = Arc::clone(&self.sessions);
@@ -417,7 +420,10 @@ impl Parts {
         let failures = Arc::clone(&self.own_failures);
         tasks::spawn(tasks::pki::run(keeper, settings, hosts, self.addresses.subscribe(), url, failures), shutdown);
         if config.secure.is_some() {
-            tasks::spawn(tasks::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
+            tasks::spawn(
+                tasks::admin_kubeconfig::run(Arc::clone(&self.keeper), self.sessions.watch_servers()),
+                shutdown,
+            );
         }
 
         tasks::spawn(tasks::pki::follow_keys(Arc::clone(&self.keeper), self.snapshots.clone()), shutdown);
@@ -432,8 +438,8 @@ impl Parts {
             pki: self.pki.clone(),
             gateway: self.gateway.subscribe(),
             member_certificate: match &config.store {
-                StoreAt::Replica(replica) => replica.tls.as_ref().map(|files| files.cert.clone()),
-                StoreAt::Etcd(_) | StoreAt::Embedded(_) => None,
+                StoreBackend::Replica(replica) => replica.tls.as_ref().map(|files| files.cert.clone()),
+                StoreBackend::Etcd(_) | StoreBackend::Embedded(_) => None,
             },
             facts: self.data_facts.clone(),
         }
@@ -477,7 +483,7 @@ impl Parts {
         let members = self.members.clone();
         let grace = config.node_grace;
         let own_failures = Arc::clone(&self.own_failures);
-        let contact = ContactTask {
+        let contact = NodeMonitor {
             registry: registry(),
             sessions: sessions(),
             members,
@@ -509,7 +515,7 @@ impl Parts {
         let problems = Arc::clone(&self.problems);
         let identity = sessions().identity().clone();
         let dir = config.pki.dir.clone();
-        let alarms = AlarmsTask { registry: registry(), tunnels, problems, identity, grace, dir };
+        let alarms = AlertsTask { registry: registry(), tunnels, problems, identity, grace, dir };
         tasks::spawn(Arc::new(alarms).run(), shutdown);
 
         tasks::spawn(tasks::memory::run(cache()), shutdown);

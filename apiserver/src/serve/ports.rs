@@ -9,16 +9,16 @@ use minipod_apiserver_pki::PkiSlot;
 use minipod_component_base::{ip, shutdown::Shutdown};
 use tokio::{net::TcpListener, sync::mpsc};
 
-use super::{Config, SecureListen, StartError, early::EarlyDoor};
+use super::{Config, SecureListen, StartError, early_listener::EarlyListener};
 use crate::tasks;
 
 /// The bound ports.
 pub struct Ports {
-    plain: Option<(TcpListener, PlaintextAccess)>,
+    plaintext: Option<(TcpListener, PlaintextAccess)>,
     secure: Option<TcpListener>,
-    early: Option<EarlyDoor>,
+    early: Option<EarlyListener>,
     /// The address of the plain port.
-    pub plain_address: Option<SocketAddr>,
+    pub plaintext_address: Option<SocketAddr>,
     /// The address of the secure port.
     pub secure_address: Option<SocketAddr>,
 }
@@ -33,14 +33,14 @@ impl Ports {
             return Err(StartError::NoPort);
         }
 
-        let plain = config.listen.map(|(address, rule)| bind(address, config).map(|listener| (listener, rule)));
-        let plain = plain.transpose()?;
+        let plaintext = config.listen.map(|(address, rule)| bind(address, config).map(|listener| (listener, rule)));
+        let plaintext = plaintext.transpose()?;
         let secure = config.secure.map(|wanted| bind_secure(wanted, config)).transpose()?;
         let address = |listener: &TcpListener| listener.local_addr().ok();
-        let plain_address = plain.as_ref().and_then(|(listener, _)| address(listener));
+        let plaintext_address = plaintext.as_ref().and_then(|(listener, _)| address(listener));
         let secure_address = secure.as_ref().and_then(address);
 
-        if let (Some(address), Some((_, PlaintextAccess::Everybody))) = (plain_address, &plain) {
+        if let (Some(address), Some((_, PlaintextAccess::Everybody))) = (plaintext_address, &plaintext) {
             tracing::warn!(
                 %address,
                 "--listen needs no login: everybody who reaches this address is root on every node; remove the flag when all \
@@ -48,11 +48,11 @@ impl Ports {
             );
         }
 
-        let early = EarlyDoor::new(config);
-        Ok(Ports { plain, secure, early, plain_address, secure_address })
+        let early = EarlyListener::new(config);
+        Ok(Ports { plaintext, secure, early, plaintext_address, secure_address })
     }
 
-    /// Waits for `work`. Meanwhile the secure port may begin its handshakes, see [`EarlyDoor`].
+    /// Waits for `work`. Meanwhile the secure port may begin its handshakes, see [`EarlyListener`].
     pub async fn prepare_during<T>(&self, work: impl Future<Output = T>) -> T {
         match (&self.early, &self.secure) {
             (Some(early), Some(listener)) => early.accept_during(listener, work).await,
@@ -63,24 +63,24 @@ impl Ports {
     /// Accepts connections until the shutdown. The secure port opens as soon as this server has the cluster's CA. Until
     /// then its clients wait.
     pub fn open(mut self, pki: PkiSlot, shutdown: &Shutdown) -> mpsc::Receiver<io::Result<Connection>> {
-        let (doors, connections) = Acceptor::new();
-        if let Some((listener, rule)) = self.plain.take() {
-            let doors = doors.clone();
-            tasks::spawn(async move { doors.accept(&listener, ListenerKind::Plaintext(rule)).await }, shutdown);
+        let (acceptor, connections) = Acceptor::new();
+        if let Some((listener, rule)) = self.plaintext.take() {
+            let acceptor = acceptor.clone();
+            tasks::spawn(async move { acceptor.accept(&listener, ListenerKind::Plaintext(rule)).await }, shutdown);
         }
-        tasks::spawn(self.open_secure(pki, doors), shutdown);
+        tasks::spawn(self.open_secure(pki, acceptor), shutdown);
         connections
     }
 
-    async fn open_secure(self, pki: PkiSlot, doors: Acceptor) {
+    async fn open_secure(self, pki: PkiSlot, acceptor: Acceptor) {
         let Some(listener) = &self.secure else { return };
         let pki = self.prepare_during(pki.wait()).await;
-        let door = match ListenerKind::secure(pki.own.clone(), pki.clients.clone()) {
-            Ok(door) => door,
+        let listener_kind = match ListenerKind::secure(pki.own.clone(), pki.clients.clone()) {
+            Ok(listener_kind) => listener_kind,
             Err(error) => return tracing::error!(%error, "the secure port stays closed"),
         };
-        let handed_over = OptionFuture::from(self.early.map(|early| early.hand_over(&pki, &doors)));
-        tokio::join!(handed_over, doors.accept(listener, door));
+        let handed_over = OptionFuture::from(self.early.map(|early| early.hand_over(&pki, &acceptor)));
+        tokio::join!(handed_over, acceptor.accept(listener, listener_kind));
     }
 }
 

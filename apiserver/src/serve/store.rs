@@ -32,7 +32,7 @@ use minipod_store::{
 use tokio::net::TcpListener;
 use tonic::service::Routes;
 
-use super::{Config, Replica, StartError, StoreAt, StoreListen, moved, peer_list};
+use super::{Config, Replica, StartError, StoreBackend, StoreListen, address_change, peer_list};
 
 /// The default port on which joined members serve each other.
 const DEFAULT_PEER_PORT: u16 = 7660;
@@ -56,12 +56,12 @@ pub async fn open(
     metrics: &Arc<Metrics>,
 ) -> Result<OpenStore, StartError> {
     let (store, members) = match &config.store {
-        StoreAt::Etcd(addresses) => {
+        StoreBackend::Etcd(addresses) => {
             let storage = Storage::connect(addresses, &config.etcd, config.max_txn_ops)?;
             return Ok(OpenStore { storage, members: Members::etcd(addresses, &config.etcd), embedded: None });
         }
-        StoreAt::Embedded(dir) => open_growing(dir, config, dialer, tunnels.identity(), metrics).await?,
-        StoreAt::Replica(replica) => {
+        StoreBackend::Embedded(dir) => open_joinable(dir, config, dialer, tunnels.identity(), metrics).await?,
+        StoreBackend::Replica(replica) => {
             let store = open_replica(replica, config, &dialer, tunnels, metrics).await?;
             let members = Members::listed(own_member(&store).await?, replica.members.clone(), dialer);
             (store, members)
@@ -75,7 +75,7 @@ pub async fn open(
 }
 
 /// Opens an embedded store without a fixed list of members: alone, or as a joined member (see [`joining`]).
-async fn open_growing(
+async fn open_joinable(
     dir: &Path,
     config: &Config,
     dialer: Dialer,
@@ -84,7 +84,7 @@ async fn open_growing(
 ) -> Result<(Store, Members), StartError> {
     let saved = MemberRecord::read(dir)?;
     let is_joined = saved.is_some();
-    let seat = seat(dir, saved.unwrap_or_default(), config, identity);
+    let seat = member_identity(dir, saved.unwrap_or_default(), config, identity);
     let mut options = minipod_store::service::Config::single_member(dir.to_owned());
     options.client_urls = config.store_listen.iter().map(StoreListen::url).collect();
     options.peer_tls = Some(seat.tls.clone());
@@ -115,14 +115,19 @@ async fn open_growing(
 /// The name and the addresses that this server has as a joined member. If `record` already has a name and a URL, they
 /// stay unchanged, because the other members know them. Only a member without others follows its machine, or
 /// `--advertise`, to a new address.
-pub(super) fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> MemberSettings {
+pub(super) fn member_identity(
+    dir: &Path,
+    mut record: MemberRecord,
+    config: &Config,
+    identity: &Identity,
+) -> MemberSettings {
     let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
     let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
     let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));
     let api = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
     let is_alone = joining::saved_peer_urls(dir).is_some_and(|others| others.is_empty());
 
-    if record.url.is_empty() || (is_alone && moved::is_outdated(&record.url, &config.advertise)) {
+    if record.url.is_empty() || (is_alone && address_change::is_outdated(&record.url, &config.advertise)) {
         let has_own_address = !listen.ip().is_unspecified() && config.advertise.is_empty();
         let host = api.rsplit_once(':').map_or("", |(host, _)| host);
         record.url =

@@ -19,7 +19,7 @@ pub(super) fn add(page: &Registry, view: &dyn ClusterView) {
         for object in view.list(kind, "") {
             let meta = object.meta();
             let labels = [("kind", kind.name()), ("namespace", &meta.namespace), ("name", &meta.name)];
-            let gauges = if SLEEPING_KINDS.contains(&kind) { of_sleep(&object) } else { of_release(&object) };
+            let gauges = if SLEEPING_KINDS.contains(&kind) { sleep_gauges(&object) } else { rollout_gauges(&object) };
             for (name, help, value) in gauges {
                 page.gauge(name, &labels, help).set(value.try_into().unwrap_or(i64::MAX));
             }
@@ -27,7 +27,7 @@ pub(super) fn add(page: &Registry, view: &dyn ClusterView) {
     }
 }
 
-fn of_sleep(workload: &Object) -> Vec<Gauge> {
+fn sleep_gauges(workload: &Object) -> Vec<Gauge> {
     if !workload.meta().annotations.contains_key(AFTER) {
         return Vec::new();
     }
@@ -41,7 +41,7 @@ fn of_sleep(workload: &Object) -> Vec<Gauge> {
     ]
 }
 
-fn of_release(object: &Object) -> Vec<Gauge> {
+fn rollout_gauges(object: &Object) -> Vec<Gauge> {
     let Some(Sidecar { status, .. }) = object.as_document().and_then(Sidecar::read) else { return Vec::new() };
     let has_failed = matches!(status.phase, Phase::RollingBack | Phase::RolledBack | Phase::Failed);
     vec![

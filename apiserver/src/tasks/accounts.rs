@@ -17,7 +17,7 @@ use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue
 /// The ConfigMap with the CA's certificate, as in Kubernetes.
 const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
 /// The key of the certificate in that ConfigMap's data.
-const AUTHORITY_KEY: &str = "ca.crt";
+const CA_DATA_KEY: &str = "ca.crt";
 
 /// Creates the objects that a namespace lacks, and corrects a ConfigMap with other data.
 pub(crate) struct AccountController {
@@ -32,7 +32,7 @@ impl Controller for AccountController {
     const NAME: &'static str = "accounts";
     const WARNING: Option<&'static str> = Some("pods of this namespace may not be able to call the API");
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::Namespace | Kind::ServiceAccount | Kind::ConfigMap)
     }
 
@@ -54,7 +54,7 @@ impl Controller for AccountController {
         self.chain.ensure_default_account(namespace).await?;
         let meta =
             ObjectMeta { namespace: namespace.clone(), name: ROOT_CA_CONFIG_MAP.to_owned(), ..ObjectMeta::default() };
-        let data = [(AUTHORITY_KEY.to_owned(), authority)].into();
+        let data = [(CA_DATA_KEY.to_owned(), authority)].into();
         self.chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await?;
         Ok(TaskOutcome::DONE)
     }

@@ -56,7 +56,7 @@ impl Controller for ApiEndpointController {
     const NAME: &'static str = "api_endpoints";
     const WARNING: Option<&'static str> = Some("the API servers are not listed as endpoints yet");
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::Endpoints | Kind::EndpointSlice)
     }
 

@@ -29,9 +29,9 @@ use serde_json::json;
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Pause between two checks of a server that answers.
-const PAUSE: Duration = Duration::from_secs(15);
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// Pause between two checks of a server that does not answer. Its clients wait for the condition.
-const PAUSE_WHILE_DOWN: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL_WHILE_DOWN: Duration = Duration::from_secs(2);
 /// Time limit for the check of one server.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -60,7 +60,7 @@ impl Controller for ApiServiceController {
 
     const NAME: &'static str = "api_services";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         kind == Kind::APIService
     }
 
@@ -88,10 +88,10 @@ impl Controller for ApiServiceController {
             return self.check_service(name).await;
         }
         let (published, created) =
-            tokio::join!(publish_authorities(&self.chain, &pki.authority), create_reader(&self.chain));
+            tokio::join!(publish_ca_certificates(&self.chain, &pki.authority), create_reader(&self.chain));
         published.and(created)?;
         let has_services = self.chain.registry.cache.count(Kind::APIService) > 0;
-        Ok(if has_services { TaskOutcome::again_after(PAUSE) } else { TaskOutcome::DONE })
+        Ok(if has_services { TaskOutcome::again_after(CHECK_INTERVAL) } else { TaskOutcome::DONE })
     }
 }
 
@@ -115,7 +115,7 @@ impl ApiServiceController {
                 Err(_) => ("False", "FailedDiscoveryCheck", format!("no answer within {} s", TIMEOUT.as_secs())),
             },
         };
-        let pause = if condition.0 == "False" { PAUSE_WHILE_DOWN } else { PAUSE };
+        let pause = if condition.0 == "False" { CHECK_INTERVAL_WHILE_DOWN } else { CHECK_INTERVAL };
 
         // A client that has waited for the condition must find the resources, so they come first.
         self.outbound.set_resources(name, served);
@@ -150,7 +150,7 @@ impl ApiServiceController {
 }
 
 /// Writes the ConfigMap [`AUTH_CONFIG_MAP`]. A server needs it to start, which may be before its APIService exists.
-async fn publish_authorities(chain: &WriteChain, cluster: &CertificateAuthority) -> Result<(), ApiError> {
+async fn publish_ca_certificates(chain: &WriteChain, cluster: &CertificateAuthority) -> Result<(), ApiError> {
     let namespace = AUTH_NAMESPACE;
     let name = AUTH_CONFIG_MAP;
     let proxy = front_proxy::authority(cluster).map_err(|error| ApiError::Unavailable(error.to_string()))?;

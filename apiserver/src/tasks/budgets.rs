@@ -39,7 +39,7 @@ impl Controller for BudgetController {
     const NAME: &'static str = "budgets";
     const WARNING: Option<&'static str> = Some("the status of a disruption budget is not up to date");
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::PodDisruptionBudget | Kind::Pod) || kind.has_scale()
     }
 

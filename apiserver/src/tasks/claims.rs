@@ -22,7 +22,7 @@ use minipod_proto::{
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Pause between two checks of a claim that a stopped workload keeps.
-const HOLDER_CHECK_PAUSE: Duration = Duration::from_secs(5);
+const IN_USE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for a node's answer. The node answers as soon as it has moved the directory away, before it deletes the
 /// files.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ impl Controller for ClaimRemovalController {
 
     const NAME: &'static str = "claims";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::PersistentVolumeClaim | Kind::Pod)
     }
 
@@ -68,11 +68,11 @@ impl Controller for ClaimRemovalController {
         };
 
         // A finalizer may protect the data, for example until a backup is complete.
-        if is_held(claim.meta()) || has_pod(&self.registry, claim) {
+        if has_other_finalizer(claim.meta()) || has_pod(&self.registry, claim) {
             return Ok(TaskOutcome::DONE);
         }
         if consumers::stopped_holder(&*self.registry.cache, claim).is_some() {
-            return Ok(TaskOutcome::again_after(HOLDER_CHECK_PAUSE));
+            return Ok(TaskOutcome::again_after(IN_USE_CHECK_INTERVAL));
         }
 
         ignore_not_found(remove(&self.registry, &self.tunnels, claim).await).map(|()| TaskOutcome::DONE)
@@ -89,7 +89,7 @@ fn has_pod(registry: &Registry, claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// Whether a finalizer of somebody else keeps the claim. The protection finalizer stands for this task.
-fn is_held(meta: &ObjectMeta) -> bool {
+fn has_other_finalizer(meta: &ObjectMeta) -> bool {
     meta.finalizers.iter().any(|finalizer| finalizer != claims::PROTECTION)
 }
 
@@ -124,7 +124,7 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
 
     let decide = |stored: &Object| {
         let meta = stored.meta();
-        let is_this = meta.uid == claim.uid() && meta.deletion_timestamp.is_some() && !is_held(meta);
+        let is_this = meta.uid == claim.uid() && meta.deletion_timestamp.is_some() && !has_other_finalizer(meta);
 
         // A copy that was recorded meanwhile is deleted in the next pass, which that write has queued.
         let has_same_data = stored.as_claim().is_some_and(|stored| stored.data() == claim.data());

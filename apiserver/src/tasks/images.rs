@@ -35,7 +35,7 @@ impl Controller for ImageController {
 
     const NAME: &'static str = "images";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::ClusterImage | Kind::Node)
     }
 

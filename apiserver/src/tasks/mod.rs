@@ -13,7 +13,7 @@
 //! | [`api_services`] | checks whether the servers of APIServices answer |
 //! | [`claim_directories`] | marks volume claims as `Lost` while their node is gone or lacks their directory |
 //! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
-//! | [`moving_addresses`] | assigns pool addresses to LoadBalancers, and lists the moving addresses for the nodes |
+//! | [`virtual_ips`] | assigns pool addresses to LoadBalancers, and lists the moving addresses for the nodes |
 //! | [`service_ranges`] | writes the status of further ServiceCIDRs, and removes deleted ones |
 //! | [`images`] | keeps two copies of each loaded image; only the leader runs it |
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
@@ -23,14 +23,14 @@
 //!
 //! | task | what it does |
 //! |---|---|
-//! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |
-//! | [`lost`] | moves or ends the pods of lost and deleted nodes |
+//! | [`node_monitor`] | marks silent nodes and their pods as not ready, and calls [`lost_nodes`] |
+//! | [`lost_nodes`] | moves or ends the pods of lost and deleted nodes |
 //! | [`routes`] | keeps the table of routes between the nodes |
 //! | [`network`] | keeps the table of Services for the nodes |
 //! | [`policies`] | keeps the table of NetworkPolicies for the nodes |
 //! | [`site_certificates`] | issues, orders and renews the certificates of the gateway's hosts |
 //! | [`gateway`] | keeps the table of the gateway for the nodes, the host records, and the status of Ingresses |
-//! | [`alarms`] | sends the messages about problems, and the heartbeats |
+//! | [`alerts`] | sends the messages about problems, and the heartbeats |
 //! | [`events`] | writes Event objects, and deletes old ones |
 //! | [`space`] | checks how full the store is |
 //! | [`data_facts`] | gathers the facts about the store, the API servers and the certificates for the problems |
@@ -39,7 +39,7 @@
 //! | [`health`] | tells the gRPC health service whether this server can serve |
 //! | [`settings`] | stores the settings that all API servers share, and follows their changes |
 //! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
-//! | [`logins`] | keeps the list of all API servers in `admin.conf` |
+//! | [`admin_kubeconfig`] | keeps the list of all API servers in `admin.conf` |
 //! | [`refused_nodes`] | writes into a silent node's status why its agent was refused |
 //! | [`memory`] | gives unused memory back to the operating system |
 //!
@@ -47,26 +47,25 @@
 //! that fills the cache is in `minipod_apiserver_cache::feed`, because nothing else may write to the cache.
 
 pub mod accounts;
-pub mod alarms;
+pub mod admin_kubeconfig;
+pub mod alerts;
 pub mod api_endpoints;
 pub mod api_services;
 pub mod budgets;
 pub mod claim_directories;
 pub mod claims;
 pub mod compaction;
-pub mod contact;
 pub mod credentials;
 pub mod data_facts;
 pub mod events;
 pub mod gateway;
 pub mod health;
 pub mod images;
-pub mod logins;
-pub mod lost;
+pub mod lost_nodes;
 pub mod memory;
-pub mod moving_addresses;
 pub mod namespaces;
 pub mod network;
+pub mod node_monitor;
 pub mod pki;
 pub mod policies;
 pub mod refused_nodes;
@@ -79,6 +78,7 @@ pub mod site_certificates;
 pub mod snapshots;
 pub mod space;
 pub mod taints;
+pub mod virtual_ips;
 pub mod volumes;
 mod writes;
 

@@ -22,7 +22,7 @@ use minipod_proto::{
 use tokio::sync::watch;
 
 /// The minimum pause between two updates of the table, because each update sends a message to every node.
-const SETTLE: Duration = Duration::from_millis(5);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(5);
 /// How often the addresses of the servers are determined anew, while a Service may want one of them.
 const RESERVE_EVERY: Duration = Duration::from_secs(5);
 /// Time limit for the list of the store's members. The changes of Services wait meanwhile.
@@ -66,7 +66,7 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
         }
 
         // The pause is at least as long as the work, so the task takes at most half of a core.
-        tokio::time::sleep(start.elapsed().max(SETTLE)).await;
+        tokio::time::sleep(start.elapsed().max(MIN_UPDATE_INTERVAL)).await;
     }
 }
 
@@ -86,7 +86,7 @@ struct Services {
     rows: ServiceRows,
     /// The external IPs of each Service that has some or is a LoadBalancer, by the Service's key.
     exposed: BTreeMap<String, Vec<String>>,
-    addresses: OuterAddresses,
+    addresses: ExternalAddresses,
     is_balancer_on: bool,
 }
 
@@ -101,7 +101,7 @@ impl Services {
         }
 
         let changes = changes.unwrap_or_else(|| {
-            self.addresses = OuterAddresses::default();
+            self.addresses = ExternalAddresses::default();
             cache.all(Kind::Node).into_iter().map(|node| (None, Some(node))).collect()
         });
 
@@ -163,14 +163,14 @@ fn own_addresses(node: Option<&Node>) -> Vec<String> {
 
 /// The own addresses of the nodes, and the external IPs of the Services.
 #[derive(Default)]
-struct OuterAddresses {
+struct ExternalAddresses {
     /// Each address, with the kind and the key of an object that has it.
     users: BTreeSet<(String, Kind, String)>,
     /// The addresses that both a node and a Service have.
     of_both: BTreeSet<String>,
 }
 
-impl OuterAddresses {
+impl ExternalAddresses {
     fn change(&mut self, kind: Kind, key: &str, before: &[String], after: &[String]) {
         for address in before {
             self.users.remove(&(address.clone(), kind, key.to_owned()));
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn an_address_is_reserved_while_a_node_and_a_service_have_it() {
-        let mut addresses = OuterAddresses::default();
+        let mut addresses = ExternalAddresses::default();
         let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         for (kind, key, before, after, reserved) in [
             (Kind::Node, "a", "", "1 2", ""),

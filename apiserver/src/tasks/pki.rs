@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{data_facts::OwnFailures, retry::retry, snapshots::Snapshotter};
+use super::{data_facts::LocalFailures, retry::retry, snapshots::Snapshotter};
 use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_nodes::virtual_ips::VirtualIpLists;
 use minipod_apiserver_pki::{Pki, kubeconfigs};
@@ -29,7 +29,7 @@ pub async fn run(
     own_hosts: impl Fn() -> Vec<String> + Send + Sync,
     mut moving: VirtualIpLists,
     url: Option<String>,
-    failures: Arc<OwnFailures>,
+    failures: Arc<LocalFailures>,
 ) {
     let newest = moving.clone();
     let hosts = || {

@@ -15,7 +15,7 @@ use minipod_proto::{Kind, sleep_ignore::Ignored};
 use tokio::sync::watch;
 
 /// The minimum pause between two updates of the table, because each update sends a message to every node.
-const SETTLE: Duration = Duration::from_millis(5);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts the task that keeps the table up to date.
 pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
@@ -52,7 +52,7 @@ async fn run(registry: Arc<Registry>, follower: Arc<ChangeListener>, table: watc
         table.send_if_modified(|table| table.advance(changes, policy_changes));
 
         // The pause is at least as long as the work, so the task takes at most half of a core.
-        tokio::time::sleep(start.elapsed().max(SETTLE)).await;
+        tokio::time::sleep(start.elapsed().max(MIN_UPDATE_INTERVAL)).await;
     }
 }
 

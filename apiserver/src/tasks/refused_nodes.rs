@@ -12,7 +12,7 @@ use minipod_proto::{
 /// Stands between the condition's own message and the refusal.
 const SEPARATOR: &str = "; the API server has refused its agent: ";
 /// Limits the writes that a refused node can cause.
-const PAUSE: Duration = Duration::from_secs(1);
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs for ever. It drops a refusal that it cannot write yet, because the agent tries again every few seconds.
 pub async fn run(registry: Arc<Registry>, access: Arc<AccessControl>) {
@@ -24,7 +24,7 @@ pub async fn run(registry: Arc<Registry>, access: Arc<AccessControl>) {
                 tracing::debug!(node, %error, "the node's status lacks its last refusal");
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(WRITE_INTERVAL).await;
     }
 }
 

@@ -9,8 +9,8 @@ use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::backoff::Backoff;
 
 /// The first and the longest pause between two attempts.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Failures are not logged for this long, because a store that starts has no leader yet.
 const QUIET_START: Duration = Duration::from_secs(1);
 
@@ -22,7 +22,7 @@ where
 {
     let begun = Instant::now();
     let mut logged = String::new();
-    let mut pauses = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+    let mut pauses = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         match attempt().await.map_err(|error| error.to_string()) {
             Ok(value) => return value,

@@ -39,7 +39,7 @@ impl Controller for RoleController {
     const NAME: &'static str = "roles";
     const WARNING: Option<&'static str> = Some("the default roles or the aggregated roles are not written yet");
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         KINDS.contains(&kind)
     }
 

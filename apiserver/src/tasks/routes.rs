@@ -14,9 +14,9 @@ use tokio::sync::watch;
 
 /// Pause after each update of the table, because every update sends a message to every node. If many nodes register
 /// during the pause, one update covers them all.
-const SETTLE: Duration = Duration::from_millis(50);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause grows by this time for each node, so that the updates need a bounded share of the CPU in any cluster.
-const SETTLE_PER_NODE: Duration = Duration::from_micros(200);
+const UPDATE_INTERVAL_PER_NODE: Duration = Duration::from_micros(200);
 
 /// Keeps the table up to date. It sends nothing before the cache has caught up with the store.
 pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watch::Sender<Option<Arc<RouteTable>>>) {
@@ -66,7 +66,10 @@ pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watc
         if table.borrow().as_ref().is_none_or(|sent| !sent.has(routes.values(), stage, &moving)) {
             table.send_replace(Some(Arc::new(RouteTable::new(routes.values().cloned().collect(), stage, moving))));
         }
-        tokio::time::sleep(SETTLE + SETTLE_PER_NODE * u32::try_from(routes.len()).unwrap_or(u32::MAX)).await;
+        tokio::time::sleep(
+            MIN_UPDATE_INTERVAL + UPDATE_INTERVAL_PER_NODE * u32::try_from(routes.len()).unwrap_or(u32::MAX),
+        )
+        .await;
     }
 }
 

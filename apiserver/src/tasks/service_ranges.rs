@@ -26,11 +26,11 @@ impl Controller for ServiceRangeController {
 
     const NAME: &'static str = "service_ranges";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         kind == Kind::ServiceCIDR
     }
 
-    fn follows_while_busy(kind: Kind) -> bool {
+    fn watches_while_busy(kind: Kind) -> bool {
         kind == Kind::Service
     }
 

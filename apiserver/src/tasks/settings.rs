@@ -18,7 +18,7 @@ use minipod_proto::{Kind, v1::Object};
 use super::retry::retry;
 
 /// The pause between two attempts to write into a full store. Each attempt reads all nodes.
-const FULL_PAUSE: Duration = Duration::from_secs(30);
+const FULL_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Proposes the settings of this server's command line, `own`, and keeps `registry.settings` up to date.
 pub async fn run(registry: Arc<Registry>, sessions: Arc<Sessions>, recorder: Recorder, own: ConfiguredSettings) {
@@ -26,7 +26,7 @@ pub async fn run(registry: Arc<Registry>, sessions: Arc<Sessions>, recorder: Rec
     let waiting = "the cluster's settings and the secure port wait for the store";
     while retry(waiting, || task.propose()).await == Proposal::StoreIsFull {
         tracing::warn!("the cluster's settings are not stored yet, because the store is full");
-        tokio::time::sleep(FULL_PAUSE).await;
+        tokio::time::sleep(FULL_STORE_RETRY_DELAY).await;
     }
     loop {
         task.registry.cache.settings_changed().await;
@@ -74,7 +74,7 @@ impl SettingsTask {
             }
 
             self.adopt(chosen.values);
-            self.tell(stored.as_ref(), &chosen.values, &in_use);
+            self.report(stored.as_ref(), &chosen.values, &in_use);
             return Ok(Proposal::Stored);
         }
     }
@@ -104,7 +104,7 @@ impl SettingsTask {
     }
 
     /// Logs and records all that an operator would not expect from this server's command line.
-    fn tell(&self, stored: Option<&ConfiguredSettings>, now: &Settings, in_use: &AddressesInUse) {
+    fn report(&self, stored: Option<&ConfiguredSettings>, now: &Settings, in_use: &AddressesInUse) {
         let server = &self.sessions.identity().address;
         let warn = |reason: &str, message: String| {
             tracing::warn!("{message}");

@@ -24,9 +24,9 @@ use crate::controller_manager::{Controller, ObjectChange, TASKS_AT_ONCE, TaskOut
 /// The wall clock may jump while a pod's toleration runs, so its task looks again after at most this time.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 /// Pause while the cache does not follow the store. The end of that trouble is no change, so it wakes no task.
-const TROUBLE_PAUSE: Duration = Duration::from_secs(1);
+const STALE_CACHE_DELAY: Duration = Duration::from_secs(1);
 /// Pause after a failed deletion. It is long, because each attempt asks the webhooks and records an event.
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Has a task for each pod of a tainted node. The node has a waiting task too, so that the controller follows pods.
 pub(crate) struct TaintController {
@@ -38,11 +38,11 @@ impl Controller for TaintController {
 
     const NAME: &'static str = "taints";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         kind == Kind::Node
     }
 
-    fn follows_while_busy(kind: Kind) -> bool {
+    fn watches_while_busy(kind: Kind) -> bool {
         kind == Kind::Pod
     }
 
@@ -74,7 +74,7 @@ impl Controller for TaintController {
         match (cache.get(Kind::Node, subject.node()).filter(|node| has_evicting_taint(node)), cache.unhealthy_reason())
         {
             (None, _) => Ok(TaskOutcome::DONE),
-            (Some(_), Some(_)) => Ok(TaskOutcome::again_after(TROUBLE_PAUSE)),
+            (Some(_), Some(_)) => Ok(TaskOutcome::again_after(STALE_CACHE_DELAY)),
             (Some(node), None) => evict_if_due(&self.chain, &node, &subject).await,
         }
     }
@@ -127,7 +127,7 @@ async fn evict_if_due(
             Some((_, left)) if !left.is_zero() => return Ok(TaskOutcome::again_after(left.min(LONGEST_WAIT))),
             Some((taint, _)) => match evict(chain, pod_entry, taint, same_node).await {
                 Ok(written) => written,
-                Err(_) => return Ok(TaskOutcome::again_after(RETRY_PAUSE)),
+                Err(_) => return Ok(TaskOutcome::again_after(RETRY_DELAY)),
             },
         }
     };

@@ -9,13 +9,13 @@ use minipod_proto::v1::Object;
 pub(super) async fn write_unless_changed(
     registry: &Registry,
     object: Object,
-    verdict: fn(Object) -> UpdateDecision,
+    decide: fn(Object) -> UpdateDecision,
 ) -> Result<bool, ApiError> {
     let (Some(kind), key) = (object.kind_of(), object.key()) else { return Ok(false) };
     let mut is_unchanged = false;
     let written = registry.modify_without_admission(kind, &key, |stored| {
         is_unchanged = stored.meta().resource_version == object.meta().resource_version;
-        Ok(if is_unchanged { verdict(object.clone()) } else { UpdateDecision::Keep })
+        Ok(if is_unchanged { decide(object.clone()) } else { UpdateDecision::Keep })
     });
     match written.await {
         Ok(written) => registry.cache.wait_for_revision(written.revision).await.map(|()| is_unchanged),

@@ -5,7 +5,7 @@ use minipod_proto::v1::{Pod, PreemptRequest, preempt_request::Victim};
 use serde_json::json;
 
 use super::{kubernetes::User, object};
-use crate::{identity::Secure, support};
+use crate::{identity::SecureCluster, support};
 
 pub const CORE: &str = "/api/v1/namespaces/default";
 pub const WEB: &str = "/apis/apps/v1/namespaces/default/deployments/web";
@@ -20,7 +20,7 @@ pub fn web(more: &str) -> String {
 }
 
 /// Adds a policy that denies the requests for which `expression` is false.
-pub async fn add_policy(secure: &Secure, operation: &str, resource: &str, expression: &str) {
+pub async fn add_policy(secure: &SecureCluster, operation: &str, resource: &str, expression: &str) {
     let rule =
         format!("{{operations: [{operation}], apiGroups: ['*'], apiVersions: ['*'], resources: ['{resource}']}}");
     let spec = format!(
@@ -33,7 +33,7 @@ pub async fn add_policy(secure: &Secure, operation: &str, resource: &str, expres
 
 #[tokio::test]
 async fn an_apply_leaves_the_replicas_to_the_autoscaler() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let apply = format!("APPLY {WEB}?fieldManager=helm");
     admin.expect(&apply, &web("replicas: 1,"), 201).await;
@@ -52,7 +52,7 @@ async fn an_apply_leaves_the_replicas_to_the_autoscaler() {
 
 #[tokio::test]
 async fn an_apply_with_a_uid_creates_nothing() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     admin
         .expect(
@@ -66,7 +66,7 @@ async fn an_apply_with_a_uid_creates_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_patches_of_one_object_succeed() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     secure.add(support::pod("a", "1m", "1Mi").into()).await;
     let client = secure.admin();
     let patch = async |number: u32| {
@@ -78,7 +78,7 @@ async fn all_patches_of_one_object_succeed() {
 
 #[tokio::test]
 async fn a_status_carries_metadata_unless_it_comes_from_update_status() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(support::pod("a", "1m", "1Mi").into()).await;
     let patch = "{metadata: {labels: {a: b}, annotations: {c: d}, finalizers: [example.com/e]}, spec: {hostname: f}}";
@@ -95,7 +95,7 @@ async fn a_status_carries_metadata_unless_it_comes_from_update_status() {
 
 #[tokio::test]
 async fn a_dry_run_checks_and_chooses_addresses_but_takes_none() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let service = |name: &str, ip: &str| {
         format!("{{metadata: {{name: {name}}}, spec: {{clusterIP: '{ip}', ports: [{{port: 80}}]}}}}")
@@ -112,7 +112,7 @@ async fn a_dry_run_checks_and_chooses_addresses_but_takes_none() {
 #[tokio::test]
 async fn a_namespace_waits_for_policies_and_for_its_finalizers() {
     const TEAM: &str = "/api/v1/namespaces/team";
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("Namespace", "name: team", "spec: {finalizers: [kubernetes, example.com/a]}")).await;
     secure.add(object("Secret", "name: a, namespace: team, labels: {keep: me}", "")).await;
@@ -132,7 +132,7 @@ async fn a_namespace_waits_for_policies_and_for_its_finalizers() {
 
 #[tokio::test]
 async fn a_preemption_and_a_taint_ask_before_they_delete() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     support::register(&secure.cluster.server, support::node("n1", "1", "1Gi", "9")).await;
     let pod = secure
@@ -154,7 +154,7 @@ async fn a_preemption_and_a_taint_ask_before_they_delete() {
 
 #[tokio::test]
 async fn a_policy_that_denies_everything_stops_no_node_and_no_default_account() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     add_policy(&secure, "CREATE", "*", "object.kind == 'Namespace'").await;
     admin.expect("POST /api/v1/nodes", "{metadata: {name: n1}}", 422).await;
@@ -165,7 +165,7 @@ async fn a_policy_that_denies_everything_stops_no_node_and_no_default_account() 
 
 #[tokio::test]
 async fn a_policy_sees_the_removal_of_the_last_finalizer() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("Secret", "name: a, finalizers: [example.com/a]", "")).await;
     admin.expect(&format!("DELETE {CORE}/secrets/a"), "{}", 200).await;
@@ -176,7 +176,7 @@ async fn a_policy_sees_the_removal_of_the_last_finalizer() {
 
 #[tokio::test]
 async fn the_example_limits_the_life_of_tokens() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for object in
         minipod_proto::manifest::parse(include_str!("../../../deploy/extensions/token-life.yaml")).expect("the example")
@@ -204,7 +204,7 @@ async fn the_example_limits_the_life_of_tokens() {
 #[tokio::test]
 async fn a_certificate_request_names_its_sender() {
     const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let request = include_str!("../../testdata/request.base64").trim();
     let garbage = "{metadata: {name: a}, spec: {request: YQ==, signerName: example.com/a, usages: [client auth], \
@@ -220,7 +220,7 @@ async fn a_certificate_request_names_its_sender() {
 
 #[tokio::test]
 async fn quotas_and_limit_ranges_bound_updates() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(support::pod("a", "1", "1Mi").into()).await;
     let claim = "spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}";
@@ -238,7 +238,7 @@ async fn quotas_and_limit_ranges_bound_updates() {
 #[tokio::test]
 async fn a_refused_write_costs_no_quota() {
     // No controller corrects the count.
-    let secure = Secure::with_config(|config| config.settings.values.has_controllers = false).await;
+    let secure = SecureCluster::with_config(|config| config.settings.values.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("ResourceQuota", "name: a", "spec: {hard: {secrets: 2}}")).await;
     for (metadata, code) in [
@@ -254,7 +254,7 @@ async fn a_refused_write_costs_no_quota() {
 
 #[tokio::test]
 async fn contradictory_options_delete_nothing() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("Secret", "name: a", "")).await;
     for (options, code) in [
@@ -269,7 +269,7 @@ async fn contradictory_options_delete_nothing() {
 
 #[tokio::test]
 async fn a_pod_gets_a_warning_for_a_field_without_effect() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for (options, is_warned) in [(json!({}), false), (json!({"level": "s0"}), true)] {
         let spec = json!({"securityContext": {"seLinuxOptions": options}, "containers": [{"name": "a", "image": "a"}]});
@@ -283,7 +283,7 @@ async fn a_pod_gets_a_warning_for_a_field_without_effect() {
 
 #[tokio::test]
 async fn a_taint_ends_a_pod_that_comes_later_when_its_toleration_is_over() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     support::register(&secure.cluster.server, support::node("n1", "1", "1Gi", "9")).await;
     admin.expect("PATCH /api/v1/nodes/n1", "{spec: {taints: [{key: a, effect: NoExecute}]}}", 200).await;

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::{kubernetes::User, object, reviews};
 use crate::{
-    identity::Secure,
+    identity::SecureCluster,
     support::{self, eventually},
 };
 
@@ -30,9 +30,9 @@ impl Log {
         (Log(dir), AuditArgs { audit_log_path, audit_log_maxsize: 1, audit_log_maxbackup: 2, audit_policy_file })
     }
 
-    async fn start(policy: &str) -> (Log, Secure) {
+    async fn start(policy: &str) -> (Log, SecureCluster) {
         let (log, args) = Log::new(policy);
-        (log, Secure::with_config(|config| config.audit = args).await)
+        (log, SecureCluster::with_config(|config| config.audit = args).await)
     }
 
     fn events(&self, file: &str) -> Vec<Json> {
@@ -58,7 +58,8 @@ async fn every_caller_is_there_with_the_outcome() {
     secure.admin().create_many(vec![map("a"), map("b")], false).await;
     let impersonation = Some(Impersonation { user: "bob".into(), groups: Vec::new() });
     let as_bob = Client::new(&Options { impersonation, ..secure.options("admin", MASTERS) }).expect("a client");
-    let plain = Client::new(&super::patient(&secure.cluster.server.address.to_string())).expect("a client");
+    let plain =
+        Client::new(&super::long_timeout_options(&secure.cluster.server.address.to_string())).expect("a client");
     for client in [secure.client("eve", ""), as_bob, secure.bearer("x"), plain, secure.admin()] {
         let _ = client.delete_object(Kind::ConfigMap, "default", "a", &DeleteOptions::default()).await;
     }

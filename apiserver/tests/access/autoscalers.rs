@@ -19,8 +19,8 @@ use super::{
     object, streams,
 };
 use crate::{
-    identity::Secure,
-    support::{PATIENCE, eventually},
+    identity::SecureCluster,
+    support::{WAIT_TIMEOUT, eventually},
 };
 
 const SCALERS: &str = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
@@ -34,7 +34,7 @@ struct Adapter(Arc<Mutex<Vec<(usize, String)>>>);
 
 impl Adapter {
     /// Makes the pod `a` the server of both APIs for metrics. It accepts only the front proxy.
-    async fn start(secure: &Arc<Secure>, admin: &User<'_>) -> Adapter {
+    async fn start(secure: &Arc<SecureCluster>, admin: &User<'_>) -> Adapter {
         let hosts = vec!["adapter.default.svc".into()];
         let subject = Subject { name: "adapter".into(), group: String::new(), hosts, lifetime: MONTH };
         let own = OwnCertificate::new(&secure.authority.issue(&subject, std::time::SystemTime::now()).expect("issued"));
@@ -94,7 +94,7 @@ impl Adapter {
     }
 }
 
-async fn register(secure: &Secure, admin: &User<'_>, api: &str, version: &str) {
+async fn register(secure: &SecureCluster, admin: &User<'_>, api: &str, version: &str) {
     let name = format!("{version}.{api}.metrics.k8s.io");
     let bundle = base64::encode(secure.authority.certificate().as_bytes());
     let spec = format!(
@@ -113,7 +113,7 @@ fn scaler(name: &str, workload: &str, kind: &str, source: &str) -> Object {
     object("HorizontalPodAutoscaler", &format!("name: {name}"), &spec)
 }
 
-async fn admin_with_web(secure: &Secure) -> User<'_> {
+async fn admin_with_web(secure: &SecureCluster) -> User<'_> {
     let admin = User::with_role(secure, "cluster-admin", "").await;
     admin.expect(&format!("APPLY {WEB}?fieldManager=a"), &web(""), 201).await;
     admin
@@ -205,10 +205,10 @@ async fn a_custom_resource_is_scaled_through_its_scale() {
 /// longer than the test waits.
 #[tokio::test]
 async fn a_hanging_adapter_fails_only_its_own_autoscalers() {
-    let secure = Arc::new(with_two_nodes(Secure::with_config(|config| config.controller_tasks = 1).await).await);
+    let secure = Arc::new(with_two_nodes(SecureCluster::with_config(|config| config.controller_tasks = 1).await).await);
     let admin = admin_with_web(&secure).await;
     let adapter = Adapter::start(&secure, &admin).await;
-    for number in 0..PATIENCE.as_secs() / 10 + 2 {
+    for number in 0..WAIT_TIMEOUT.as_secs() / 10 + 2 {
         secure.add(scaler(&format!("waiting-{number}"), DEPLOYMENT, "External", "metric: {name: hangs}")).await;
     }
 

@@ -12,8 +12,8 @@ use tokio_stream::StreamExt;
 
 use super::kubernetes::User;
 use crate::{
-    identity::Secure,
-    support::{PATIENCE, Server, config, delete, node, register},
+    identity::SecureCluster,
+    support::{Server, WAIT_TIMEOUT, config, delete, node, register},
 };
 
 const SERVICE_CIDR: &str = "/apis/networking.k8s.io/v1/servicecidrs/kubernetes";
@@ -21,7 +21,7 @@ const SLICE: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_has_the_objects_of_every_cluster() {
-    let secure = Secure::with_config(|config| config.settings.values.has_controllers = false).await;
+    let secure = SecureCluster::with_config(|config| config.settings.values.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let port = format!("\"port\":{}", secure.address.port());
     for (path, text) in [
@@ -64,7 +64,7 @@ async fn a_new_cluster_has_the_objects_of_every_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_has_a_lease_that_is_not_stored() {
     const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-    let secure = Secure::with_config(|config| config.node_grace = Duration::from_secs(4)).await;
+    let secure = SecureCluster::with_config(|config| config.node_grace = Duration::from_secs(4)).await;
     let server = &secure.cluster.server;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     register(server, node("n1", "1", "1Gi", "10")).await;
@@ -89,7 +89,7 @@ async fn a_node_has_a_lease_that_is_not_stored() {
 
     let mut body = admin.send(&format!("GET {LEASES}?watch=1"), "application/json", String::new()).await.into_body();
     let mut next = async || {
-        let frame = tokio::time::timeout(PATIENCE, body.frame()).await.expect("an event in time");
+        let frame = tokio::time::timeout(WAIT_TIMEOUT, body.frame()).await.expect("an event in time");
         serde_json::from_slice::<Json>(&frame.expect("an event").expect("no error").into_data().expect("data"))
             .expect("JSON")
     };

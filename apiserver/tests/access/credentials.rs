@@ -11,7 +11,7 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use super::{admission::CORE, binding, kubernetes::User, object, refused, yaml};
-use crate::identity::Secure;
+use crate::identity::SecureCluster;
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const CLIENT: &str = "signerName: kubernetes.io/kube-apiserver-client, usages: [client auth]";
@@ -51,7 +51,7 @@ fn request(name: &str, subject: &str, spec: &str) -> Object {
 }
 
 /// Creates and approves a request, and returns its status when it has `text`.
-async fn answer(secure: &Secure, admin: &User<'_>, request: Object, text: &str) -> Json {
+async fn answer(secure: &SecureCluster, admin: &User<'_>, request: Object, text: &str) -> Json {
     let path = format!("{REQUESTS}/{}", secure.add(request).await.meta().name);
     admin.expect(&format!("PATCH {path}/approval"), APPROVED, 200).await;
     admin.until_shown(&path, text).await;
@@ -59,7 +59,7 @@ async fn answer(secure: &Secure, admin: &User<'_>, request: Object, text: &str) 
 }
 
 /// A user who may write all parts of requests, and has `verb` on `signer`. The user `verb` has the same rights.
-async fn clerk<'a>(secure: &'a Secure, verb: &str, signer: &str) -> User<'a> {
+async fn csr_manager<'a>(secure: &'a SecureCluster, verb: &str, signer: &str) -> User<'a> {
     let rules = format!(
         "rules: [{{apiGroups: [certificates.k8s.io], verbs: [create, get, patch, update], resources: ['*']}}, \
          {{apiGroups: [certificates.k8s.io], verbs: [{verb}], resources: [signers], resourceNames: ['{signer}']}}]"
@@ -71,7 +71,7 @@ async fn clerk<'a>(secure: &'a Secure, verb: &str, signer: &str) -> User<'a> {
 
 #[tokio::test]
 async fn the_token_of_a_secret_ends_with_the_secret_or_its_account() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let login = async |token: &str| secure.bearer(token).who_am_i().await;
     secure.add(token_secret("a", "bot", "")).await;
@@ -111,8 +111,8 @@ async fn the_token_of_a_secret_ends_with_the_secret_or_its_account() {
 }
 
 #[tokio::test]
-async fn an_approved_request_gets_a_login_or_a_reason() {
-    let secure = Secure::start().await;
+async fn an_approved_request_gets_a_certificate_or_a_reason() {
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let foreign = request("foreign", "/CN=ann", &CLIENT.replace("kubernetes.io", "example.com"));
     let untouched = answer(&secure, &admin, foreign, "Approved").await;
@@ -146,9 +146,9 @@ async fn an_approved_request_gets_a_login_or_a_reason() {
 
 #[tokio::test]
 async fn approving_and_signing_need_their_verb_on_the_signer() {
-    let secure = Secure::start().await;
-    let approver = clerk(&secure, "approve", "example.com/*").await;
-    let signer = clerk(&secure, "sign", "example.com/a").await;
+    let secure = SecureCluster::start().await;
+    let approver = csr_manager(&secure, "approve", "example.com/*").await;
+    let signer = csr_manager(&secure, "sign", "example.com/a").await;
     secure.add(request("a", "/CN=ann", "signerName: example.com/a, usages: [client auth]")).await;
     secure.add(request("b", "/CN=ann", CLIENT)).await;
     let head = "{apiVersion: certificates.k8s.io/v1, kind: CertificateSigningRequest, metadata: {name: b}, \
@@ -178,8 +178,8 @@ async fn approving_and_signing_need_their_verb_on_the_signer() {
 }
 
 #[tokio::test]
-async fn objects_of_an_earlier_release_get_no_login_until_they_are_written_again() {
-    let secure = Secure::start().await;
+async fn legacy_objects_get_no_credentials_until_they_are_written_again() {
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let mut approved = request("old", "/CN=ann", CLIENT);
     minipod_apiserver_kinds::set_status(
@@ -193,7 +193,7 @@ async fn objects_of_an_earlier_release_get_no_login_until_they_are_written_again
         old.meta_mut().expect("metadata").uid = kind.name().into();
         store.put(keys::object(kind, &old.key()), old.encode_inner(), None).await.expect("written");
     }
-    let without_right = clerk(&secure, "sign", "kubernetes.io/*").await;
+    let without_right = csr_manager(&secure, "sign", "kubernetes.io/*").await;
     for part in ["", "/status"] {
         without_right.expect(&format!("PATCH {REQUESTS}/old{part}"), CLAIMED, 200).await;
     }

@@ -1,7 +1,7 @@
 //! Tests of custom kinds that need more than one definition or object.
 
 use super::{kubernetes::User, object};
-use crate::identity::Secure;
+use crate::identity::SecureCluster;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
@@ -20,7 +20,7 @@ async fn define(admin: &User<'_>, plural: &str, more: &str) {
 
 #[tokio::test]
 async fn a_definition_waits_for_a_kind_that_another_one_has() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     define(&admin, "balls", &versions("{type: string}")).await;
     define(&admin, "spheres", &versions("{type: string, readOnly: true}")).await;
@@ -38,7 +38,7 @@ async fn a_definition_waits_for_a_kind_that_another_one_has() {
 #[tokio::test]
 async fn a_field_selector_sees_the_objects_as_the_client_gets_them() {
     const BALLS: &str = "/apis/example.com/v1/balls";
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let webhook = "{conversionReviewVersions: [v1], clientConfig: {service: {namespace: default, name: none}}}";
     let conversion = format!("conversion: {{strategy: Webhook, webhook: {webhook}}}");
@@ -61,7 +61,7 @@ async fn a_field_selector_sees_the_objects_as_the_client_gets_them() {
 #[tokio::test]
 async fn the_apply_of_a_status_owns_no_metadata() {
     const BALL: &str = "/apis/example.com/v1/balls/a";
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let versions = "versions: [{name: v1, served: true, storage: true, subresources: {status: {}}, \
                     schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]";
@@ -80,7 +80,7 @@ async fn the_apply_of_a_status_owns_no_metadata() {
 
 #[tokio::test]
 async fn a_list_of_one_name_shows_only_an_object_that_the_user_may_read_anyway() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     define(&admin, "balls", &versions("{type: string}")).await;
     for (role, rule, code) in [

@@ -22,17 +22,17 @@ use tonic::{Code, Streaming, transport::Channel};
 
 use super::{binding, kubernetes::User, object, refused};
 use crate::{
-    identity::Secure,
-    support::{PATIENCE, eventually, node, register},
+    identity::SecureCluster,
+    support::{WAIT_TIMEOUT, eventually, node, register},
 };
 
 /// Starts a server with the nodes `a` and `b`. Node `a` has a pod `a`, which uses a Secret `a`; the same holds for `b`.
-pub async fn two_nodes() -> Secure {
-    with_two_nodes(Secure::start().await).await
+pub async fn two_nodes() -> SecureCluster {
+    with_two_nodes(SecureCluster::start().await).await
 }
 
 /// As [`two_nodes`], for a server that runs already.
-pub async fn with_two_nodes(secure: Secure) -> Secure {
+pub async fn with_two_nodes(secure: SecureCluster) -> SecureCluster {
     for name in ["a", "b"] {
         register(&secure.cluster.server, node(name, "4", "8Gi", "10")).await;
         secure.add(object("Secret", &format!("name: {name}"), "")).await;
@@ -46,13 +46,13 @@ pub async fn with_two_nodes(secure: Secure) -> Secure {
     secure
 }
 
-pub fn agent(secure: &Secure, name: &str) -> NodesClient<Channel> {
+pub fn agent(secure: &SecureCluster, name: &str) -> NodesClient<Channel> {
     NodesClient::new(secure.user(&format!("system:node:{name}"), NODES))
 }
 
 /// Opens the stream between node `a` and the server (its session), and sends `report` if there is one. Returns the
 /// server's messages.
-pub async fn session(secure: &Secure, report: Option<PodStatusReport>) -> Streaming<ServerMessage> {
+pub async fn session(secure: &SecureCluster, report: Option<PodStatusReport>) -> Streaming<ServerMessage> {
     let hello = agent_message::Message::Hello(AgentHello { node: "a".into(), ..AgentHello::default() });
     let messages = [Some(hello), report.map(agent_message::Message::PodStatus)].map(|message| AgentMessage { message });
     let opened = agent(secure, "a").session(tokio_stream::iter(messages).chain(tokio_stream::pending())).await;
@@ -60,13 +60,13 @@ pub async fn session(secure: &Secure, report: Option<PodStatusReport>) -> Stream
 }
 
 pub async fn next(session: &mut Streaming<ServerMessage>) -> server_message::Message {
-    let next = tokio::time::timeout(PATIENCE, session.message()).await.expect("a message in time");
+    let next = tokio::time::timeout(WAIT_TIMEOUT, session.message()).await.expect("a message in time");
     next.expect("no error").and_then(|next| next.message).expect("a message")
 }
 
 /// Opens the tunnel for the next request that `is_wanted`, sends `frames`, and then stays silent.
 pub async fn open_tunnel(
-    secure: &Secure,
+    secure: &SecureCluster,
     session: &mut Streaming<ServerMessage>,
     is_wanted: impl Fn(&OpenStream) -> bool,
     mut frames: Vec<tunnel_frame::Frame>,
@@ -85,7 +85,7 @@ pub async fn open_tunnel(
     opened.expect("a tunnel").into_inner()
 }
 
-async fn unbind(secure: &Secure, user: &str) {
+async fn unbind(secure: &SecureCluster, user: &str) {
     secure.admin().delete_object(Kind::ClusterRoleBinding, "", user, &DeleteOptions::default()).await.expect("deleted");
 }
 
@@ -206,7 +206,7 @@ async fn a_stream_counts_for_its_user() {
 }
 
 #[tokio::test]
-async fn a_call_to_the_server_of_an_api_service_ends_with_its_right() {
+async fn a_call_to_an_api_service_stops_when_its_permission_is_revoked() {
     let secure = two_nodes().await;
     let admin = secure.admin();
     admin.patch_object(Kind::Pod, "default", "a", r#"{"metadata": {"labels": {"app": "a"}}}"#).await.expect("a label");
@@ -230,13 +230,13 @@ async fn a_call_to_the_server_of_an_api_service_ends_with_its_right() {
         tunnel
     };
     let call = user.ask("GET /apis/example.com/v1/shops", serde_json::Value::Null);
-    let (answer, _tunnel) = tokio::join!(tokio::time::timeout(PATIENCE, call), revoke);
+    let (answer, _tunnel) = tokio::join!(tokio::time::timeout(WAIT_TIMEOUT, call), revoke);
     let (code, status) = answer.expect("the call ends");
     assert_eq!(code, 403, "{status}");
 }
 
 #[tokio::test]
-async fn transfers_of_images_and_snapshots_end_with_their_right() {
+async fn image_and_snapshot_transfers_stop_when_their_permission_is_revoked() {
     let secure = two_nodes().await;
     secure.add(binding("", "eve", "cluster-admin")).await;
     secure.add(object("ConfigMap", "name: large", &format!("data: {{k: {}}}", "x".repeat(900_000)))).await;
@@ -268,7 +268,7 @@ async fn transfers_of_images_and_snapshots_end_with_their_right() {
         let of_save = saved.filter_map(Result::err).next().await;
         [of_load, of_save, snapshot.filter_map(Result::err).next().await]
     };
-    let ends = tokio::time::timeout(PATIENCE, ends).await.expect("the calls end");
+    let ends = tokio::time::timeout(WAIT_TIMEOUT, ends).await.expect("the calls end");
     let codes = ends.each_ref().map(|end| end.as_ref().map(tonic::Status::code));
     assert_eq!(codes, [Some(Code::PermissionDenied); 3], "{ends:?}");
 }
@@ -287,16 +287,16 @@ async fn a_used_token_makes_no_second_node_and_no_deleted_one() {
 
 #[tokio::test]
 async fn a_client_refuses_a_server_with_another_name() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let credentials =
         Some(Credentials { server_name: Some("other.invalid".into()), ..Credentials::none(secure.trust()) });
-    let client = Client::new(&Options { credentials, ..super::patient(&secure.url()) }).expect("a client");
+    let client = Client::new(&Options { credentials, ..super::long_timeout_options(&secure.url()) }).expect("a client");
     refused(client.who_am_i().await, "--tls-san=NAME");
 }
 
 #[tokio::test]
 async fn a_daemon_outlives_its_first_certificate() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let files = tempfile::tempdir().expect("a directory");
     let subject = Subject { name: "system:node:a".into(), group: NODES.into(), hosts: Vec::new(), lifetime: MONTH };
     let first = secure.authority.issue(&subject, SystemTime::now() - MONTH + Duration::from_secs(6)).expect("issued");
@@ -306,7 +306,8 @@ async fn a_daemon_outlives_its_first_certificate() {
 
     let open = async || {
         let login = DaemonLogin::open(&path, None, "a").await.expect("a good file").expect("a login");
-        let options = Options { credentials: Some(login.credentials.clone()), ..super::patient(&secure.url()) };
+        let options =
+            Options { credentials: Some(login.credentials.clone()), ..super::long_timeout_options(&secure.url()) };
         let client = Client::new(&options).expect("a client");
         client.who_am_i().await.expect("a connection with the file's certificate");
         (login, client)
@@ -327,7 +328,7 @@ async fn a_daemon_outlives_its_first_certificate() {
 
 #[tokio::test]
 async fn impersonation_gives_no_certificate() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let mut request = tonic::Request::new(RenewRequest { signing_request: signing_request().expect("a key").1 });
     request.metadata_mut().insert(IMPERSONATE_USER, SCHEDULER.parse().expect("a header"));
     let refusal = IdentitiesClient::new(secure.user("admin", MASTERS)).renew(request).await.expect_err("refused");

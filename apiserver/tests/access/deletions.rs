@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{kubernetes::User, object, refused, reviews};
 use crate::{
-    identity::Secure,
+    identity::SecureCluster,
     support::{self, eventually},
 };
 
@@ -21,7 +21,7 @@ fn bound_to(kind: Kind) -> CreateTokenRequest {
     }
 }
 
-async fn until_ended(secure: &Secure, token: &str, kind: Kind) {
+async fn until_ended(secure: &SecureCluster, token: &str, kind: Kind) {
     let client = secure.bearer(token);
     eventually("the token ends", || async { client.who_am_i().await.err().ok_or_else(|| format!("{kind}: valid")) })
         .await;
@@ -31,7 +31,7 @@ async fn until_ended(secure: &Secure, token: &str, kind: Kind) {
 
 #[tokio::test]
 async fn a_finalizer_keeps_no_token_valid() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = secure.admin();
     let service = reviews::delegator(&secure).await;
     secure.account("robot").await;
@@ -55,7 +55,7 @@ async fn a_finalizer_keeps_no_token_valid() {
 
 #[tokio::test]
 async fn a_pod_keeps_its_token_for_its_grace_period() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = secure.admin();
     secure.account("robot").await;
     support::register(&secure.cluster.server, support::node("n", "1", "1Gi", "9")).await;
@@ -77,7 +77,7 @@ async fn a_pod_keeps_its_token_for_its_grace_period() {
 
 #[tokio::test]
 async fn the_deletion_of_a_binding_with_a_finalizer_warns() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let user = User::with_role(&secure, "cluster-admin", "").await;
     secure
         .add(object(

@@ -9,20 +9,20 @@ use tonic::{body::Body, codegen::http};
 use tower::ServiceExt;
 
 use super::{binding, object, yaml};
-use crate::{identity::Secure, support::eventually};
+use crate::{identity::SecureCluster, support::eventually};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const JSON: &str = "application/json";
 
 /// A user of the API.
 pub struct User<'a> {
-    secure: &'a Secure,
+    secure: &'a SecureCluster,
     pub token: String,
 }
 
 impl User<'_> {
     /// A service account with a role in a namespace, or everywhere if `namespace` is empty.
-    pub async fn with_role<'a>(secure: &'a Secure, role: &str, namespace: &str) -> User<'a> {
+    pub async fn with_role<'a>(secure: &'a SecureCluster, role: &str, namespace: &str) -> User<'a> {
         let account = role.replace(':', "-");
         secure.add(binding(namespace, &format!("system:serviceaccount:default:{account}"), role)).await;
         User { secure, token: secure.account(&account).await }
@@ -79,8 +79,8 @@ impl User<'_> {
 }
 
 #[tokio::test]
-async fn every_call_needs_its_right() {
-    let secure = Secure::start().await;
+async fn every_call_needs_its_permission() {
+    let secure = SecureCluster::start().await;
     let nobody = User { secure: &secure, token: secure.account("nobody").await };
     let mut refused = 0;
     let groups = "apps/v1 apiextensions.k8s.io/v1 events.k8s.io/v1 metrics.k8s.io/v1beta1 policy/v1 rbac.authorization.k8s.io/v1";
@@ -146,7 +146,7 @@ async fn every_call_needs_its_right() {
 
 #[tokio::test]
 async fn a_final_slash_changes_nothing() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let user = User { secure: &secure, token: secure.account("nobody").await };
     for request in [
         "GET /version",
@@ -167,7 +167,7 @@ async fn a_final_slash_changes_nothing() {
 
 #[tokio::test]
 async fn a_pod_cannot_preempt_against_its_class() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let user = User::with_role(&secure, "edit", "default").await;
     secure.add(object("PriorityClass", "name: meek", "value: 9, preemptionPolicy: Never")).await;
     let containers = json!([{"name": "c", "image": "i"}]);
@@ -185,7 +185,7 @@ async fn a_pod_cannot_preempt_against_its_class() {
 
 #[tokio::test]
 async fn an_apply_needs_the_rights_of_what_it_does() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let rules = "rules: [{verbs: [patch], apiGroups: ['', rbac.authorization.k8s.io], resources: [configmaps, roles]}]";
     secure.add(object("ClusterRole", "name: patcher", rules)).await;
     secure.add(object("ConfigMap", "name: old", "")).await;
@@ -206,7 +206,7 @@ async fn an_apply_needs_the_rights_of_what_it_does() {
 
 #[tokio::test]
 async fn endless_and_slow_clients_do_not_hold_up_others() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let user = User::with_role(&secure, "cluster-admin", "").await;
     let unread = user.send(&format!("GET {MAPS}?watch=1"), JSON, String::new()).await;
     for number in 0..20 {
@@ -222,7 +222,7 @@ async fn endless_and_slow_clients_do_not_hold_up_others() {
 
 #[tokio::test]
 async fn a_watch_that_resumes_within_a_transaction_misses_nothing() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let user = User::with_role(&secure, "view", "").await;
     let watch = async |query: &str| {
         user.lines(&format!("GET {MAPS}?watch=1&timeoutSeconds=1&{query}"), JSON, String::new()).await.1
@@ -251,7 +251,7 @@ async fn a_watch_that_resumes_within_a_transaction_misses_nothing() {
 
 #[tokio::test]
 async fn a_pod_is_bound_only_where_it_fits() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let user = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("Node", "name: n", "status: {allocatable: {cpu: 1, memory: 1Gi, pods: 9}}")).await;
     for (name, code) in [("a", 201), ("b", 409)] {
@@ -265,7 +265,7 @@ async fn a_pod_is_bound_only_where_it_fits() {
 
 #[tokio::test]
 async fn wrong_input_gets_a_clear_error() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let user = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("ConfigMap", "name: a", "data: {a: b}")).await;
     let post = format!("POST {MAPS}");

@@ -3,7 +3,7 @@
 use http_body_util::BodyExt;
 
 use super::{admission::CORE, kubernetes::User, object, webhooks::Reviews};
-use crate::{identity::Secure, support::eventually};
+use crate::{identity::SecureCluster, support::eventually};
 
 impl User<'_> {
     async fn page(&self, path: &str) -> String {
@@ -36,7 +36,7 @@ fn sum(page: &str, query: &str) -> f64 {
 
 #[tokio::test]
 async fn the_metrics_count_what_has_happened() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let editor = User::with_role(&secure, "edit", "default").await;
     let monitor = User::with_role(&secure, "system:monitoring", "").await;
     Reviews::default().add_webhook(&secure, "a", ["CREATE", "", "secrets"], None).await;

@@ -1,4 +1,4 @@
-//! Tests of rights, of the audit log and of tokens. They use [`Secure`] from `identity.rs`, an API server with TLS.
+//! Tests of rights, of the audit log and of tokens. They use [`SecureCluster`] from `identity.rs`, an API server with TLS.
 
 mod admission;
 mod audit;
@@ -8,11 +8,11 @@ mod credentials;
 mod custom_resources;
 mod daemons;
 mod deletions;
+mod expired_certificates;
 mod kubernetes;
 mod metrics;
 mod mutating_policies;
 mod oidc;
-mod outdated_logins;
 mod pods;
 mod policies;
 mod problems;
@@ -40,21 +40,24 @@ use minipod_proto::{
     v1::{CreateTokenRequest, Document, Object},
 };
 
-use crate::identity::Secure;
+use crate::identity::SecureCluster;
 
 /// The options of a client that waits long. The server shares the test's only thread, and on a busy machine its work
 /// can block that thread for longer than a client usually waits.
-fn patient(servers: &str) -> Options {
+fn long_timeout_options(servers: &str) -> Options {
     let patience = std::time::Duration::from_secs(120);
     Options { connect_timeout: patience, request_timeout: patience, keep_alive: patience, ..Options::servers(servers) }
 }
 
-impl Secure {
+impl SecureCluster {
     fn options(&self, name: &str, group: &str) -> Options {
         let subject = Subject { name: name.into(), group: group.into(), hosts: Vec::new(), lifetime: MONTH };
         let own = self.authority.issue(&subject, std::time::SystemTime::now()).expect("a certificate");
         let own = Some(OwnCertificate::new(&own).expect("a good certificate"));
-        Options { credentials: Some(Credentials { own, ..Credentials::none(self.trust()) }), ..patient(&self.url()) }
+        Options {
+            credentials: Some(Credentials { own, ..Credentials::none(self.trust()) }),
+            ..long_timeout_options(&self.url())
+        }
     }
 
     fn client(&self, name: &str, group: &str) -> Client {

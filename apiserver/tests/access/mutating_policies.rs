@@ -10,7 +10,7 @@ use super::{
     webhooks::Reviews,
     yaml,
 };
-use crate::identity::Secure;
+use crate::identity::SecureCluster;
 
 const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1/mutatingadmissionpolicies";
 const BINDINGS: &str = "/apis/admissionregistration.k8s.io/v1/mutatingadmissionpolicybindings";
@@ -56,7 +56,7 @@ async fn set(admin: &User<'_>, name: &str, policy: &str, reference: &str) {
 
 #[tokio::test]
 async fn the_example_changes_the_pods_of_both_transports_and_of_controllers() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for object in manifest::parse(include_str!("../../../deploy/extensions/mutating-policy.yaml")).expect("valid") {
         secure.add(object).await;
@@ -85,7 +85,7 @@ async fn the_example_changes_the_pods_of_both_transports_and_of_controllers() {
 
 #[tokio::test]
 async fn a_mutation_changes_the_object_or_fails_as_a_whole() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let create = format!("APPLY {WEB}?fieldManager=a&dryRun=All");
     let seven = "JSONPatch{op: 'replace', path: '/spec/replicas', value: 7}";
@@ -150,7 +150,7 @@ async fn a_mutation_changes_the_object_or_fails_as_a_whole() {
 
 #[tokio::test]
 async fn policies_run_by_name_before_the_webhooks_and_again_if_needed() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let append = |text: &str| {
         let so_far = "object.metadata.?labels.runs.orValue('')";
@@ -199,7 +199,7 @@ async fn policies_run_by_name_before_the_webhooks_and_again_if_needed() {
 
 #[tokio::test]
 async fn the_runs_for_all_parameters_have_one_limit() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for number in 0..26 {
         secure.add(object("ConfigMap", &format!("name: p{number}, labels: {{a: b}}"), "")).await;

@@ -27,7 +27,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{binding, refused, reviews};
 use crate::{
-    identity::Secure,
+    identity::SecureCluster,
     support::{TestRng, eventually},
 };
 
@@ -132,7 +132,7 @@ async fn the_claims_decide() {
         oidc_required_claim: vec![("org".into(), "x".into())],
         ..provider.args()
     };
-    let secure = Secure::with_config(|config| config.oidc = args).await;
+    let secure = SecureCluster::with_config(|config| config.oidc = args).await;
     let good = provider.token("RS256", json!({"aud": ["other", "minipod"], "teams": ["dev", "system:masters"]}));
     secure.add(binding("", "a@b", "view")).await;
     secure.bearer(&good).list_objects(Kind::Pod, &Query::all()).await.expect("the user's role counts");
@@ -175,7 +175,7 @@ async fn new_keys_replace_the_old_ones() {
     let provider = Provider::start().await;
     let args =
         OidcArgs { oidc_groups_claim: Some("org".into()), oidc_groups_prefix: Some("sso:".into()), ..provider.args() };
-    let secure = Secure::with_config(|config| config.oidc = args).await;
+    let secure = SecureCluster::with_config(|config| config.oidc = args).await;
     let [old, new] = ["RS256", "ES256"].map(|algorithm| secure.bearer(&provider.token(algorithm, json!({}))));
     let who = old.who_am_i().await.expect("a login");
     assert_eq!((who.user, who.groups[0].as_str()), (format!("{}#7", provider.issuer), "sso:x"));
@@ -193,6 +193,6 @@ async fn keys_come_only_from_a_trusted_provider() {
     let plain = OidcArgs { oidc_issuer: Some(provider.issuer.replace("https", "http")), ..provider.args() };
     assert!(oidc::Provider::new(&plain).is_err_and(|error| error.to_string().contains("want https://")));
     let args = OidcArgs { oidc_ca_file: other.args().oidc_ca_file, ..provider.args() };
-    let secure = Secure::with_config(|config| config.oidc = args).await;
+    let secure = SecureCluster::with_config(|config| config.oidc = args).await;
     refused(secure.bearer(&provider.token("RS256", json!({}))).who_am_i().await, "invalid peer certificate");
 }

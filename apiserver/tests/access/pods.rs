@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{kubernetes::User, object, refused, webhooks::Reviews};
 use crate::{
-    identity::Secure,
+    identity::SecureCluster,
     support::{self, Server, config, eventually},
 };
 
@@ -20,7 +20,7 @@ fn pod(metadata: &str, spec: &str) -> Object {
     object("Pod", metadata, &format!("spec: {{containers: [{{name: app, image: a}}], {spec}}}"))
 }
 
-async fn add(secure: &Secure, metadata: &str, spec: &str) -> Pod {
+async fn add(secure: &SecureCluster, metadata: &str, spec: &str) -> Pod {
     Pod::try_from(secure.add(pod(metadata, spec)).await).expect("a pod")
 }
 
@@ -30,7 +30,7 @@ fn has_links(pod: &Pod) -> bool {
 
 #[tokio::test]
 async fn no_client_removes_or_forges_the_additions() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let stored = add(&secure, "name: a", "volumes: [{name: own}]").await;
     let spec = stored.spec();
@@ -59,7 +59,7 @@ async fn no_client_removes_or_forges_the_additions() {
 
 #[tokio::test]
 async fn a_webhook_sees_the_additions_and_its_container_gets_the_token() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let reviews = Reviews::default();
     let patch = "[{op: add, path: /spec/tolerations/-, value: {key: a, operator: Exists}}, \
                   {op: add, path: /spec/initContainers, value: [{name: injected, image: a}]}]";
@@ -78,7 +78,7 @@ async fn a_webhook_sees_the_additions_and_its_container_gets_the_token() {
 
 #[tokio::test]
 async fn a_runtime_class_gives_its_overhead_and_its_scheduling() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let class = "handler: gvisor, overhead: {podFixed: {cpu: 10m}}, \
                  scheduling: {nodeSelector: {a: b}, tolerations: [{key: t, operator: Exists}]}";
     secure.add(object("RuntimeClass", "name: safe", class)).await;
@@ -103,7 +103,7 @@ async fn a_runtime_class_gives_its_overhead_and_its_scheduling() {
 
 #[tokio::test]
 async fn only_the_namespaces_of_an_upgraded_cluster_get_no_variables_of_services() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     assert!(has_links(&add(&secure, "name: a", "").await));
     assert!(!has_links(&add(&secure, "name: b", "enableServiceLinks: false").await));
@@ -141,7 +141,7 @@ async fn only_the_namespaces_of_an_upgraded_cluster_get_no_variables_of_services
 
 #[tokio::test]
 async fn a_pod_whose_host_port_is_taken_on_its_node_is_created_and_has_failed() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     support::register(&secure.cluster.server, support::node("n1", "1", "1Gi", "9")).await;
     let spec = "spec: {nodeName: n1, containers: [{name: a, image: a, ports: [{containerPort: 80, hostPort: 80}]}]}";
     for (name, phase, reason) in [("a", "Pending", ""), ("b", "Failed", "NodePorts")] {

@@ -4,7 +4,7 @@ use minipod_proto::manifest;
 use serde_json::{Value as Json, json};
 
 use super::{kubernetes::User, object};
-use crate::identity::Secure;
+use crate::identity::SecureCluster;
 
 const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -26,7 +26,7 @@ pub(super) async fn expect(user: &User<'_>, request: String, body: Json, code: u
 
 #[tokio::test]
 async fn the_example_limits_replicas() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for object in manifest::parse(include_str!("../../../deploy/extensions/policy.yaml")).expect("the example") {
         let plural = object.kind_of().expect("a kind").plural();
@@ -52,7 +52,7 @@ async fn the_example_limits_replicas() {
 
 #[tokio::test]
 async fn a_policy_guards_scales_and_deletions_but_not_itself() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     expect(&admin, format!("POST {DEPLOYMENTS}"), deployment("web", "other", 0), 201).await;
     let policy = |expression: &str| {
@@ -77,7 +77,7 @@ async fn a_policy_guards_scales_and_deletions_but_not_itself() {
 
 #[tokio::test]
 async fn the_status_of_a_policy_names_its_type_mistakes() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let example = manifest::parse_all(include_str!("../../../deploy/extensions/backups.yaml"), |_| Vec::new());
     secure.add(example.expect("the example").remove(0)).await;
@@ -116,7 +116,7 @@ fn binding_with_params(name: &str, policy: &str, mut reference: Json) -> Json {
 
 #[tokio::test]
 async fn the_author_of_a_validating_policy_must_be_able_to_read_new_parameters() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let rules = "rules: [{verbs: ['*'], apiGroups: [admissionregistration.k8s.io], resources: ['*']}, \
         {verbs: [get], apiGroups: [''], resources: [configmaps]}]";
@@ -143,7 +143,7 @@ async fn the_author_of_a_validating_policy_must_be_able_to_read_new_parameters()
 
 #[tokio::test]
 async fn the_validating_policies_of_a_write_have_one_limit() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for number in 0..40 {
         secure.add(object("ConfigMap", &format!("name: p{number}, labels: {{a: b}}"), "")).await;

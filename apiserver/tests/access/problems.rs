@@ -11,14 +11,14 @@ use minipod_proto::{
     v1::{Pod, ProblemList, Toleration},
 };
 
-use super::{binding, kubernetes::User, object, patient, refused};
+use super::{binding, kubernetes::User, long_timeout_options, object, refused};
 use crate::{
-    identity::Secure,
+    identity::SecureCluster,
     support::{self, Cluster, Server, eventually},
 };
 
-fn hasten(config: &mut Config) {
-    config.problem_patience = TimeScale::divided_by(1_000);
+fn shorten_thresholds(config: &mut Config) {
+    config.problem_time_scale = TimeScale::divided_by(1_000);
 }
 
 /// Waits until the list is certain and has exactly these problems, each as `KIND NAMESPACE/NAME`.
@@ -52,7 +52,7 @@ async fn create_pod(admin: &Client, (namespace, name): (&str, &str), node: &str,
 #[tokio::test]
 async fn a_new_server_doubts_its_list_only_while_a_node_has_not_reported() {
     let cluster = Cluster::with(|_| {}).await;
-    let client = Client::new(&patient(&format!("http://{}", cluster.server.address))).expect("a client");
+    let client = Client::new(&long_timeout_options(&format!("http://{}", cluster.server.address))).expect("a client");
     until_listed(&client, "", &[]).await;
     client.create(support::node("quiet", "4", "4Gi", "10")).await.expect("the node is created");
     eventually("the list is in doubt", || async {
@@ -64,11 +64,12 @@ async fn a_new_server_doubts_its_list_only_while_a_node_has_not_reported() {
 
 #[tokio::test]
 async fn two_servers_list_the_same_problem_until_it_ends() {
-    let cluster = Cluster::with(hasten).await;
+    let cluster = Cluster::with(shorten_thresholds).await;
     let mut config = support::config(&cluster.etcd);
-    hasten(&mut config);
+    shorten_thresholds(&mut config);
     let second = Server::start(config).await;
-    let [one, other] = [&cluster.server, &second].map(|server| patient(&format!("http://{}", server.address)));
+    let [one, other] =
+        [&cluster.server, &second].map(|server| long_timeout_options(&format!("http://{}", server.address)));
     let [one, other] = [one, other].map(|options| Client::new(&options).expect("a client"));
     assert!(until_listed(&one, "", &[]).await.lacks_alarm_target);
 
@@ -89,7 +90,7 @@ async fn two_servers_list_the_same_problem_until_it_ends() {
 
 #[tokio::test]
 async fn problems_cost_no_write_and_are_listed_without_the_store() {
-    let mut secure = Secure::with_config(hasten).await;
+    let mut secure = SecureCluster::with_config(shorten_thresholds).await;
     let admin = secure.admin();
     let team = secure.client("team", "");
     create_pod(&admin, ("default", "once"), "", "Failed").await;
@@ -120,8 +121,8 @@ async fn problems_cost_no_write_and_are_listed_without_the_store() {
 
 #[tokio::test]
 async fn a_team_learns_of_the_lost_node_of_its_pods_and_nothing_of_other_teams() {
-    let secure = Secure::with_config(|config| {
-        hasten(config);
+    let secure = SecureCluster::with_config(|config| {
+        shorten_thresholds(config);
         config.node_grace = Duration::from_millis(500);
     });
     let secure = secure.await;

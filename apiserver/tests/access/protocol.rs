@@ -9,7 +9,7 @@ use tonic::{body::Body, codegen::http};
 use tower::ServiceExt;
 
 use super::{kubernetes::User, object};
-use crate::{identity::Secure, support::eventually};
+use crate::{identity::SecureCluster, support::eventually};
 
 const CORE: &str = "/api/v1/namespaces/default";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -17,7 +17,7 @@ const JSON: &str = "application/json";
 
 #[tokio::test]
 async fn answers_have_the_codes_and_phrases_of_kubernetes() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("ConfigMap", "name: a", "")).await;
     let lease = "PUT /apis/coordination.k8s.io/v1/namespaces/default/leases/a";
@@ -67,7 +67,7 @@ async fn answers_have_the_codes_and_phrases_of_kubernetes() {
 
 #[tokio::test]
 async fn the_header_accept_chooses_the_form() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     secure.add(object("ConfigMap", "name: a", "")).await;
     let table = "application/json;as=Table;v=v1beta1;g=meta.k8s.io";
     let streaming =
@@ -96,7 +96,7 @@ async fn the_header_accept_chooses_the_form() {
 
 #[tokio::test]
 async fn a_list_counts_its_rest_and_goes_on_after_its_token_has_expired() {
-    let secure = Secure::with_config(|config| config.keep_history = Some(Duration::from_secs(2))).await;
+    let secure = SecureCluster::with_config(|config| config.keep_history = Some(Duration::from_secs(2))).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for name in ["a", "b", "c"] {
         secure.add(object("Secret", &format!("name: {name}"), "")).await;
@@ -124,7 +124,7 @@ async fn a_list_counts_its_rest_and_goes_on_after_its_token_has_expired() {
 
 #[tokio::test]
 async fn both_versions_of_an_autoscaler_are_one_object() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let [old, new] =
         ["v1", "v2"].map(|it| format!("/apis/autoscaling/{it}/namespaces/default/horizontalpodautoscalers"));

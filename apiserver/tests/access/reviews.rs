@@ -8,7 +8,7 @@ use tonic::{body::Body, codegen::http};
 use tower::ServiceExt;
 
 use super::binding;
-use crate::identity::Secure;
+use crate::identity::SecureCluster;
 
 pub const TOKEN: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 const ACCESS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
@@ -16,7 +16,7 @@ const OWN_ACCESS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews
 
 /// Posts a review. Returns the HTTP status code and the answer's field `status`. If `token` is empty, the request has
 /// no login.
-pub async fn post(secure: &Secure, token: &str, path: &str, spec: Json) -> (u16, Json) {
+pub async fn post(secure: &SecureCluster, token: &str, path: &str, spec: Json) -> (u16, Json) {
     let request = http::Request::post(path).header("content-type", "application/json");
     let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
     let request = request.body(Body::new(json!({"spec": spec}).to_string())).expect("a request");
@@ -27,14 +27,14 @@ pub async fn post(secure: &Secure, token: &str, path: &str, spec: Json) -> (u16,
 }
 
 /// Creates a service account that may review the tokens and rights of other users, and returns its token.
-pub async fn delegator(secure: &Secure) -> String {
+pub async fn delegator(secure: &SecureCluster) -> String {
     secure.add(binding("", "system:serviceaccount:default:service", "system:auth-delegator")).await;
     secure.account("service").await
 }
 
 #[tokio::test]
 async fn services_ask_about_tokens_and_rights() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let service = delegator(&secure).await;
     let eve = secure.account("eve").await;
     let name = "system:serviceaccount:default:eve";

@@ -21,15 +21,15 @@ use tower::{Layer, ServiceExt};
 
 use super::{binding, object, refused};
 use crate::{
-    identity::Secure,
-    support::{PATIENCE, eventually, watch},
+    identity::SecureCluster,
+    support::{WAIT_TIMEOUT, eventually, watch},
 };
 
 const EVERYTHING: &str = r#""rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]"#;
 
 #[tokio::test]
 async fn a_binding_counts_from_its_creation_to_its_deletion() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = secure.admin();
     let eve = secure.client("eve", "");
     let query = Query::namespace("default");
@@ -48,7 +48,7 @@ async fn a_binding_counts_from_its_creation_to_its_deletion() {
 
 #[tokio::test]
 async fn a_watch_ends_with_its_binding_or_its_token() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let token = secure.account("robot").await;
     let open = async |channel, token: Option<&str>, user: &str| {
         secure.add(binding("", user, "view")).await;
@@ -69,7 +69,7 @@ async fn a_watch_ends_with_its_binding_or_its_token() {
     admin.delete_object(Kind::ClusterRoleBinding, "", "eve", &options).await.expect("deleted");
     admin.delete_object(Kind::ServiceAccount, "default", "robot", &options).await.expect("deleted");
     for (events, why) in [(of_eve, "cannot watch configmaps"), (of_robot, "its ServiceAccount robot was deleted")] {
-        let end = tokio::time::timeout(PATIENCE, events.filter_map(Result::err).next()).await;
+        let end = tokio::time::timeout(WAIT_TIMEOUT, events.filter_map(Result::err).next()).await;
         let refusal = end.expect("the watch ends").expect("with an error");
         assert!(refusal.message().contains(why), "{refusal}");
     }
@@ -86,7 +86,7 @@ async fn a_watch_ends_with_its_binding_or_its_token() {
 
 #[tokio::test]
 async fn default_roles_collect_the_rules_of_others() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let eve = secure.client("eve", "");
     let one = Query::all().with_fields("metadata.name=collected");
     secure.add(binding("", "eve", "admin")).await;
@@ -108,7 +108,7 @@ async fn default_roles_collect_the_rules_of_others() {
 
 #[tokio::test]
 async fn nobody_grants_more_than_they_have() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     secure.add(object("Namespace", "name: own", "")).await;
     secure.add(binding("own", "eve", "cluster-admin")).await;
     secure.add(binding("default", "eve", "admin")).await;
@@ -138,7 +138,7 @@ async fn nobody_grants_more_than_they_have() {
 
 #[tokio::test]
 async fn a_join_token_needs_the_rights_of_its_daemon() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let rules = "rules: [{verbs: [create], apiGroups: [minipod.dev], resources: [jointokens]}]";
     secure.add(object("ClusterRole", "name: joiner", rules)).await;
     secure.add(binding("", "eve", "joiner")).await;
@@ -152,7 +152,7 @@ async fn a_join_token_needs_the_rights_of_its_daemon() {
 
 #[tokio::test]
 async fn impersonation_needs_a_right_for_each_name() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     secure.add(binding("default", "eve", "edit")).await;
     let who = async |user: &str, groups: &[&str]| {
         let impersonation =
@@ -169,7 +169,7 @@ async fn impersonation_needs_a_right_for_each_name() {
 
 #[tokio::test]
 async fn constrained_impersonation_needs_rights_for_the_identity_and_the_request() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let token = secure.account("robot").await;
     let robot = "system:serviceaccount:default:robot";
     let rules = "rules: [
@@ -232,7 +232,7 @@ async fn constrained_impersonation_needs_rights_for_the_identity_and_the_request
     *request.metadata_mut() = MetadataMap::from_headers(headers("bob", ""));
     let events = ObjectsClient::new(channel.clone()).watch(request).await.expect("a watch").into_inner();
     secure.admin().delete_object(Kind::ClusterRole, "", "deputy", &DeleteOptions::default()).await.expect("deleted");
-    let end = tokio::time::timeout(PATIENCE, events.filter_map(Result::err).next()).await.expect("the watch ends");
+    let end = tokio::time::timeout(WAIT_TIMEOUT, events.filter_map(Result::err).next()).await.expect("the watch ends");
     assert_eq!(end.map(|status| status.code()), Some(Code::PermissionDenied));
 }
 

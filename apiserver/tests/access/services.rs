@@ -6,7 +6,7 @@ use minipod_proto::{Kind, v1::Object};
 
 use super::{binding, object, refused};
 use crate::{
-    identity::Secure,
+    identity::SecureCluster,
     support::{Server, config, eventually},
 };
 
@@ -21,7 +21,7 @@ async fn patch(client: &Client, name: &str, patch: &str) -> Result<Object, Clien
 
 #[tokio::test]
 async fn external_ips_need_a_right_that_admin_lacks() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let eve = secure.client("eve", "");
     secure.add(binding("default", "eve", "admin")).await;
     let external = |name| service(name, "externalIPs: [203.0.113.1], ports: [{port: 80}]");
@@ -40,7 +40,7 @@ async fn external_ips_need_a_right_that_admin_lacks() {
 
 #[tokio::test]
 async fn a_service_gets_no_address_or_port_that_is_known_to_be_taken() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = secure.admin();
     secure.add(service("plain", "ports: [{port: 80}]")).await;
     for (address, why) in [
@@ -74,7 +74,7 @@ async fn a_service_gets_no_address_or_port_that_is_known_to_be_taken() {
 #[tokio::test]
 async fn only_the_api_server_says_since_when_a_service_has_a_port() {
     const ADDED_AT: &str = "minipod.dev/ports-added-at";
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = secure.admin();
     let record = |service: Object| service.meta().annotations.get(ADDED_AT).cloned();
     assert_eq!(record(secure.add(service("web", "type: LoadBalancer, ports: [{port: 80}]")).await), None);
@@ -89,7 +89,7 @@ async fn only_the_api_server_says_since_when_a_service_has_a_port() {
 
 #[tokio::test]
 async fn an_upgraded_cluster_keeps_external_ips_for_all() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let eve = secure.client("eve", "");
     secure.add(binding("default", "eve", "edit")).await;
     let create =
@@ -114,7 +114,7 @@ fn health_port(service: &Object) -> Option<u64> {
 
 #[tokio::test]
 async fn a_health_port_is_taken_like_a_node_port() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = secure.admin();
     let web = secure.add(service("web", &format!("{LOCAL}, ports: [{{port: 80}}]"))).await;
     let port = health_port(&web).expect("a port");
@@ -146,7 +146,7 @@ async fn a_health_port_is_taken_like_a_node_port() {
 
 #[tokio::test]
 async fn the_health_port_of_an_earlier_release_takes_and_frees_no_port() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = secure.admin();
     let node_port = |name, port| service(name, &format!("type: NodePort, ports: [{{port: 80, nodePort: {port}}}]"));
     secure.add(node_port("holder", 30_001)).await;

@@ -8,7 +8,7 @@ use minipod_proto::{
 
 use super::{admission::CORE, kubernetes::User, object, refused, webhooks::Reviews};
 use crate::{
-    identity::Secure,
+    identity::SecureCluster,
     support::{self, eventually},
 };
 
@@ -25,7 +25,7 @@ fn named(spec: &str) -> String {
     format!("{{metadata: {{name: a}}, {spec}}}")
 }
 
-async fn add_pod(secure: &Secure, metadata: &str) -> Pod {
+async fn add_pod(secure: &SecureCluster, metadata: &str) -> Pod {
     Pod::try_from(secure.add(object("Pod", metadata, APP)).await).expect("a pod")
 }
 
@@ -35,7 +35,7 @@ fn sources(pod: &Pod) -> Vec<&str> {
 
 #[tokio::test]
 async fn a_refusal_names_the_wrong_field() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for (path, spec, field) in [
         (SIDECARS, "spec: {container: {name: a, image: a}}".to_owned(), "spec.selector"),
@@ -64,7 +64,7 @@ async fn a_refusal_names_the_wrong_field() {
 
 #[tokio::test]
 async fn editors_write_sidecars_and_only_cluster_admins_write_cluster_sidecars() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     secure.add(object("Sidecar", "name: b", &spec("", ""))).await;
     for (role, of_namespace, of_cluster, status) in
         [("view", 403, 403, 403), ("edit", 201, 403, 403), ("admin", 201, 403, 403), ("cluster-admin", 201, 201, 200)]
@@ -79,7 +79,7 @@ async fn editors_write_sidecars_and_only_cluster_admins_write_cluster_sidecars()
 
 #[tokio::test]
 async fn a_cluster_sidecar_comes_first_and_takes_kube_system_only_by_name() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     secure.add(object("Sidecar", "name: a", &spec("", ""))).await;
     secure.add(object("ClusterSidecar", "name: all", &spec("", "namespaceSelector: {}"))).await;
     assert_eq!(sources(&add_pod(&secure, "name: a").await), ["ClusterSidecar/all"]);
@@ -91,9 +91,9 @@ async fn a_cluster_sidecar_comes_first_and_takes_kube_system_only_by_name() {
 }
 
 #[tokio::test]
-async fn a_client_of_grpc_cannot_write_the_list_of_helpers() {
+async fn a_grpc_client_cannot_write_the_injected_sidecars() {
     // No controller repairs the list.
-    let secure = Secure::with_config(|config| config.settings.values.has_controllers = false).await;
+    let secure = SecureCluster::with_config(|config| config.settings.values.has_controllers = false).await;
     secure.add(object("Sidecar", "name: a", &spec("", ""))).await;
     let stored = add_pod(&secure, "name: a").await;
     let mut of_old_client = stored.clone();
@@ -111,8 +111,8 @@ async fn a_client_of_grpc_cannot_write_the_list_of_helpers() {
 }
 
 #[tokio::test]
-async fn quota_and_pod_security_see_the_helper_of_a_new_pod() {
-    let secure = Secure::start().await;
+async fn quota_and_pod_security_see_the_injected_sidecar() {
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("ResourceQuota", "name: a", "spec: {hard: {requests.cpu: 1}}")).await;
     let container = "resources: {requests: {cpu: 1m}}, securityContext: {capabilities: {add: [SYS_TIME]}}";
@@ -128,8 +128,8 @@ async fn quota_and_pod_security_see_the_helper_of_a_new_pod() {
 }
 
 #[tokio::test]
-async fn in_a_release_a_webhook_changes_only_the_helper() {
-    let secure = Secure::start().await;
+async fn in_a_rollout_a_webhook_changes_only_the_sidecar() {
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("Sidecar", "name: a", &spec("", ""))).await;
     let before = add_pod(&secure, "name: a").await;
@@ -154,7 +154,7 @@ async fn in_a_release_a_webhook_changes_only_the_helper() {
 
 #[tokio::test]
 async fn admission_tries_a_revision_on_workloads_without_pods() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let baseline = "{metadata: {labels: {pod-security.kubernetes.io/enforce: baseline}}}";
     admin.expect(&format!("PATCH {CORE}"), baseline, 200).await;

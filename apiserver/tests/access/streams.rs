@@ -21,15 +21,20 @@ use super::{
     kubernetes::User,
     object,
 };
-use crate::identity::Secure;
-use crate::support::PATIENCE;
+use crate::identity::SecureCluster;
+use crate::support::WAIT_TIMEOUT;
 
 const POD: &str = "/api/v1/namespaces/default/pods/a";
 const WEBSOCKET: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: a\r\n";
 /// The frame with which the server ends a WebSocket.
 const CLOSE: &[u8] = b"\x88\x02\x03\xe8";
 
-async fn send(secure: &Secure, user: &User<'_>, request: &str, headers: &str) -> impl AsyncRead + AsyncWrite + use<> {
+async fn send(
+    secure: &SecureCluster,
+    user: &User<'_>,
+    request: &str,
+    headers: &str,
+) -> impl AsyncRead + AsyncWrite + use<> {
     let mut config = tls::client(&secure.trust(), None).expect("TLS").as_ref().clone();
     config.alpn_protocols.clear();
     let stream = TcpStream::connect(secure.address).await.expect("a connection");
@@ -43,7 +48,7 @@ async fn send(secure: &Secure, user: &User<'_>, request: &str, headers: &str) ->
 async fn read_until(stream: &mut (impl AsyncRead + Unpin), end: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     while !bytes.ends_with(end) {
-        let byte = tokio::time::timeout(PATIENCE, stream.read_u8()).await;
+        let byte = tokio::time::timeout(WAIT_TIMEOUT, stream.read_u8()).await;
         let Ok(Ok(byte)) = byte else { panic!("the stream ends after {}", bytes.escape_ascii()) };
         bytes.push(byte);
     }
@@ -55,7 +60,7 @@ async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> String {
 }
 
 /// The pod's end of the next connection to one of its ports.
-pub async fn accept(secure: &Secure, session: &mut Streaming<ServerMessage>) -> DuplexStream {
+pub async fn accept(secure: &SecureCluster, session: &mut Streaming<ServerMessage>) -> DuplexStream {
     let id = loop {
         if let server_message::Message::OpenStream(open) = next(session).await {
             break open.stream_id;

@@ -15,7 +15,7 @@ use tonic::{Code, Status, body::Body, codegen::http, transport::Channel};
 use tower::ServiceExt;
 
 use super::{binding, object};
-use crate::identity::Secure;
+use crate::identity::SecureCluster;
 
 /// Builds a protobuf message with the given fields, and defaults for all others.
 macro_rules! with {
@@ -140,7 +140,7 @@ fn allows(entries: &[&str], caller: &str, place: &str) -> bool {
 }
 
 /// A connection for each caller, with the caller's name in `table.txt`.
-async fn callers(secure: &Secure) -> Vec<(String, Channel)> {
+async fn callers(secure: &SecureCluster) -> Vec<(String, Channel)> {
     let mut callers = vec![
         ("anonymous".to_owned(), secure.channel(&Credentials::none(secure.trust()))),
         ("stranger".to_owned(), secure.user("stranger", "")),
@@ -188,7 +188,7 @@ fn every_call_has_a_row() {
 
 #[tokio::test]
 async fn every_call_by_every_role() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     secure.add(object("Namespace", "name: own", "")).await;
     secure.add(object("Namespace", "name: other", "")).await;
     let callers = callers(&secure).await;
@@ -214,7 +214,7 @@ async fn every_call_by_every_role() {
 
 #[tokio::test]
 async fn an_empty_message_gets_a_stranger_nowhere() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let stranger = secure.user("stranger", "");
     for (call, _, entries) in rows() {
         assert_eq!(refusal(stranger.clone(), call, &[]).await.is_none(), allows(&entries, "stranger", ""), "{call}");

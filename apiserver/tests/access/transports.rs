@@ -19,7 +19,7 @@ use tonic::{Status, body::Body, codegen::http, transport::Channel};
 use tower::ServiceExt;
 
 use super::yaml;
-use crate::{identity::Secure, support};
+use crate::{identity::SecureCluster, support};
 
 /// An entry of `testdata/kinds.yaml`.
 #[derive(Deserialize)]
@@ -292,7 +292,7 @@ fn comparable(object: &Object) -> Json {
 async fn both_transports_store_and_refuse_the_same() {
     let samples: BTreeMap<String, Sample> =
         serde_json::from_value(yaml(include_str!("../../testdata/kinds.yaml"))).expect("samples");
-    let start = || Secure::with_config(|config| config.settings.values.has_controllers = false);
+    let start = || SecureCluster::with_config(|config| config.settings.values.has_controllers = false);
     let clusters = [start().await, start().await];
     let channels = clusters.each_ref().map(|it| it.with(&it.authority, ("admin", MASTERS), SystemTime::now()));
 

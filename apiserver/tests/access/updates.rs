@@ -7,14 +7,14 @@ use minipod_proto::{Kind, v1::Document};
 use serde_json::{Value as Json, json};
 
 use super::{kubernetes::User, object, policies::expect, refused, webhooks::Reviews, yaml};
-use crate::{identity::Secure, support::eventually};
+use crate::{identity::SecureCluster, support::eventually};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test]
 async fn a_pod_in_another_spelling_is_the_same_pod() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let containers = json!([
         {"name": "a", "image": "a"},
@@ -39,7 +39,7 @@ async fn a_pod_in_another_spelling_is_the_same_pod() {
 
 #[tokio::test]
 async fn a_later_deletion_changes_the_policy_but_no_update_adds_a_finalizer() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("ConfigMap", "name: m, finalizers: [example.com/a]", "")).await;
     let grpc = secure.admin();
@@ -55,7 +55,7 @@ async fn a_later_deletion_changes_the_policy_but_no_update_adds_a_finalizer() {
 
 #[tokio::test]
 async fn the_namespaces_of_the_system_stay() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     for name in ["kube-system", "kube-public"] {
         secure.add(object("ConfigMap", &format!("name: m, namespace: {name}"), "")).await;
@@ -67,7 +67,7 @@ async fn the_namespaces_of_the_system_stay() {
 async fn an_update_creates_only_with_the_right_to_create() {
     const SERVICES: &str = "/api/v1/namespaces/default/services";
     const SPEC: &str = "spec: {ports: [{port: 80}]}";
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     for (role, verbs, code) in [("updater", "update", 403), ("creator", "update, create", 201)] {
         let rules = format!("rules: [{{verbs: [{verbs}], apiGroups: [''], resources: [services]}}]");
         secure.add(object("ClusterRole", &format!("name: {role}"), &rules)).await;
@@ -84,7 +84,7 @@ async fn an_update_creates_only_with_the_right_to_create() {
 
 #[tokio::test]
 async fn an_update_with_a_uid_does_not_bring_a_deleted_object_back() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "default").await;
     let line = "PUT /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles/a";
     admin.expect(line, "{metadata: {name: a, uid: deleted}}", 409).await;
@@ -107,7 +107,7 @@ async fn parses_of(admin: &User<'_>, request: &str, body: &Json, code: u16) -> u
 }
 
 /// The parses of the dry runs of a creation and of a patch, for objects of four kinds that get the given name.
-async fn parses_by_kind(secure: &Secure, admin: &User<'_>, name: &str) -> Vec<(&'static str, u64, u64)> {
+async fn parses_by_kind(secure: &SecureCluster, admin: &User<'_>, name: &str) -> Vec<(&'static str, u64, u64)> {
     let cases = [
         (
             "Deployment",
@@ -150,7 +150,7 @@ async fn parses_by_kind(secure: &Secure, admin: &User<'_>, name: &str) -> Vec<(&
 
 #[tokio::test]
 async fn the_steps_of_a_write_share_one_parse() {
-    let secure = Secure::with_config(|config| config.settings.values.has_controllers = false).await;
+    let secure = SecureCluster::with_config(|config| config.settings.values.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     // A creation has one parse for the steps, and one for the answer. A patch has one more for its base, and one for
     // the steps' stored object. The read of a stored Service or Ingress has a further one, for the cache's indexes.
@@ -182,7 +182,7 @@ async fn the_steps_of_a_write_share_one_parse() {
 
 #[tokio::test]
 async fn a_field_without_effect_gets_a_warning_even_if_the_server_drops_it() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let labels = json!({"app": "db"});
     let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "a", "image": "a"}]}});
@@ -212,7 +212,7 @@ async fn a_claim_survives_an_orphaning_deletion_during_its_adoption() {
     /// Enough for the garbage collector to finish a deletion that nothing holds up.
     const COLLECTOR_TIME: Duration = Duration::from_millis(300);
 
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let set = format!("{SETS}/db");
     admin.expect(&format!("POST {SETS}"), SET, 201).await;

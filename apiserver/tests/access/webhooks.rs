@@ -22,7 +22,7 @@ use super::{
     kubernetes::User,
     object, yaml,
 };
-use crate::identity::Secure;
+use crate::identity::SecureCluster;
 
 /// The reviews that the webhooks of a test have got, each with the name of its webhook in the member `webhook`.
 #[derive(Clone, Default)]
@@ -39,7 +39,7 @@ impl Reviews {
 
     /// Starts and registers a webhook that allows everything. With a `patch` it is a mutating one. `rule` has the
     /// operation, the API group and the resource.
-    pub async fn add_webhook(&self, secure: &Secure, name: &'static str, rule: [&str; 3], patch: Option<&str>) {
+    pub async fn add_webhook(&self, secure: &SecureCluster, name: &'static str, rule: [&str; 3], patch: Option<&str>) {
         let subject =
             Subject { name: name.into(), group: String::new(), hosts: vec!["127.0.0.1".into()], lifetime: MONTH };
         let own =
@@ -90,7 +90,7 @@ impl Reviews {
 
 #[tokio::test]
 async fn a_review_has_the_object_that_is_stored_and_the_options() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let reviews = Reviews::default();
     reviews.add_webhook(&secure, "a", ["*", "", "services"], None).await;
@@ -112,7 +112,7 @@ async fn a_review_has_the_object_that_is_stored_and_the_options() {
 
 #[tokio::test]
 async fn a_change_in_the_second_round_calls_the_later_webhooks_again() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let reviews = Reviews::default();
     for name in ["a", "b"] {
         let patch = format!(
@@ -131,7 +131,7 @@ async fn a_change_in_the_second_round_calls_the_later_webhooks_again() {
 
 #[tokio::test]
 async fn a_webhook_changes_an_object_in_the_form_of_its_rule() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let reviews = Reviews::default();
     let patch = "[{op: replace, path: /note, value: seen}]";
@@ -149,7 +149,7 @@ async fn a_webhook_changes_an_object_in_the_form_of_its_rule() {
 #[tokio::test]
 async fn the_garbage_collector_asks_about_a_custom_resource() {
     const BACKUPS: &str = "/apis/example.com/v1/namespaces/default/backups";
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let example = manifest::parse_all(include_str!("../../../deploy/extensions/backups.yaml"), |_| Vec::new());
     secure.add(example.expect("the example").remove(0)).await;
@@ -164,7 +164,7 @@ async fn the_garbage_collector_asks_about_a_custom_resource() {
 
 #[tokio::test]
 async fn a_webhook_sees_a_new_pod_as_in_kubernetes_and_may_choose_its_class() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let reviews = Reviews::default();
     secure.add(object("PriorityClass", "name: high", "value: 7")).await;
     let patch = "[{op: test, path: /spec/priority, value: 0}, {op: test, path: /status, value: {}}, \
@@ -181,7 +181,7 @@ async fn a_webhook_sees_a_new_pod_as_in_kubernetes_and_may_choose_its_class() {
 #[tokio::test]
 async fn a_webhook_that_fails_names_the_cause() {
     const CONFIGURATIONS: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("https://{}/slow", silent.local_addr().expect("an address"));

@@ -2,11 +2,11 @@
 //! `MINIPOD_BACKUP_SEEDS=100` plays more histories. A seed fixes the events. It does not fix the names of packs, which
 //! depend on random keys, and so not the day on which the daily care reads a rotten one.
 
+mod checker;
 mod disk;
 mod images;
-mod judge;
 mod nodes;
-mod stories;
+mod scenarios;
 mod world;
 
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use minipod_apiserver_claim_data::protect::{self, Destination, JobError};
 use minipod_proto::{Kind, claim_work::PAUSE_EXCEEDED};
 
 use self::{
-    judge::Judge,
+    checker::InvariantChecker,
     nodes::dir_of,
-    world::{CLAIMS, DAY, HOUR, NAMESPACES, Planted, World},
+    world::{CLAIMS, DAY, HOUR, InjectedBug, NAMESPACES, World},
 };
 
 const DAYS: i64 = 90;
@@ -28,37 +28,38 @@ const MAX_BACKUPS: usize = 2 * 5 * 3;
 
 struct History {
     world: Arc<World>,
-    judge: Judge,
+    judge: InvariantChecker,
     rng: Rng,
     /// The events so far.
-    told: Vec<String>,
+    events: Vec<String>,
 }
 
 impl History {
-    async fn play(seed: u64, planted: Option<Planted>) -> Result<(), String> {
+    async fn play(seed: u64, injected_bug: Option<InjectedBug>) -> Result<(), String> {
         let world = World::new();
-        world.state().planted = planted;
+        world.state().injected_bug = injected_bug;
         world.add_plan("", "'0 3 * * *', keep: 1, keepWeekly: 2").await;
         world.add_plan("shop", "'0 15 */3 * *', keep: 1").await;
-        let mut history = History { world, judge: Judge::default(), rng: Rng::with_seed(seed), told: Vec::new() };
-        history.steps().await.map_err(|fault| format!("{fault}\nseed {seed}:\n{}", history.told.join("\n")))
+        let mut history =
+            History { world, judge: InvariantChecker::default(), rng: Rng::with_seed(seed), events: Vec::new() };
+        history.steps().await.map_err(|fault| format!("{fault}\nseed {seed}:\n{}", history.events.join("\n")))
     }
 
     async fn steps(&mut self) -> Result<(), String> {
         let world = Arc::clone(&self.world);
-        self.judge.look(&world).await?;
+        self.judge.check(&world).await?;
         while world.state().seconds < DAYS * DAY {
             let event = self.event().await;
-            self.told.push(format!("hour {}: {event}", world.state().seconds / HOUR));
+            self.events.push(format!("hour {}: {event}", world.state().seconds / HOUR));
             world.pass([2 * HOUR, DAY, DAY, DAY][self.rng.usize(..4)]).await;
             world.disk.state().changes_left = None;
-            self.judge.look(&world).await?;
+            self.judge.check(&world).await?;
             assert!(world.backups("shop").await.unwrap().len() <= MAX_BACKUPS);
         }
 
         self.heal();
         world.pass_days(3).await;
-        self.judge.look(&world).await?;
+        self.judge.check(&world).await?;
         let last = world.listed("").await.pop().unwrap_or_default();
         let is_healed = last.missing.is_empty() && last.total_claims == CLAIMS.len() as u64;
         if is_healed { Ok(()) } else { Err(format!("backups do not heal: {last:?}")) }
@@ -85,7 +86,7 @@ impl History {
         match event {
             "kill" => world.kill_node_of(claim),
             "remove" => world.remove_node_of(claim),
-            "too slow" => drop(world.state().troubles.insert(claim.into(), JobError::Fail(PAUSE_EXCEEDED.into()))),
+            "too slow" => drop(world.state().failures.insert(claim.into(), JobError::Fail(PAUSE_EXCEEDED.into()))),
             "give up" => world.remove(Kind::PersistentVolumeClaim, claim),
             "revive" => world.revive(claim),
             "heal" => self.heal(),
@@ -96,9 +97,9 @@ impl History {
             "crash" => world.disk.state().changes_left = Some(1 + number as u32 % 50),
             "clock" => world.state().clock_error_seconds = [0, 0, 3 * DAY, 400 * DAY, -30 * DAY][number % 5],
             "delete" => self.delete(namespace, number).await,
-            "rot" => self.rot(namespace, number),
+            "rot" => self.corrupt_pack(namespace, number),
             "verify" => {
-                for (namespace, until) in &mut self.judge.rotten_until {
+                for (namespace, until) in &mut self.judge.corrupt_until {
                     protect::verify(&*world, namespace, 100).await.unwrap();
                     *until = 0;
                 }
@@ -124,7 +125,7 @@ impl History {
     }
 
     /// A pack gets a wrong bit, or is lost.
-    fn rot(&mut self, namespace: &str, number: usize) {
+    fn corrupt_pack(&mut self, namespace: &str, number: usize) {
         let now = self.world.state().seconds;
         let mut disk = self.world.disk.state();
         let packs = disk.packs(&dir_of(namespace));
@@ -135,7 +136,7 @@ impl History {
             disk.files.remove(name);
         }
 
-        self.judge.rotten_until.insert(namespace.to_owned(), now + 31 * DAY);
+        self.judge.corrupt_until.insert(namespace.to_owned(), now + 31 * DAY);
     }
 }
 
@@ -149,12 +150,12 @@ async fn backups_keep_their_promises_through_months_of_failures() {
 
 #[tokio::test]
 async fn the_model_finds_a_planted_fault_against_each_promise() {
-    for (planted, promise) in [
-        (Planted::WrongUpload, judge::RESTORES),
-        (Planted::BlindRetention, judge::LAST_STAYS),
-        (Planted::TrustedTime, judge::TOLD),
+    for (injected_bug, promise) in [
+        (InjectedBug::WrongUpload, checker::RESTORES),
+        (InjectedBug::BlindRetention, checker::LAST_STAYS),
+        (InjectedBug::TrustedTime, checker::GAP_IS_REPORTED),
     ] {
-        let histories = stream::iter(0..5).filter_map(async |seed| History::play(seed, Some(planted)).await.err());
+        let histories = stream::iter(0..5).filter_map(async |seed| History::play(seed, Some(injected_bug)).await.err());
         let fault = std::pin::pin!(histories).next().await.expect(promise);
         assert!(fault.starts_with(promise), "{fault}");
     }

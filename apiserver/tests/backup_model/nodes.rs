@@ -23,7 +23,7 @@ use minipod_proto::{
 use minipod_tree_copy::SyncPoint;
 use tempfile::TempDir;
 
-use super::world::{Planted, World};
+use super::world::{InjectedBug, World};
 
 /// A directory in memory, because a restore syncs its file system.
 pub fn scratch() -> TempDir {
@@ -117,23 +117,23 @@ impl Destination for World {
         let mut record = self.destination().care();
         record.damage.remove(namespace);
         record.damage.extend(damage.map(|sentence| (namespace.to_owned(), sentence)));
-        self.set_care(&record);
+        self.set_maintenance(&record);
         Box::pin(ready(()))
     }
 }
 
-pub struct ModelOrigin {
+pub struct ModelEnvironment {
     pub world: Arc<World>,
     /// The plan's namespace.
     pub namespace: String,
 }
 
-impl ModelOrigin {
+impl ModelEnvironment {
     fn save_claim(&self, job: &ClaimsJob<'_>, claim: &Claim) -> JobResult<ClaimCopy> {
         let time_ms = self.world.now().unix_ms();
         let mut state = self.world.state();
         state.journal.push(claim.key());
-        state.troubles.get(&claim.key()).cloned().map_or(Ok(()), Err)?;
+        state.failures.get(&claim.key()).cloned().map_or(Ok(()), Err)?;
         let dir = scratch();
         let seconds = state.seconds;
         let root = dir.path().join("volume");
@@ -164,12 +164,12 @@ impl ModelOrigin {
 
         let objects = Box::new(Cursor::new(manifest.name.clone()));
         let written = repository.finish(manifest, vec![(OBJECTS_FILE.to_owned(), objects)])?;
-        let planted = self.world.state().planted;
-        if planted == Some(Planted::WrongUpload) {
+        let injected_bug = self.world.state().injected_bug;
+        if injected_bug == Some(InjectedBug::WrongUpload) {
             let mut disk = self.world.disk.state();
             let newest = disk.packs("").pop().unwrap();
             disk.flip_first_bit(&newest);
-        } else if planted == Some(Planted::BlindRetention) {
+        } else if injected_bug == Some(InjectedBug::BlindRetention) {
             let names = repository.backups()?.into_iter().map(|backup| backup.name);
             repository.forget(&Vec::from_iter(names.filter(|name| *name != written.name)))?;
         }
@@ -188,9 +188,9 @@ impl Drop for WokenPod {
     }
 }
 
-impl BackupEnvironment for ModelOrigin {
+impl BackupEnvironment for ModelEnvironment {
     fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
-        Box::pin(ready(!matches!(self.world.state().troubles.get(&claim.key()), Some(JobError::Wait(_)))))
+        Box::pin(ready(!matches!(self.world.state().failures.get(&claim.key()), Some(JobError::Wait(_)))))
     }
 
     fn permit(&self, _: &str) -> JobResult<()> {
@@ -203,10 +203,11 @@ impl BackupEnvironment for ModelOrigin {
     }
 
     /// A workload with the image `gone` does not wake.
-    fn wake<'a>(&'a self, stand_in: &'a Pod) -> BoxFuture<'a, WakeOutcome> {
-        self.world.state().journal.push(format!("wake {}", stand_in.name()));
-        let failure = (stand_in.spec().containers[0].image == "gone").then(|| JobError::Retry("no image".to_owned()));
-        let mut pod = stand_in.clone();
+    fn wake<'a>(&'a self, placeholder: &'a Pod) -> BoxFuture<'a, WakeOutcome> {
+        self.world.state().journal.push(format!("wake {}", placeholder.name()));
+        let failure =
+            (placeholder.spec().containers[0].image == "gone").then(|| JobError::Retry("no image".to_owned()));
+        let mut pod = placeholder.clone();
         pod.meta_mut().uid = "real".into();
         pod.status_mut().phase = if failure.is_some() { "Pending" } else { "Running" }.into();
         self.world.put(pod.clone());

@@ -23,7 +23,7 @@ use minipod_proto::{
     v1::{BackupSummary, Object, PersistentVolumeClaim as Claim},
 };
 
-use super::{disk::ModelDisk, nodes::ModelOrigin};
+use super::{disk::ModelDisk, nodes::ModelEnvironment};
 
 pub const HOUR: i64 = 3_600;
 pub const DAY: i64 = 24 * HOUR;
@@ -38,7 +38,7 @@ type Objects = BTreeMap<(Kind, String), SharedObject>;
 
 /// A fault that the judge must find.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Planted {
+pub enum InjectedBug {
     /// A bit of each backup changes on its way to the destination.
     WrongUpload,
     /// Each backup deletes those before it, whatever it lacks.
@@ -60,7 +60,7 @@ pub struct WorldState {
     pub seconds: i64,
     pub clock_error_seconds: i64,
     /// The claims that cannot be saved. `Wait` stands for a dead node.
-    pub troubles: BTreeMap<String, JobError>,
+    pub failures: BTreeMap<String, JobError>,
     /// The claim whose backup never ends.
     pub hanging: &'static str,
     /// The namespace that goes while a node saves the next claim.
@@ -75,7 +75,7 @@ pub struct WorldState {
     pub locks: BTreeMap<String, Arc<()>>,
     /// The namespaces in which a backup hangs now.
     pub stuck: BTreeSet<String>,
-    pub planted: Option<Planted>,
+    pub injected_bug: Option<InjectedBug>,
     /// The content that the keepers of images give for each digest.
     pub blobs: BTreeMap<String, Vec<u8>>,
 }
@@ -168,7 +168,7 @@ impl World {
         BackupDestination::read(&self.get(Kind::BackupDestination, "nas").unwrap()).unwrap()
     }
 
-    pub fn set_care(&self, record: &CareRecord) {
+    pub fn set_maintenance(&self, record: &CareRecord) {
         let mut object = Object::clone(&self.get(Kind::BackupDestination, "nas").unwrap());
         object.meta_mut().unwrap().annotations.insert(CARE.to_owned(), serde_json::to_string(record).unwrap());
         self.put(object);
@@ -187,11 +187,11 @@ impl World {
         claim.bind(name);
         claim.mark_found(&format!("/claims/{namespace}_{name}_{name}"));
         self.put(claim);
-        self.state().troubles.remove(key);
+        self.state().failures.remove(key);
     }
 
     pub fn kill_node_of(&self, key: &str) {
-        self.state().troubles.insert(key.to_owned(), JobError::Wait("its node is silent".to_owned()));
+        self.state().failures.insert(key.to_owned(), JobError::Wait("its node is silent".to_owned()));
     }
 
     pub fn remove_node_of(&self, key: &str) {
@@ -244,12 +244,12 @@ impl World {
         match job.action {
             Action::Schedule => {
                 let stored = self.plan(namespace);
-                if stored.status.due_at.is_none() || self.state().planted != Some(Planted::TrustedTime) {
+                if stored.status.due_at.is_none() || self.state().injected_bug != Some(InjectedBug::TrustedTime) {
                     self.set_status(namespace, &plan::scheduled(&**self, &stored, self.now()));
                 }
             }
             Action::Backup => {
-                let origin = Arc::new(ModelOrigin { world: Arc::clone(self), namespace: namespace.to_owned() });
+                let origin = Arc::new(ModelEnvironment { world: Arc::clone(self), namespace: namespace.to_owned() });
                 let (status, _) = protect::run_attempt(self.clone(), origin, self.plan(namespace)).await;
                 if self.has_survived() {
                     self.set_status(namespace, &status);
@@ -258,7 +258,7 @@ impl World {
             _ => {
                 let record = protect::maintain(&**self, &self.destination()).await;
                 if self.has_survived() {
-                    self.set_care(&CareRecord { damage: self.destination().care().damage, ..record });
+                    self.set_maintenance(&CareRecord { damage: self.destination().care().damage, ..record });
                 }
             }
         }

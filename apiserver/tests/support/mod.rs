@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver::serve::{self, Config, Running, StoreAt};
+use minipod_apiserver::serve::{self, Config, RunningServer, StoreBackend};
 use minipod_apiserver_auth::listener::PlaintextAccess;
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki::PkiSlot;
@@ -27,7 +27,7 @@ use tempfile::TempDir;
 use tonic::transport::Channel;
 
 /// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A small random number generator with a seed. A failed test names its seed, so that the run can be repeated.
 pub struct TestRng(pub u64);
@@ -78,11 +78,15 @@ impl Etcd {
             .spawn();
         self.child = Some(child.expect("etcd must be installed: apt-get install etcd-server"));
 
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         // Wait until etcd is healthy and not only until it listens. An etcd that is killed before it has written its
         // first entries can never elect a leader again.
         while !self.is_healthy() {
-            assert!(Instant::now() < deadline, "etcd on port {} is not healthy after {PATIENCE:?}", self.client_port);
+            assert!(
+                Instant::now() < deadline,
+                "etcd on port {} is not healthy after {WAIT_TIMEOUT:?}",
+                self.client_port
+            );
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -142,14 +146,14 @@ pub struct Server {
     pub secure: Option<SocketAddr>,
     pub pki: PkiSlot,
     trigger: Option<Trigger>,
-    running: Option<Running>,
+    running: Option<RunningServer>,
 }
 
 pub fn config(etcd: &Etcd) -> Config {
     Config {
         member: Default::default(),
         snapshots: None,
-        store: StoreAt::Etcd(vec![etcd.address()]),
+        store: StoreBackend::Etcd(vec![etcd.address()]),
         etcd: Default::default(),
         store_listen: None,
         store_quota_bytes: 2 << 30,
@@ -163,7 +167,7 @@ pub fn config(etcd: &Etcd) -> Config {
         settings: ConfiguredSettings { named: Setting::ALL.into(), ..ConfiguredSettings::default() },
         controller_tasks: minipod_apiserver::controller_manager::TASKS_AT_ONCE,
         node_grace: Duration::from_secs(600),
-        problem_patience: minipod_apiserver_problems::TimeScale::USUAL,
+        problem_time_scale: minipod_apiserver_problems::TimeScale::USUAL,
         keep_history: None,
         audit: Default::default(),
         oidc: Default::default(),
@@ -261,13 +265,13 @@ impl Cluster {
     }
 }
 
-/// Repeats `look` until it succeeds. After [`PATIENCE`] it panics with the last error.
-pub async fn eventually<T, F: Future<Output = Result<T, String>>>(what: &str, mut look: impl FnMut() -> F) -> T {
-    let deadline = Instant::now() + PATIENCE;
+/// Repeats `look` until it succeeds. After [`WAIT_TIMEOUT`] it panics with the last error.
+pub async fn eventually<T, F: Future<Output = Result<T, String>>>(what: &str, mut probe: impl FnMut() -> F) -> T {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        match look().await {
+        match probe().await {
             Ok(value) => return value,
-            Err(state) => assert!(Instant::now() < deadline, "{what}: not so after {PATIENCE:?}; last: {state}"),
+            Err(state) => assert!(Instant::now() < deadline, "{what}: not so after {WAIT_TIMEOUT:?}; last: {state}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -17,14 +17,14 @@ pub fn term(app: &str, key: &str) -> PodAffinityTerm {
 }
 
 /// Adds a required anti-affinity to a pod.
-pub fn away(mut pod: Pod, app: &str, key: &str) -> Pod {
+pub fn with_anti_affinity(mut pod: Pod, app: &str, key: &str) -> Pod {
     let all = pod.spec_mut().affinity.get_or_insert_default().pod_anti_affinity.get_or_insert_default();
     all.required_during_scheduling_ignored_during_execution.push(term(app, key));
     pod
 }
 
 /// Adds a required affinity to a pod.
-pub fn near(mut pod: Pod, app: &str, key: &str) -> Pod {
+pub fn with_affinity(mut pod: Pod, app: &str, key: &str) -> Pod {
     let all = pod.spec_mut().affinity.get_or_insert_default().pod_affinity.get_or_insert_default();
     all.required_during_scheduling_ignored_during_execution.push(term(app, key));
     pod

@@ -17,7 +17,7 @@ mod reference;
 #[path = "../../../tests/support/ruled_pods.rs"]
 mod ruled_pods;
 
-use ruled_pods::{away, near, spread, term};
+use ruled_pods::{spread, term, with_affinity, with_anti_affinity};
 
 fn entry(object: impl Into<Object>) -> Arc<CachedObject> {
     let object = object.into();
@@ -101,12 +101,15 @@ fn anti_affinity_applies_to_bound_pods_and_within_a_batch() {
         (
             "its own anti-affinity",
             vec![(db("d"), "a1")],
-            vec![(away(web("w"), "db", "zone"), "a2"), (away(web("v"), "db", "zone"), "b1")],
+            vec![
+                (with_anti_affinity(web("w"), "db", "zone"), "a2"),
+                (with_anti_affinity(web("v"), "db", "zone"), "b1"),
+            ],
             &["the pod's anti-affinity keeps away from zone=a, where a pod with app=db is", ""],
         ),
         (
             "another's towards it",
-            vec![(away(web("w"), "db", "zone"), "a1")],
+            vec![(with_anti_affinity(web("w"), "db", "zone"), "a1")],
             vec![(db("d"), "a2"), (db("e"), "b1")],
             &["the anti-affinity of a pod in zone=a keeps it away", ""],
         ),
@@ -114,10 +117,10 @@ fn anti_affinity_applies_to_bound_pods_and_within_a_batch() {
             "within a batch, in either order",
             vec![],
             vec![
-                (away(web("w"), "db", "zone"), "a1"),
+                (with_anti_affinity(web("w"), "db", "zone"), "a1"),
                 (db("d"), "a2"),
                 (db("e"), "b1"),
-                (away(web("v"), "db", "zone"), "b1"),
+                (with_anti_affinity(web("v"), "db", "zone"), "b1"),
             ],
             &[
                 "",
@@ -128,11 +131,11 @@ fn anti_affinity_applies_to_bound_pods_and_within_a_batch() {
         ),
         (
             "one to a host",
-            vec![(away(web("w"), "web", "host"), "a1")],
+            vec![(with_anti_affinity(web("w"), "web", "host"), "a1")],
             vec![
-                (away(web("v"), "web", "host"), "a1"),
-                (away(web("u"), "web", "host"), "a2"),
-                (away(web("t"), "web", "host"), "a2"),
+                (with_anti_affinity(web("v"), "web", "host"), "a1"),
+                (with_anti_affinity(web("u"), "web", "host"), "a2"),
+                (with_anti_affinity(web("t"), "web", "host"), "a2"),
             ],
             &[
                 "the pod's anti-affinity keeps away from host=a1, where a pod with app=web is",
@@ -143,7 +146,7 @@ fn anti_affinity_applies_to_bound_pods_and_within_a_batch() {
         (
             "without a domain nobody is near",
             vec![(db("d"), "bare")],
-            vec![(away(web("w"), "db", "zone"), "bare")],
+            vec![(with_anti_affinity(web("w"), "db", "zone"), "bare")],
             &[""],
         ),
     ]);
@@ -159,9 +162,9 @@ fn affinity_and_spread_apply_to_bound_pods_and_within_a_batch() {
             "affinity",
             vec![(db("d"), "a1")],
             vec![
-                (near(web("w"), "db", "zone"), "a2"),
-                (near(web("v"), "db", "zone"), "b1"),
-                (near(web("u"), "db", "zone"), "bare"),
+                (with_affinity(web("w"), "db", "zone"), "a2"),
+                (with_affinity(web("v"), "db", "zone"), "b1"),
+                (with_affinity(web("u"), "db", "zone"), "bare"),
             ],
             &[
                 "",
@@ -173,16 +176,16 @@ fn affinity_and_spread_apply_to_bound_pods_and_within_a_batch() {
             "the first of its kind goes anywhere, the second to it",
             vec![],
             vec![
-                (near(web("w"), "web", "zone"), "a1"),
-                (near(web("v"), "web", "zone"), "b1"),
-                (near(web("u"), "web", "zone"), "a2"),
+                (with_affinity(web("w"), "web", "zone"), "a1"),
+                (with_affinity(web("v"), "web", "zone"), "b1"),
+                (with_affinity(web("u"), "web", "zone"), "a2"),
             ],
             &["", "the pod's affinity wants a pod with app=web in zone=b", ""],
         ),
         (
             "nobody is the first for others",
             vec![],
-            vec![(near(web("w"), "db", "zone"), "a1")],
+            vec![(with_affinity(web("w"), "db", "zone"), "a1")],
             &["the pod's affinity wants a pod with app=db in zone=a"],
         ),
         (
@@ -223,7 +226,8 @@ fn a_terminating_pod_counts_for_affinity_but_not_for_spread() {
     let mut ending = pod("w", "web");
     ending.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0));
     let bound = [(ending, "a")];
-    let proposed = [(spread(pod("v", "web"), "web", "zone"), "a"), (away(pod("u", "db"), "web", "zone"), "a")];
+    let proposed =
+        [(spread(pod("v", "web"), "web", "zone"), "a"), (with_anti_affinity(pod("u", "db"), "web", "zone"), "a")];
     let found = outcome(&nodes, &bound, &proposed);
     assert!(found[0].is_ok() && found[1].is_err(), "{found:?}");
 }

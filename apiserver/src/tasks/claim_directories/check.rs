@@ -23,7 +23,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How this server learns about the directories of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
+pub enum NodeAvailability {
     /// The Node object does not exist.
     Gone,
     /// The node is silent, or its agent is too old to tell.
@@ -38,16 +38,21 @@ impl DirectoryController {
     ///
     /// # Errors
     /// When the node does not answer, or a claim cannot be written.
-    pub async fn check(&self, node: &str, reach: Reach, entries: &[Arc<CachedObject>]) -> Result<bool, ApiError> {
+    pub async fn check(
+        &self,
+        node: &str,
+        reach: NodeAvailability,
+        entries: &[Arc<CachedObject>],
+    ) -> Result<bool, ApiError> {
         let all: Vec<&PersistentVolumeClaim> = entries.iter().filter_map(|entry| entry.object.as_claim()).collect();
         let users = self.users(node, &all);
-        let paths = if reach == Reach::Ask { self.ask(node).await? } else { BTreeMap::new() };
+        let paths = if reach == NodeAvailability::Ask { self.query_directories(node).await? } else { BTreeMap::new() };
         let mut is_settled = true;
         for claim in all {
             let finding = match reach {
-                Reach::Gone => DirectoryFinding::NodeGone,
-                Reach::CannotTell => DirectoryFinding::CannotTell,
-                Reach::Ask => paths
+                NodeAvailability::Gone => DirectoryFinding::NodeGone,
+                NodeAvailability::CannotTell => DirectoryFinding::CannotTell,
+                NodeAvailability::Ask => paths
                     .get(&claim.copy_id())
                     .map_or(DirectoryFinding::Missing, |path| DirectoryFinding::Present(path)),
             };
@@ -92,7 +97,7 @@ impl DirectoryController {
     }
 
     /// The paths of the node's directories, by the end of their name: see [`PersistentVolumeClaim::copy_id`].
-    pub(super) async fn ask(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
+    pub(super) async fn query_directories(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
         let late = |_| ApiError::Unavailable(format!("node {node} has not listed its claims' directories in time"));
         tokio::time::timeout(NODE_TIMEOUT, self.list(node)).await.map_err(late)?
     }

@@ -34,15 +34,15 @@ use minipod_proto::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::check::Reach;
+use self::check::NodeAvailability;
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Changes within this time cause only one check of their node.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 /// Pause between two checks of a node that lacks a directory. Only a check notices that the directory is back.
-const UNSETTLED_PAUSE: Duration = Duration::from_secs(3);
+const UNSETTLED_INTERVAL: Duration = Duration::from_secs(3);
 /// Pause between two checks of any other node. They find a directory that somebody has removed under a running agent.
-const SETTLED_PAUSE: Duration = Duration::from_secs(300);
+const SETTLED_INTERVAL: Duration = Duration::from_secs(300);
 /// An API server asks at most so many nodes at the same time, because each question costs a TLS connection.
 const CONCURRENT_CHECKS: usize = 32;
 
@@ -65,18 +65,18 @@ pub(crate) enum DirectoryTask {
 
 /// The facts about a Node object that matter here.
 #[derive(PartialEq, Eq)]
-struct NodeFacts {
+struct NodeState {
     /// Changes with every start of an agent, and so with every new disk.
     agent: Option<String>,
     is_silent: bool,
     lists_directories: bool,
 }
 
-impl NodeFacts {
-    fn of(entry: Option<&Arc<CachedObject>>) -> Option<NodeFacts> {
+impl NodeState {
+    fn of(entry: Option<&Arc<CachedObject>>) -> Option<NodeState> {
         let object = entry?.object.peek();
         let node = object.as_node()?;
-        Some(NodeFacts {
+        Some(NodeState {
             agent: node.meta().annotations.get(AGENT).cloned(),
             is_silent: is_marked_silent(node),
             lists_directories: node.declares(features::CLAIM_DIRECTORIES),
@@ -89,7 +89,7 @@ impl Controller for DirectoryController {
 
     const NAME: &'static str = "claim_directories";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::PersistentVolumeClaim | Kind::Node)
     }
 
@@ -105,7 +105,7 @@ impl Controller for DirectoryController {
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<DirectoryTask>) {
         if change.kind == Kind::Node {
             let has_claims = !self.chain.registry.cache.claims_on(&change.last.key).is_empty();
-            if has_claims && NodeFacts::of(change.before) != NodeFacts::of(change.after) {
+            if has_claims && NodeState::of(change.before) != NodeState::of(change.after) {
                 queue.push_after(DirectoryTask::Check(change.last.key.clone()), DEBOUNCE);
             }
             return;
@@ -122,7 +122,7 @@ impl Controller for DirectoryController {
     async fn reconcile(&self, task: &DirectoryTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let (DirectoryTask::Check(node) | DirectoryTask::Search(node)) = task;
         let cache = &self.chain.registry.cache;
-        let facts = NodeFacts::of(cache.get(Kind::Node, node).as_ref());
+        let facts = NodeState::of(cache.get(Kind::Node, node).as_ref());
         let is_here = self.sessions.locate(node) == SessionLocation::Here;
         if matches!(task, DirectoryTask::Search(_)) {
             if is_here && facts.is_some_and(|facts| facts.lists_directories) {
@@ -134,14 +134,14 @@ impl Controller for DirectoryController {
         let claims = cache.claims_on(node);
         let reach = match facts {
             _ if claims.is_empty() => return Ok(TaskOutcome::DONE),
-            None => Reach::Gone,
-            Some(facts) if facts.is_silent => Reach::CannotTell,
+            None => NodeAvailability::Gone,
+            Some(facts) if facts.is_silent => NodeAvailability::CannotTell,
             Some(_) if !is_here => return Ok(TaskOutcome::DONE),
-            Some(facts) if facts.lists_directories => Reach::Ask,
-            Some(_) => Reach::CannotTell,
+            Some(facts) if facts.lists_directories => NodeAvailability::Ask,
+            Some(_) => NodeAvailability::CannotTell,
         };
         let is_settled = self.check(node, reach, &claims).await?;
-        Ok(TaskOutcome::again_after(if is_settled { SETTLED_PAUSE } else { UNSETTLED_PAUSE }))
+        Ok(TaskOutcome::again_after(if is_settled { SETTLED_INTERVAL } else { UNSETTLED_INTERVAL }))
     }
 }
 

@@ -18,7 +18,7 @@ impl DirectoryController {
             return Ok(());
         }
 
-        let mut paths = self.ask(node).await?;
+        let mut paths = self.query_directories(node).await?;
         paths.retain(|id, _| split_copy_id(id).1 > 0);
 
         // These claims may be stale. They only select the directories, and the write decides again.

@@ -19,7 +19,7 @@ use minipod_proto::{Kind, base64, v1::Object};
 const CLIENT_USE: &str = "client auth";
 const OTHER_USES: [&str; 2] = ["digital signature", "key encipherment"];
 /// The shortest life of a certificate. Earlier releases stored requests for less.
-const SHORTEST_LIFE_S: i64 = 600;
+const MIN_LIFETIME_S: i64 = 600;
 
 pub(super) async fn serve(
     chain: &WriteChain,
@@ -35,7 +35,7 @@ pub(super) async fn serve(
     let mut status = stored.to_json()["status"].take();
     match check(spec) {
         Ok(checked) => {
-            let wanted_s = spec.expiration_seconds.map(|seconds| seconds.max(SHORTEST_LIFE_S).unsigned_abs());
+            let wanted_s = spec.expiration_seconds.map(|seconds| seconds.max(MIN_LIFETIME_S).unsigned_abs());
             let pem = checked.sign(authority, wanted_s.map_or(YEAR, Duration::from_secs), minipod_clock::now());
             let pem = pem.map_err(|error| ApiError::Unavailable(error.to_string()))?;
             status["certificate"] = base64::encode(pem.as_bytes()).into();

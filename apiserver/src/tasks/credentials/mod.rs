@@ -39,7 +39,7 @@ impl Controller for CredentialController {
 
     const NAME: &'static str = "credentials";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::ServiceAccount | Kind::Secret | Kind::CertificateSigningRequest)
     }
 

@@ -17,14 +17,17 @@ const ROW_PREFIX: &str = "certificate/";
 
 /// The cluster's CA, and this server's certificate in a fixed list of members.
 pub(super) fn of_server(pki: Option<&Pki>, member_file: Option<&Path>) -> Vec<CertificateFacts> {
-    let authority = pki.map(|pki| (CertificateRole::ClusterCa, life(pki.authority.certificate().as_bytes())));
+    let authority = pki.map(|pki| (CertificateRole::ClusterCa, parse_validity(pki.authority.certificate().as_bytes())));
     let member = member_file.map(|file| {
-        (CertificateRole::Member(file.display().to_string()), std::fs::read(file).ok().and_then(|pem| life(&pem)))
+        (
+            CertificateRole::Member(file.display().to_string()),
+            std::fs::read(file).ok().and_then(|pem| parse_validity(&pem)),
+        )
     });
     authority.into_iter().chain(member).map(|(role, life)| CertificateFacts { role, life, failure: None }).collect()
 }
 
-fn life(chain: &[u8]) -> Option<CertificateValidity> {
+fn parse_validity(chain: &[u8]) -> Option<CertificateValidity> {
     let leaf = LeafCertificate::from_pem(chain)?;
     Some(CertificateValidity {
         start_s: leaf.not_before_s,
@@ -92,7 +95,7 @@ fn read_secret(key: &str, stored: Option<&Object>, is_of_site: bool) -> (Option<
     let Some((meta, Some(object::Kind::Secret(secret)))) = stored.map(|stored| (stored.meta(), &stored.kind)) else {
         return (None, is_of_site.then(|| format!("the API server has not written the Secret {key}")));
     };
-    let life = secret.data.get(CHAIN_KEY).and_then(|chain| life(chain));
+    let life = secret.data.get(CHAIN_KEY).and_then(|chain| parse_validity(chain));
     match is_of_site {
         false => (life, None),
         true if meta.annotations.contains_key(HOST_ANNOTATION) => {

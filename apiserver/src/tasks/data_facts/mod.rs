@@ -18,7 +18,7 @@ use minipod_apiserver_tunnels::{servers::others_running, sessions::Sessions};
 use minipod_apiserver_write::registry::Registry;
 use tokio::{sync::watch, time::sleep};
 
-pub use self::servers::OwnFailures;
+pub use self::servers::LocalFailures;
 
 /// The shortest and the longest pause between two looks at the feed and at the summaries.
 const MIN_TICK: Duration = Duration::from_millis(200);
@@ -33,7 +33,7 @@ pub(crate) struct DataFactsTask {
     pub registry: Arc<Registry>,
     pub sessions: Arc<Sessions>,
     pub members: Members,
-    pub own_failures: Arc<OwnFailures>,
+    pub own_failures: Arc<LocalFailures>,
     pub pki: PkiSlot,
     pub gateway: GatewayTables,
     /// The file with this server's certificate in a fixed list of members.

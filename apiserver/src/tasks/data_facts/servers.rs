@@ -10,12 +10,12 @@ use minipod_proto::v1::Time;
 
 /// The work of this server that fails. Its summary tells the other servers.
 #[derive(Default)]
-pub struct OwnFailures {
+pub struct LocalFailures {
     snapshot: Mutex<Option<OngoingFailure>>,
     renewal: Mutex<Option<OngoingFailure>>,
 }
 
-impl OwnFailures {
+impl LocalFailures {
     /// Takes the result of a scheduled snapshot. `reason` is `None` after a success.
     pub fn note_snapshot(&self, reason: Option<String>) {
         note(&self.snapshot, reason);
@@ -45,7 +45,7 @@ fn note(failure: &Mutex<Option<OngoingFailure>>, reason: Option<String>) {
 /// The facts of this server and of the `others`. `before` is the last result.
 pub(super) fn all(
     own: &Identity,
-    failures: &OwnFailures,
+    failures: &LocalFailures,
     others: &[ObservedReplica],
     before: &[ApiServerFacts],
     now: Time,

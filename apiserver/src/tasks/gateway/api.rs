@@ -28,18 +28,18 @@ use minipod_routing::{
 use serde_json::json;
 
 use super::{
-    nodes::Nodes,
+    nodes::GatewayNodes,
     writes::{GatewayWrite, MANAGER},
 };
 
-struct Known {
+struct TrackedObject {
     entry: Arc<CachedObject>,
     object: ApiObject,
 }
 
 #[derive(Default)]
 pub(super) struct GatewayApi {
-    all: BTreeMap<Source, Known>,
+    all: BTreeMap<Source, TrackedObject>,
     /// The stored inner ports, and the metadata of their ConfigMap.
     inner_ports: InnerPorts,
     inner_ports_meta: Option<ObjectMeta>,
@@ -61,7 +61,7 @@ impl GatewayApi {
             }
             None => (new, true),
         };
-        self.all.insert(source, Known { entry, object });
+        self.all.insert(source, TrackedObject { entry, object });
         has_changed
     }
 
@@ -113,7 +113,13 @@ impl GatewayApi {
     }
 
     /// The writes that the last decision and the gateway's own Service need. [`Cluster`] explains `shared_addresses`.
-    pub fn writes(&self, cache: &Cache, nodes: &Nodes, shared_addresses: &[&str], now: &str) -> Vec<GatewayWrite> {
+    pub fn writes(
+        &self,
+        cache: &Cache,
+        nodes: &GatewayNodes,
+        shared_addresses: &[&str],
+        now: &str,
+    ) -> Vec<GatewayWrite> {
         let gateways = &nodes.gateways();
         let cluster = Cluster { inner_ports: &self.inner_ports, balancer: balancer(cache), gateways, shared_addresses };
         let mut writes = Vec::from_iter(self.new_inner_ports(cache).into_iter().chain(own_service_write(cache, nodes)));
@@ -153,13 +159,13 @@ impl GatewayApi {
     /// Adds the writes of a Gateway's Service and EndpointSlice, and returns its status.
     fn plan_gateway(
         &self,
-        known: &Known,
+        known: &TrackedObject,
         cache: &Cache,
         cluster: &Cluster<'_>,
         now: &str,
         writes: &mut Vec<GatewayWrite>,
     ) -> Option<GatewayApiStatus> {
-        let Known { entry, object } = known;
+        let TrackedObject { entry, object } = known;
         let meta = entry.object.meta();
         let status = &object.status;
         let key = key_for(&object.source);
@@ -203,7 +209,7 @@ impl GatewayApi {
 }
 
 /// The write that the gateway's own Service needs next.
-fn own_service_write(cache: &Cache, nodes: &Nodes) -> Option<GatewayWrite> {
+fn own_service_write(cache: &Cache, nodes: &GatewayNodes) -> Option<GatewayWrite> {
     let key = format!("{NAMESPACE}/{}", own_service::NAME);
     let stored = [Kind::Service, Kind::EndpointSlice].map(|kind| cache.get(kind, &key));
     let [service, slice] = stored.each_ref().map(|entry| entry.as_ref()?.object.as_document());

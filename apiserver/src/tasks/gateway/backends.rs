@@ -39,7 +39,7 @@ fn resolve(builder: &mut TableBuilder, cache: &Cache, network: &Network, backend
     let service = cache.get(Kind::Service, key).map(|entry| BackendService::of(&entry.object.peek()));
     let endpoints = ServiceEndpoints { service: service.as_ref(), slices: &slices, network };
     let namespace = key.split('/').next().unwrap_or_default();
-    let mut holders = Holders { cache, namespace, checked: HashMap::new(), has_all: false };
+    let mut holders = AddressOwners { cache, namespace, checked: HashMap::new(), has_all: false };
 
     for backend in backends {
         let mut addresses = Vec::new();
@@ -59,7 +59,7 @@ fn held_by(object: &Object) -> Option<(Ipv4Addr, AddressOwner)> {
 }
 
 /// Finds the pods of one namespace by their addresses.
-struct Holders<'a> {
+struct AddressOwners<'a> {
     cache: &'a Cache,
     namespace: &'a str,
     checked: HashMap<Ipv4Addr, AddressOwner>,
@@ -67,7 +67,7 @@ struct Holders<'a> {
     has_all: bool,
 }
 
-impl Holders<'_> {
+impl AddressOwners<'_> {
     /// Only an endpoint that names no pod makes this read all pods of the namespace.
     fn find(&mut self, address: Ipv4Addr, pod: Option<&str>) -> AddressOwner {
         match pod {

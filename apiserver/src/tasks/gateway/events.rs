@@ -8,27 +8,27 @@ use minipod_apiserver_write::events::Recorder;
 use minipod_proto::{Kind, v1::ObjectMeta};
 
 /// The events of one object in one round. The queue of events serves the whole cluster.
-const EVENTS: usize = 10;
+const MAX_EVENTS: usize = 10;
 /// Every new Ingress has these notes for a moment.
-const PASSING: [&str; 2] = [NO_ENDPOINTS, HOST_PENDING];
+const TRANSIENT_REASONS: [&str; 2] = [NO_ENDPOINTS, HOST_PENDING];
 
 /// Records the new notes of an object.
 pub(super) fn of_notes(recorder: &Recorder, entry: &CachedObject, notes: &[Note]) {
-    let lasting = notes.iter().filter(|note| !PASSING.contains(&note.reason));
+    let lasting = notes.iter().filter(|note| !TRANSIENT_REASONS.contains(&note.reason));
     let events: BTreeSet<_> = lasting.map(|note| (!note.is_fatal, note.reason, &note.message)).collect();
-    for (_, reason, message) in events.into_iter().take(EVENTS) {
+    for (_, reason, message) in events.into_iter().take(MAX_EVENTS) {
         recorder.of_object(&entry.object, ("Warning", reason, message.clone()));
     }
 }
 
 /// The mistakes in one of the administrator's ConfigMaps that have an event.
 #[derive(Default)]
-pub(super) struct Mistakes(Vec<String>);
+pub(super) struct ReportedConfigErrors(Vec<String>);
 
-impl Mistakes {
+impl ReportedConfigErrors {
     /// Records those of the present mistakes that are new.
     pub fn set(&mut self, recorder: &Recorder, map: &ObjectMeta, reason: &str, mut present: Vec<String>) {
-        present.truncate(EVENTS);
+        present.truncate(MAX_EVENTS);
         for message in present.iter().filter(|message| !self.0.contains(message)) {
             recorder.of_controlled(Kind::ConfigMap, map, ("Warning", reason, message.clone()));
         }

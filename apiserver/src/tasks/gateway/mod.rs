@@ -39,17 +39,17 @@ use minipod_apiserver_write::{built_in_ingress_class, chain::WriteChain};
 use minipod_proto::{Kind, defaults};
 use state::{GatewayOutputs, GatewayState};
 use tokio::sync::watch;
-use writer::WantedWrites;
+use writer::PendingWrites;
 
 use super::retry::retry;
 
 /// The minimum pause between two rounds, because each new table sends a message to every node.
-const SETTLE: Duration = Duration::from_millis(2);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Keeps the table, the host records and the status of Ingresses and Gateways up to date.
 pub async fn run(chain: Arc<WriteChain>, tables: watch::Sender<Option<Arc<GatewayTable>>>) {
     super::retry::caught_up(&chain.registry).await;
-    let outputs = GatewayOutputs { tables, statuses: WantedWrites::default(), api_writes: WantedWrites::default() };
+    let outputs = GatewayOutputs { tables, statuses: PendingWrites::default(), api_writes: PendingWrites::default() };
     tokio::join!(
         create_class(&chain),
         writes::create_class(&chain),
@@ -111,7 +111,7 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
 
         let work = state.round(chain, outputs).await;
         // The pause is at least as long as the work, so the task takes at most half of a core.
-        tokio::time::sleep(work.max(SETTLE)).await;
+        tokio::time::sleep(work.max(MIN_UPDATE_INTERVAL)).await;
     }
 }
 

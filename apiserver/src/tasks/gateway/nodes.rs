@@ -11,13 +11,13 @@ use minipod_proto::{Kind, features, v1::Node};
 use minipod_routing::table::Range;
 
 #[derive(Default)]
-pub(super) struct Nodes {
+pub(super) struct GatewayNodes {
     choice: NodeChoice,
-    all: BTreeMap<String, Facts>,
+    all: BTreeMap<String, NodeInfo>,
 }
 
 #[derive(Default, PartialEq)]
-struct Facts {
+struct NodeInfo {
     /// With the address of its bridge.
     addresses: BTreeSet<Ipv4Addr>,
     is_chosen: bool,
@@ -35,8 +35,8 @@ pub(super) struct NodeChange {
     pub has_new_gateway: bool,
 }
 
-impl Facts {
-    fn of(node: &Node, is_chosen: bool) -> Facts {
+impl NodeInfo {
+    fn of(node: &Node, is_chosen: bool) -> NodeInfo {
         let status = node.status();
         // Of a node's further addresses, the server knows only those at which the node has refused a port.
         let further = status.refused_ports.iter().filter(|port| port.is_own_address).map(|port| &port.address);
@@ -56,7 +56,7 @@ impl Facts {
         let gateway = status.gateway.as_ref().and_then(|gateway| gateway.address.parse().ok());
         let gateway = gateway.filter(|address| is_chosen && is_own(address)).map(|address| (address, node.is_ready()));
         let has_service_ports = node.declares(features::GATEWAY_SERVICE);
-        Facts {
+        NodeInfo {
             addresses: stated.chain(bridge).collect(),
             is_chosen,
             listed: listed.map(str::to_owned),
@@ -66,9 +66,9 @@ impl Facts {
     }
 }
 
-impl Nodes {
-    pub fn load(cache: &Cache, choice: NodeChoice) -> Nodes {
-        let mut nodes = Nodes { choice, all: BTreeMap::new() };
+impl GatewayNodes {
+    pub fn load(cache: &Cache, choice: NodeChoice) -> GatewayNodes {
+        let mut nodes = GatewayNodes { choice, all: BTreeMap::new() };
         for entry in cache.all(Kind::Node) {
             nodes.set(&entry.key, Some(&entry));
         }
@@ -79,10 +79,10 @@ impl Nodes {
     pub fn set(&mut self, name: &str, entry: Option<&CachedObject>) -> NodeChange {
         let new = entry.and_then(|entry| {
             let object = entry.object.peek();
-            Some(Facts::of(object.as_node()?, self.choice.selects(&object.meta().labels)))
+            Some(NodeInfo::of(object.as_node()?, self.choice.selects(&object.meta().labels)))
         });
 
-        let absent = Facts::default();
+        let absent = NodeInfo::default();
         let old = self.all.remove(name);
         let before = old.as_ref().unwrap_or(&absent);
         let after = new.as_ref().unwrap_or(&absent);

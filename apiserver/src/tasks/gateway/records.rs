@@ -26,7 +26,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the host records are not stored.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum HostsNotStored {
+pub(super) enum StoreHostsError {
     #[error("the store has not answered within {} s", WRITE_TIMEOUT.as_secs())]
     Timeout,
     #[error(transparent)]
@@ -58,14 +58,14 @@ impl StoredHosts {
         chain: &WriteChain,
         records: &HostRecords,
         held: &[u16],
-    ) -> Result<Option<StoredHosts>, HostsNotStored> {
+    ) -> Result<Option<StoredHosts>, StoreHostsError> {
         let written = tokio::time::timeout(WRITE_TIMEOUT, self.write(chain, records, held)).await;
-        match written.map_err(|_| HostsNotStored::Timeout)? {
+        match written.map_err(|_| StoreHostsError::Timeout)? {
             Ok(revision) => {
                 Ok(revision.map(|revision| StoredHosts { records: records.clone(), ports: held.into(), revision }))
             }
             Err(ApiError::Exists { .. } | ApiError::NotFound { .. }) => Ok(None),
-            Err(error) => Err(HostsNotStored::Refused(error)),
+            Err(error) => Err(StoreHostsError::Refused(error)),
         }
     }
 
@@ -101,7 +101,7 @@ impl StoredHosts {
 }
 
 /// The key of a Service that asks for a TCP port of the nodes.
-pub(super) fn rival(cache: &Cache, nodes: &BTreeSet<Ipv4Addr>, port: u16) -> Option<String> {
+pub(super) fn conflicting_service(cache: &Cache, nodes: &BTreeSet<Ipv4Addr>, port: u16) -> Option<String> {
     let port = Port { protocol: "TCP".to_owned(), number: port.into() };
     let is_on_nodes = |place: &ExposedAt| match place {
         ExposedAt::Nodes => exposure::is_balancer_on(cache),

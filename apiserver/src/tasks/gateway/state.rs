@@ -33,17 +33,17 @@ use tokio::sync::watch;
 use super::{
     api::GatewayApi,
     backends,
-    events::{self, Mistakes},
+    events::{self, ReportedConfigErrors},
     ingresses::Ingresses,
-    nodes::Nodes,
+    nodes::GatewayNodes,
     records::{self, StoredHosts},
-    writer::WantedWrites,
+    writer::PendingWrites,
 };
 
 /// The pause after a failed write of the host records.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The rounds that may wait for another server's write of the host records, before the table goes out without it.
-const CONFLICTS: u32 = 3;
+const MAX_CONFLICTS: u32 = 3;
 /// The wall clock may jump, so the task reads it again after this time while a record or a certificate will end.
 const LONGEST_WAIT_S: i64 = 600;
 
@@ -56,7 +56,7 @@ struct Stale {
     /// The host records, and the ports of the nodes.
     hosts: bool,
     /// The nodes and the addresses at which the gateway is reached.
-    places: bool,
+    entry_points: bool,
     api_writes: bool,
     statuses: bool,
 }
@@ -64,8 +64,8 @@ struct Stale {
 /// The ways by which the task hands on its results.
 pub(super) struct GatewayOutputs {
     pub tables: watch::Sender<Option<Arc<GatewayTable>>>,
-    pub statuses: WantedWrites,
-    pub api_writes: WantedWrites,
+    pub statuses: PendingWrites,
+    pub api_writes: PendingWrites,
 }
 
 /// All that the task knows.
@@ -76,15 +76,15 @@ pub(super) struct GatewayState {
     api: GatewayApi,
     settings: Settings,
     stored: StoredHosts,
-    setting_mistakes: Mistakes,
-    record_mistakes: Mistakes,
+    setting_errors: ReportedConfigErrors,
+    record_errors: ReportedConfigErrors,
     /// Whether `nodes` and `network` follow the cache. They are empty without Ingresses and Gateways.
     pub is_active: bool,
     /// The Secrets that this server could not decrypt when the builder last forgot all objects.
     locked: LockedSecrets,
     /// Whether the routes need one of them.
     is_locked: bool,
-    nodes: Nodes,
+    nodes: GatewayNodes,
     network: Network,
     ports: GatewayPorts,
     /// The addresses at which the public classes are served.
@@ -195,7 +195,7 @@ impl GatewayState {
             }
             Kind::Node => {
                 let change = self.nodes.set(&entry.key, after.as_deref());
-                self.stale.places |= change.has_new_gateway;
+                self.stale.entry_points |= change.has_new_gateway;
                 if change.has_new_addresses {
                     self.network.nodes = self.nodes.addresses();
                     self.builder.note_all_endpoints();
@@ -219,7 +219,7 @@ impl GatewayState {
         self.stored = entry.map(|entry| StoredHosts::read(&entry.object)).unwrap_or_default();
         if let Some(entry) = entry {
             let problems = self.stored.records.problems();
-            self.record_mistakes.set(&chain.recorder, entry.object.meta(), "InvalidHostRecord", problems);
+            self.record_errors.set(&chain.recorder, entry.object.meta(), "InvalidHostRecord", problems);
         }
         self.stale.hosts = true;
     }
@@ -227,7 +227,7 @@ impl GatewayState {
     fn set_settings(&mut self, chain: &WriteChain, entry: Option<&CachedObject>) {
         let (settings, problems) = entry.map(|entry| Settings::read(data_of(&entry.object))).unwrap_or_default();
         if let Some(entry) = entry {
-            self.setting_mistakes.set(&chain.recorder, entry.object.meta(), "InvalidSetting", problems);
+            self.setting_errors.set(&chain.recorder, entry.object.meta(), "InvalidSetting", problems);
         }
         if std::mem::replace(&mut self.settings, settings) != self.settings {
             self.load_nodes(chain);
@@ -237,7 +237,8 @@ impl GatewayState {
     fn load_nodes(&mut self, chain: &WriteChain) {
         let cluster = chain.registry.settings.get();
         let choice = self.settings.nodes.clone();
-        self.nodes = if self.is_active { Nodes::load(&chain.registry.cache, choice) } else { Nodes::default() };
+        self.nodes =
+            if self.is_active { GatewayNodes::load(&chain.registry.cache, choice) } else { GatewayNodes::default() };
         let ranges = [cluster.pods.addresses(), cluster.services.addresses()];
         let further = additional_ranges(&*chain.registry.cache, cluster.pods.addresses());
         self.network = Network {
@@ -275,7 +276,7 @@ impl GatewayState {
         if self.stale.hosts || self.builder.has_new_host_claims() || self.hosts_due.is_some_and(|due| due <= start) {
             let Some(waited) = self.store_hosts(chain, timers).await else { return Duration::ZERO };
             start += waited;
-            (self.stale.hosts, self.stale.places) = (false, true);
+            (self.stale.hosts, self.stale.entry_points) = (false, true);
         }
 
         let next_s = self.builder.decide(&mut objects_in(cache), now_s);
@@ -296,7 +297,7 @@ impl GatewayState {
     /// the next round has its records.
     async fn store_hosts(&mut self, chain: &WriteChain, timers: Timers) -> Option<Duration> {
         let plan = self.builder.plan_hosts(&self.stored.records, timers);
-        let rival = |port| records::rival(&chain.registry.cache, &self.network.nodes, port);
+        let rival = |port| records::conflicting_service(&chain.registry.cache, &self.network.nodes, port);
         self.ports = GatewayPorts::decide(&self.stored.ports, plan.has_routes(), rival);
 
         let start = Instant::now();
@@ -305,22 +306,22 @@ impl GatewayState {
         if !is_stored(&self.stored) && self.next_write.is_none_or(|next| start >= next) {
             match self.stored.replace(chain, &plan.records, &self.ports.held).await {
                 Ok(Some(stored)) => self.stored = stored,
-                Ok(None) if self.conflicts < CONFLICTS => {
+                Ok(None) if self.conflicts < MAX_CONFLICTS => {
                     self.conflicts += 1;
-                    (self.stale.hosts, self.hosts_due) = (true, Some(Instant::now() + RETRY_PAUSE));
+                    (self.stale.hosts, self.hosts_due) = (true, Some(Instant::now() + RETRY_DELAY));
                     return None;
                 }
                 Ok(None) => {}
                 Err(reason) => {
                     tracing::warn!(%reason, "the gateway's host records are not stored yet, so new hosts wait");
-                    self.next_write = Some(Instant::now() + RETRY_PAUSE);
+                    self.next_write = Some(Instant::now() + RETRY_DELAY);
                 }
             }
         }
         self.conflicts = 0;
         let waited = start.elapsed();
         let next_end = self.stored.records.next_end_s(timers).map(|end_s| due_at(end_s, timers.now_ms / 1_000));
-        self.hosts_due = if is_stored(&self.stored) { next_end } else { Some(Instant::now() + RETRY_PAUSE) };
+        self.hosts_due = if is_stored(&self.stored) { next_end } else { Some(Instant::now() + RETRY_DELAY) };
         // All servers must give the same reasons for their refusals, and the others plan with the new records.
         let plan =
             if self.stored.revision == revision { plan } else { self.builder.plan_hosts(&self.stored.records, timers) };
@@ -342,7 +343,7 @@ impl GatewayState {
     fn publish(&mut self, chain: &WriteChain, outputs: &GatewayOutputs) {
         let registry = &chain.registry;
         let stale = std::mem::take(&mut self.stale);
-        if stale.places {
+        if stale.entry_points {
             let ports = self.ports.clone();
             let recorded_ports = self.stored.ports.clone();
             self.builder.set_placement(GatewayPlacement { ports, recorded_ports, nodes: self.nodes.chosen() });
@@ -359,7 +360,7 @@ impl GatewayState {
             is_first || update.has_changes
         });
 
-        let mut needs_api_writes = stale.places || stale.api_writes;
+        let mut needs_api_writes = stale.entry_points || stale.api_writes;
         for (key, news) in update.sources {
             let source = Source::parse(&key);
             needs_api_writes |= source.is_some();

@@ -15,9 +15,9 @@ const CONCURRENT_WRITES: usize = 16;
 
 /// The writes that the last round has found necessary.
 #[derive(Default)]
-pub(super) struct WantedWrites(watch::Sender<Arc<Vec<GatewayWrite>>>);
+pub(super) struct PendingWrites(watch::Sender<Arc<Vec<GatewayWrite>>>);
 
-impl WantedWrites {
+impl PendingWrites {
     /// Replaces the wanted writes.
     pub fn set(&self, writes: Vec<GatewayWrite>) {
         if !writes.is_empty() || !self.0.borrow().is_empty() {
@@ -32,7 +32,7 @@ struct Failure {
     due: Instant,
 }
 
-pub(super) async fn run(chain: &WriteChain, wanted: &WantedWrites) {
+pub(super) async fn run(chain: &WriteChain, wanted: &PendingWrites) {
     let mut wanted = wanted.0.subscribe();
     // By the subject. A new round must not repeat a write that a quota or a webhook keeps refusing.
     let mut failures: HashMap<String, Failure> = HashMap::new();

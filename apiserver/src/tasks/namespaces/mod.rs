@@ -4,8 +4,8 @@
 //! The pods of a namespace go first, because a running pod relies on the NetworkPolicies, Secrets and roles beside it.
 //! A definition goes only after the dependents of its objects, because the garbage collector needs it to find them.
 
-mod pause;
-mod remains;
+mod cleanup_delay;
+mod remaining_content;
 #[cfg(test)]
 mod tests;
 mod waiting_definitions;
@@ -15,6 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cleanup_delay::CleanupDelay;
 use futures_util::{StreamExt, stream};
 use minipod_api_types::inactive::waits_for_finalizers;
 use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
@@ -29,8 +30,7 @@ use minipod_apiserver_write::{
 use minipod_component_base::lock;
 use minipod_controllers::JOB_TRACKING;
 use minipod_proto::{Kind, defaults, v1::Object};
-use pause::EmptyingPause;
-use remains::Remains;
+use remaining_content::RemainingContent;
 
 use super::retry::retry;
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
@@ -38,7 +38,7 @@ use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue
 /// Changes of the remaining objects within this time cause only one run, which reads all of them.
 const DEBOUNCE: Duration = Duration::from_millis(250);
 /// Pause while the garbage collector deletes the dependents of a definition's objects. They may be of any kind.
-const COLLECTOR_PAUSE: Duration = Duration::from_millis(500);
+const COLLECTOR_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of objects that are deleted at the same time: about as many as fit into one transaction of the store.
 const CONCURRENT_DELETIONS: usize = 128;
 
@@ -55,7 +55,7 @@ pub async fn prepare(chain: Arc<WriteChain>) {
 /// Empties and removes the namespaces and CustomResourceDefinitions that are marked for deletion.
 pub(crate) struct NamespaceController {
     chain: Arc<WriteChain>,
-    pause: Mutex<EmptyingPause>,
+    pause: Mutex<CleanupDelay>,
 }
 
 impl NamespaceController {
@@ -70,11 +70,11 @@ impl Controller for NamespaceController {
     const NAME: &'static str = "namespaces";
     const WARNING: Option<&'static str> = Some("an object that is deleted cannot be emptied yet");
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::Namespace | Kind::CustomResourceDefinition)
     }
 
-    fn follows_while_busy(_: Kind) -> bool {
+    fn watches_while_busy(_: Kind) -> bool {
         true
     }
 
@@ -91,9 +91,9 @@ impl Controller for NamespaceController {
             lock(&self.pause).note_deletion(change.kind, &changed.key, Instant::now());
         }
 
-        if Self::follows(change.kind) {
+        if Self::watches(change.kind) {
             // The task's own writes of the status must not trigger it.
-            if is_held(change.before) != is_held(change.after) {
+            if pending_finalizers(change.before) != pending_finalizers(change.after) {
                 queue.push((change.kind, changed.key.clone()));
             }
             return;
@@ -129,7 +129,7 @@ impl Controller for NamespaceController {
 }
 
 /// Whether a marked object has finalizers in its metadata, and in its spec. `None` if it is not marked for deletion.
-fn is_held(state: Option<&Arc<CachedObject>>) -> Option<(bool, bool)> {
+fn pending_finalizers(state: Option<&Arc<CachedObject>>) -> Option<(bool, bool)> {
     let marked = &state.filter(|entry| entry.summary.is_terminating)?.object;
     Some((!marked.meta().finalizers.is_empty(), waits_for_finalizers(marked)))
 }
@@ -205,13 +205,13 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
     {
         let cache = &*chain.registry.cache;
         let needs_it = |object: &_| minipod_controllers::collector::needs_definition(cache, object, &marked.key);
-        outcome = TaskOutcome::again_after(COLLECTOR_PAUSE);
+        outcome = TaskOutcome::again_after(COLLECTOR_POLL_INTERVAL);
         let Some(dependents) = cache.owned_where(needs_it) else { return Ok(outcome) };
         left = dependents;
     }
 
     let is_in_use = !left.is_empty() || (kind == Kind::Namespace && chain.registry.cache.namespace_in_use(&marked.key));
-    let mut remains = Remains::default();
+    let mut remains = RemainingContent::default();
     left.iter()
         .for_each(|entry| remains.add(entry.object.stored_kind(), &entry.key, entry.object.peek_metadata().meta()));
     remains.failure = deleted.as_ref().err().map(ToString::to_string);

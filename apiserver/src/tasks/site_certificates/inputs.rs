@@ -22,26 +22,26 @@ use minipod_routing::{
 
 /// The part of the gateway's table that matters for certificates.
 #[derive(PartialEq)]
-pub(super) struct Wishes {
+pub(super) struct RequiredCertificates {
     /// See [`GatewayTable::uncertified_hosts`]. Two `Arc`s of one map are equal without a look at the hosts.
     pub hosts: Arc<BTreeMap<String, BTreeSet<String>>>,
     has_http: bool,
     has_https: bool,
 }
 
-impl Wishes {
-    fn of(table: &GatewayTable) -> Wishes {
+impl RequiredCertificates {
+    fn of(table: &GatewayTable) -> RequiredCertificates {
         let hosts = Arc::clone(&table.uncertified_hosts);
         let has_nodes = table.nodes.as_ref().is_none_or(|nodes| !nodes.is_empty());
-        Wishes { hosts, has_http: table.has_http && has_nodes, has_https: table.has_https && has_nodes }
+        RequiredCertificates { hosts, has_http: table.has_http && has_nodes, has_https: table.has_https && has_nodes }
     }
 
     /// Waits for wishes that differ from `known`. Cancel safe.
-    pub async fn next(tables: &mut GatewayTables, known: Option<&Wishes>) -> Wishes {
+    pub async fn next(tables: &mut GatewayTables, known: Option<&RequiredCertificates>) -> RequiredCertificates {
         loop {
-            let wishes = tables.borrow_and_update().as_deref().map(Wishes::of);
-            if let Some(wishes) = wishes.filter(|wishes| Some(wishes) != known) {
-                return wishes;
+            let required = tables.borrow_and_update().as_deref().map(RequiredCertificates::of);
+            if let Some(required) = required.filter(|required| Some(required) != known) {
+                return required;
             }
             // The sender of the tables is dropped only when the server shuts down.
             if tables.changed().await.is_err() {
@@ -52,7 +52,7 @@ impl Wishes {
 }
 
 /// The inputs of one plan.
-pub(super) struct Inputs {
+pub(super) struct PlanInputs {
     pub settings: Settings,
     pub authority: SiteCa,
     /// The CA's ConfigMap, if the stored one must change.
@@ -61,10 +61,15 @@ pub(super) struct Inputs {
     has_https: bool,
 }
 
-impl Inputs {
+impl PlanInputs {
     /// Returns `None` if no host needs a certificate. The error is that of making the CA.
-    pub fn read(cache: &Cache, cluster_key: &str, wishes: &Wishes, now: i64) -> Result<Option<Inputs>, String> {
-        if wishes.hosts.is_empty() {
+    pub fn read(
+        cache: &Cache,
+        cluster_key: &str,
+        required: &RequiredCertificates,
+        now: i64,
+    ) -> Result<Option<PlanInputs>, String> {
+        if required.hosts.is_empty() {
             return Ok(None);
         }
 
@@ -76,11 +81,11 @@ impl Inputs {
         let authority = SiteCa::restore(cluster_key, &stored.data, &settings.private_domains, now);
         let authority = authority.map_err(|error| error.to_string())?;
         let new_ca = (*authority.data() != stored.data).then(|| ConfigMap { data: authority.data().clone(), ..stored });
-        Ok(Some(Inputs { settings, authority, new_ca, has_http: wishes.has_http, has_https: wishes.has_https }))
+        Ok(Some(PlanInputs { settings, authority, new_ca, has_http: required.has_http, has_https: required.has_https }))
     }
 
-    pub fn situation(&self, now: i64) -> CertificatePlanner<'_> {
-        let Inputs { settings, authority, has_http, has_https, .. } = self;
+    pub fn planner(&self, now: i64) -> CertificatePlanner<'_> {
+        let PlanInputs { settings, authority, has_http, has_https, .. } = self;
         CertificatePlanner { settings, authority, has_http: *has_http, has_https: *has_https, now }
     }
 }

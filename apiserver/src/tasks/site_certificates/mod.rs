@@ -34,9 +34,9 @@ use minipod_routing::{
     certificate_names::{CA_CONFIG_MAP, CREDENTIALS, SECRET_PREFIX},
 };
 
-use inputs::{Inputs, Wishes};
+use inputs::{PlanInputs, RequiredCertificates};
 use orders::Orders;
-use secrets::{Own, Secrets, Site};
+use secrets::{ManagedSecret, Secrets, Site};
 
 /// Changes within this time cause only one plan.
 const DEBOUNCE: Duration = Duration::from_millis(50);
@@ -45,9 +45,9 @@ const TICK: Duration = Duration::from_millis(500);
 /// The longest sleep. The times of certificates are those of the wall clock, which may be set meanwhile.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 /// Pause for a host after a failed write or an attempt, in which the cache gets the last write.
-const PAUSE: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Pause after a write that needs an administrator.
-const LONG_PAUSE: Duration = Duration::from_secs(30);
+const LONG_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The writes of one plan. They run at the same time.
 const WRITES_AT_ONCE: usize = 32;
 
@@ -55,13 +55,13 @@ const WRITES_AT_ONCE: usize = 32;
 pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables, lead: Arc<impl LeaderElection>) {
     let cluster_key = pki.wait().await.authority.key();
     let cache = Arc::clone(&chain.registry.cache);
-    let mut wishes = Wishes::next(&mut tables, None).await;
-    while wishes.hosts.is_empty() && secrets::candidates(&cache).is_empty() {
-        wishes = Wishes::next(&mut tables, Some(&wishes)).await;
+    let mut required = RequiredCertificates::next(&mut tables, None).await;
+    while required.hosts.is_empty() && secrets::candidates(&cache).is_empty() {
+        required = RequiredCertificates::next(&mut tables, Some(&required)).await;
     }
 
     let follower = cache.follow(|kind, _| matches!(kind, Kind::Secret | Kind::ConfigMap | Kind::Ingress));
-    let mut keeper = Keeper {
+    let mut keeper = CertificateManager {
         chain,
         cluster_key,
         secrets: Secrets::default(),
@@ -71,12 +71,12 @@ pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables
     };
 
     loop {
-        let sleep = Box::pin(keeper.work(&wishes, &*lead)).await;
+        let sleep = Box::pin(keeper.work(&required, &*lead)).await;
         // All arms are cancel safe.
         tokio::select! {
-            new = Wishes::next(&mut tables, Some(&wishes)) => wishes = new,
+            new = RequiredCertificates::next(&mut tables, Some(&required)) => required = new,
             () = until_own_object_changes(&follower) => {}
-            host = keeper.orders.ended() => keeper.pause(host, PAUSE),
+            host = keeper.orders.ended() => keeper.pause(host, RETRY_DELAY),
             () = tokio::time::sleep(sleep) => {}
         }
         tokio::time::sleep(DEBOUNCE).await;
@@ -95,7 +95,7 @@ async fn until_own_object_changes(follower: &ChangeListener) {
     while follower.next().await.is_some_and(|changes| !changes.iter().any(matters)) {}
 }
 
-struct Keeper {
+struct CertificateManager {
     chain: Arc<WriteChain>,
     /// The PEM key of the CA for logins.
     cluster_key: String,
@@ -119,23 +119,23 @@ struct Warning {
 /// The work that is due.
 #[derive(Default)]
 struct Plan {
-    writes: Vec<(Site, Option<Arc<Own>>, CertificateStep)>,
-    orders: Vec<(Site, Arc<Own>, CertificateStep)>,
+    writes: Vec<(Site, Option<Arc<ManagedSecret>>, CertificateStep)>,
+    orders: Vec<(Site, Arc<ManagedSecret>, CertificateStep)>,
     warnings: BTreeSet<Warning>,
     /// The next time at which work is due, in seconds since 1970.
     wake: Option<i64>,
 }
 
-impl Keeper {
+impl CertificateManager {
     fn pause(&mut self, host: String, pause: Duration) {
         self.paused.insert(host, Instant::now() + pause);
     }
 
     /// Does the work that is due. Returns the time until the next call.
-    async fn work(&mut self, wishes: &Wishes, lead: &impl LeaderElection) -> Duration {
+    async fn work(&mut self, required: &RequiredCertificates, lead: &impl LeaderElection) -> Duration {
         let chain = Arc::clone(&self.chain);
         let now = chain.registry.now().seconds;
-        let inputs = match Inputs::read(&chain.registry.cache, &self.cluster_key, wishes, now) {
+        let inputs = match PlanInputs::read(&chain.registry.cache, &self.cluster_key, required, now) {
             Ok(inputs) => inputs.map(Arc::new),
             Err(error) => {
                 tracing::warn!(error, "the CA for sites cannot be made");
@@ -143,9 +143,9 @@ impl Keeper {
             }
         };
         let may_lead = lead.may_lead();
-        self.orders.keep(inputs.as_deref().filter(|_| may_lead), wishes);
+        self.orders.keep(inputs.as_deref().filter(|_| may_lead), required);
         self.paused.retain(|_, until| *until > Instant::now());
-        let plan = self.plan(wishes, inputs.as_deref(), now);
+        let plan = self.plan(required, inputs.as_deref(), now);
         self.warned.retain(|warning| plan.warnings.contains(warning));
 
         let new_ca = inputs.as_ref().and_then(|inputs| inputs.new_ca.clone());
@@ -162,11 +162,11 @@ impl Keeper {
         if let Some(config_map) = new_ca {
             // The CA signs nothing before the cache has it, because another server may have stored another key.
             return match inputs::store_ca(&chain, config_map).await {
-                Err(error) if is_lasting(&error) => {
+                Err(error) if is_permanent(&error) => {
                     tracing::warn!(%error, "no host gets a certificate, because {CA_CONFIG_MAP} cannot be written");
-                    LONG_PAUSE
+                    LONG_RETRY_DELAY
                 }
-                _ => PAUSE,
+                _ => RETRY_DELAY,
             };
         }
 
@@ -178,10 +178,10 @@ impl Keeper {
         for (written, site) in join_all(writes.collect::<Vec<_>>()).await {
             let Err(error) = written else { continue };
             tracing::debug!(host = site.host, %error, "a certificate is stored later");
-            if is_lasting(&error) {
+            if is_permanent(&error) {
                 site.warn(&chain, &format!("the Secret cannot be written: {error}"));
             }
-            self.pause(site.host, if is_lasting(&error) { LONG_PAUSE } else { PAUSE });
+            self.pause(site.host, if is_permanent(&error) { LONG_RETRY_DELAY } else { RETRY_DELAY });
         }
         if let Some(inputs) = &inputs {
             self.orders.start(&chain, inputs, plan.orders);
@@ -193,7 +193,7 @@ impl Keeper {
         Duration::from_secs(seconds).min(MAX_SLEEP)
     }
 
-    fn plan(&mut self, wishes: &Wishes, inputs: Option<&Inputs>, now: i64) -> Plan {
+    fn plan(&mut self, required: &RequiredCertificates, inputs: Option<&PlanInputs>, now: i64) -> Plan {
         self.secrets.refresh(&self.chain.registry.cache);
         let mut plan = Plan::default();
         for message in inputs.iter().flat_map(|inputs| inputs.settings.problems.clone()) {
@@ -201,9 +201,9 @@ impl Keeper {
             plan.warnings.insert(Warning { kind: Kind::ConfigMap, key, reason: "InvalidSetting", message });
         }
 
-        let unused = self.secrets.hosts().filter(|host| !wishes.hosts.contains_key(*host));
-        for host in wishes.hosts.keys().map(String::as_str).chain(unused) {
-            let ingresses = wishes.hosts.get(host);
+        let unused = self.secrets.hosts().filter(|host| !required.hosts.contains_key(*host));
+        for host in required.hosts.keys().map(String::as_str).chain(unused) {
+            let ingresses = required.hosts.get(host);
             let own = match self.secrets.find(host) {
                 Ok(own) => own,
                 Err(message) => {
@@ -220,7 +220,7 @@ impl Keeper {
             }
 
             let step = match (inputs.filter(|_| ingresses.is_some()), &own) {
-                (Some(inputs), _) => inputs.situation(now).decide(own.as_ref().map(|own| &own.record)),
+                (Some(inputs), _) => inputs.planner(now).decide(own.as_ref().map(|own| &own.record)),
                 (None, Some(own)) => retire(&own.record, minipod_clock::Timers::now()),
                 (None, None) => continue,
             };
@@ -242,16 +242,16 @@ impl Keeper {
 /// Performs a step that needs one write.
 async fn write(
     chain: &WriteChain,
-    inputs: Option<&Inputs>,
+    inputs: Option<&PlanInputs>,
     site: &Site,
-    own: Option<&Own>,
+    own: Option<&ManagedSecret>,
     step: CertificateStep,
 ) -> Result<(), ApiError> {
     let record = match (step, inputs, own) {
         (CertificateStep::Delete, _, Some(own)) => return secrets::delete(chain, own).await,
         (CertificateStep::Store(record), ..) => *record,
         (CertificateStep::Issue, Some(inputs), _) => {
-            let issued = inputs.situation(chain.registry.now().seconds).issue(&site.host, own.map(|own| &own.record));
+            let issued = inputs.planner(chain.registry.now().seconds).issue(&site.host, own.map(|own| &own.record));
             issued.map_err(|error| ApiError::Invalid(error.to_string()))?
         }
         _ => return Ok(()),
@@ -260,6 +260,6 @@ async fn write(
 }
 
 /// Whether a write fails until an administrator acts, because of a quota, a policy or an immutable object.
-fn is_lasting(error: &ApiError) -> bool {
+fn is_permanent(error: &ApiError) -> bool {
     matches!(error, ApiError::Invalid(_) | ApiError::Refused { .. } | ApiError::Forbidden(_) | ApiError::Denied(_))
 }

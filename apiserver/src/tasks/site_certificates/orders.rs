@@ -13,15 +13,15 @@ use minipod_routing::table::Challenge;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::{
-    inputs::{Inputs, Wishes},
-    secrets::{Own, Site},
+    inputs::{PlanInputs, RequiredCertificates},
+    secrets::{ManagedSecret, Site},
 };
 
 /// The attempts that run at the same time.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_ORDERS: usize = 4;
 /// The time for a challenge to reach all gateways, which usually takes milliseconds. The first route must also start
 /// them. A CA checks only once, and counts the failures.
-const SPREADING: Duration = Duration::from_secs(5);
+const CHALLENGE_PROPAGATION_DELAY: Duration = Duration::from_secs(5);
 
 /// The attempts that run.
 #[derive(Default)]
@@ -43,13 +43,13 @@ impl Orders {
     }
 
     /// Ends the attempts that these inputs do not ask for. Without inputs, it ends all.
-    pub fn keep(&mut self, inputs: Option<&Inputs>, wishes: &Wishes) {
+    pub fn keep(&mut self, inputs: Option<&PlanInputs>, required: &RequiredCertificates) {
         self.running.retain(|host, task| {
             let is_current = inputs.zip(self.client.as_ref()).is_some_and(|(inputs, (acme, id, _))| {
-                inputs.situation(0).usable_acme(host).is_some_and(|it| it.fingerprint() == acme.fingerprint())
+                inputs.planner(0).usable_acme(host).is_some_and(|it| it.fingerprint() == acme.fingerprint())
                     && inputs.authority.id() == id
             });
-            let is_wanted = is_current && wishes.hosts.contains_key(host);
+            let is_wanted = is_current && required.hosts.contains_key(host);
             if !is_wanted {
                 task.abort();
             }
@@ -64,20 +64,20 @@ impl Orders {
     pub fn start(
         &mut self,
         chain: &Arc<WriteChain>,
-        inputs: &Arc<Inputs>,
-        mut due: Vec<(Site, Arc<Own>, CertificateStep)>,
+        inputs: &Arc<PlanInputs>,
+        mut due: Vec<(Site, Arc<ManagedSecret>, CertificateStep)>,
     ) {
         let Some(acme) = &inputs.settings.acme else { return };
         // Hosts that fail again and again must not delay the others.
         due.sort_by_key(|(_, own, step)| {
             (*step == CertificateStep::FetchRenewalInfo, !own.record.is_ordering(), own.record.attempts())
         });
-        for (site, own, step) in due.into_iter().take(AT_ONCE.saturating_sub(self.running.len())) {
+        for (site, own, step) in due.into_iter().take(MAX_CONCURRENT_ORDERS.saturating_sub(self.running.len())) {
             let (.., client) = self.client.get_or_insert_with(|| {
                 (acme.clone(), inputs.authority.id().to_owned(), Arc::new(Client::new(acme, &inputs.authority)))
             });
             let host = site.host.clone();
-            let attempt = Attempt { chain: Arc::clone(chain), inputs: Arc::clone(inputs), site, own };
+            let attempt = OrderAttempt { chain: Arc::clone(chain), inputs: Arc::clone(inputs), site, own };
             self.running.insert(host, self.tasks.spawn(attempt.run(step, acme.clone(), Arc::clone(client))));
         }
     }
@@ -94,18 +94,18 @@ impl Orders {
     }
 }
 
-struct Attempt {
+struct OrderAttempt {
     chain: Arc<WriteChain>,
-    inputs: Arc<Inputs>,
+    inputs: Arc<PlanInputs>,
     site: Site,
     /// The Secret after this attempt's last write.
-    own: Arc<Own>,
+    own: Arc<ManagedSecret>,
 }
 
-impl Attempt {
+impl OrderAttempt {
     async fn run(mut self, step: CertificateStep, acme: AcmeSettings, client: Arc<Client>) {
         let written = if step == CertificateStep::FetchRenewalInfo {
-            self.ask(&client).await
+            self.fetch_renewal_info(&client).await
         } else {
             self.obtain(&acme, &client).await
         };
@@ -114,18 +114,18 @@ impl Attempt {
         }
     }
 
-    async fn ask(&mut self, client: &Client) -> Result<(), ApiError> {
+    async fn fetch_renewal_info(&mut self, client: &Client) -> Result<(), ApiError> {
         let answer = client.advice(&self.own.record.pair).await;
         tracing::debug!(host = self.site.host, ?answer, "the CA was asked for the time of the renewal");
-        self.write(self.inputs.situation(self.now()).with_renewal_info(self.own.record.clone(), answer)).await
+        self.write(self.inputs.planner(self.now()).with_renewal_info(self.own.record.clone(), answer)).await
     }
 
     async fn obtain(&mut self, acme: &AcmeSettings, client: &Client) -> Result<(), ApiError> {
-        self.write(self.inputs.situation(self.now()).begin(self.own.record.clone(), acme)).await?;
+        self.write(self.inputs.planner(self.now()).begin(self.own.record.clone(), acme)).await?;
         let host = self.site.host.clone();
         let begun = Arc::clone(&self.own);
         let outcome = client.obtain(&begun.record, self).await;
-        let record = self.inputs.situation(self.now()).end(self.own.record.clone(), outcome);
+        let record = self.inputs.planner(self.now()).end(self.own.record.clone(), outcome);
         match &record.problem {
             Some(problem) => tracing::warn!(host, problem, "the host has got no certificate by ACME"),
             None => tracing::info!(host, "the host has got a certificate by ACME"),
@@ -144,13 +144,13 @@ impl Attempt {
     }
 }
 
-impl Journal for Attempt {
+impl Journal for OrderAttempt {
     async fn store(&mut self, order: &Order, challenge: Option<Challenge>) -> Result<(), AcmeError> {
         let has_challenge = challenge.is_some();
         let written = self.write(self.own.record.clone().with_order(order.clone(), challenge)).await;
         written.map_err(|error| AcmeError::transient(format!("the order cannot be stored: {error}")))?;
         if has_challenge {
-            tokio::time::sleep(SPREADING).await;
+            tokio::time::sleep(CHALLENGE_PROPAGATION_DELAY).await;
         }
         Ok(())
     }

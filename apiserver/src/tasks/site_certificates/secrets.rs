@@ -27,20 +27,20 @@ use minipod_routing::{
 pub(super) const FAILED: &str = "FailedCertificate";
 
 /// A Secret that this task has made.
-pub(super) struct Own {
+pub(super) struct ManagedSecret {
     secret: Secret,
     pub record: CertificateRecord,
 }
 
-impl Own {
+impl ManagedSecret {
     /// Returns `None` for a Secret of somebody else. Ours has the name that follows from the host in its annotation.
-    fn read(object: &Object) -> Option<Own> {
+    fn read(object: &Object) -> Option<ManagedSecret> {
         let Some(object::Kind::Secret(secret)) = &object.kind else { return None };
         let meta = secret.meta();
         let host = meta.annotations.get(HOST_ANNOTATION).filter(|host| secret_name(host) == meta.name)?;
         let annotation = |key: &str| meta.annotations.get(key).map(String::as_str);
         let record = CertificateRecord::read(host, annotation, |key| secret.data.get(key).map(|value| &value[..]));
-        Some(Own { secret: secret.clone(), record })
+        Some(ManagedSecret { secret: secret.clone(), record })
     }
 }
 
@@ -48,7 +48,7 @@ impl Own {
 #[derive(Default)]
 pub(super) struct Secrets {
     /// By name, with the revision that was read. Reading a certificate is too slow to repeat it for each plan.
-    read: HashMap<String, (i64, Option<Arc<Own>>)>,
+    read: HashMap<String, (i64, Option<Arc<ManagedSecret>>)>,
     /// The names of the Secrets that the Ingresses of our namespace ask for.
     named: HashSet<String>,
 }
@@ -73,7 +73,8 @@ impl Secrets {
         let mut before = std::mem::take(&mut self.read);
         for entry in candidates(cache) {
             let known = before.remove(name_of(&entry)).filter(|(revision, _)| *revision == entry.revision);
-            let read = known.unwrap_or_else(|| (entry.revision, Own::read(&entry.object.peek()).map(Arc::new)));
+            let read =
+                known.unwrap_or_else(|| (entry.revision, ManagedSecret::read(&entry.object.peek()).map(Arc::new)));
             self.read.insert(name_of(&entry).to_owned(), read);
         }
 
@@ -89,7 +90,7 @@ impl Secrets {
     }
 
     /// The Secret of a host, if it exists. The error says why this task must not write it.
-    pub fn find(&self, host: &str) -> Result<Option<Arc<Own>>, String> {
+    pub fn find(&self, host: &str) -> Result<Option<Arc<ManagedSecret>>, String> {
         let name = secret_name(host);
         let reason = match self.read.get(&name) {
             _ if self.named.contains(&name) => "an Ingress names it; let that Ingress name another Secret",
@@ -113,9 +114,9 @@ impl Site {
     pub async fn store(
         &self,
         chain: &WriteChain,
-        old: Option<&Own>,
+        old: Option<&ManagedSecret>,
         record: CertificateRecord,
-    ) -> Result<Own, ApiError> {
+    ) -> Result<ManagedSecret, ApiError> {
         let mut secret = old.map_or_else(|| empty_secret(&self.host), |old| old.secret.clone());
         secret.data = record.data().into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
         for (key, value) in record.annotations() {
@@ -137,20 +138,20 @@ impl Site {
 
         let before = old.map(|old| &old.record);
         if before.is_none_or(|before| before.pair != record.pair) {
-            self.tell(chain, ("Normal", "Issued"), &record.state);
+            self.report(chain, ("Normal", "Issued"), &record.state);
         }
         let is_new = !record.is_ordering() && before.is_none_or(|before| before.problem != record.problem);
         if let Some(problem) = record.problem.as_ref().filter(|_| is_new) {
             self.warn(chain, problem);
         }
-        Ok(Own { secret, record })
+        Ok(ManagedSecret { secret, record })
     }
 
     pub fn warn(&self, chain: &WriteChain, text: &str) {
-        self.tell(chain, ("Warning", FAILED), text);
+        self.report(chain, ("Warning", FAILED), text);
     }
 
-    fn tell(&self, chain: &WriteChain, (severity, reason): (&str, &str), text: &str) {
+    fn report(&self, chain: &WriteChain, (severity, reason): (&str, &str), text: &str) {
         let host = if self.host.is_empty() { "any host" } else { &self.host };
         for key in &self.ingresses {
             record_event(chain, Kind::Ingress, key, (severity, reason, format!("{host}: {text}")));
@@ -169,7 +170,7 @@ fn empty_secret(host: &str) -> Secret {
 }
 
 /// Deletes a Secret, unless it has changed since it was read.
-pub(super) async fn delete(chain: &WriteChain, own: &Own) -> Result<(), ApiError> {
+pub(super) async fn delete(chain: &WriteChain, own: &ManagedSecret) -> Result<(), ApiError> {
     let resource_version = own.secret.meta().resource_version.clone();
     let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
     let request = WriteRequest::by_server(Operation::Delete, Kind::Secret);

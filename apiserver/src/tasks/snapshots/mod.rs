@@ -33,7 +33,7 @@ pub(crate) use self::files::SnapshotDir;
 use self::keys::KeyFile;
 pub use self::policy::Timing;
 use self::policy::{Continuity, Metadata, Position, Snapshot};
-use super::data_facts::OwnFailures;
+use super::data_facts::LocalFailures;
 
 /// The pause between attempts to reach the datastore at startup.
 const STARTUP_RETRY: Duration = Duration::from_millis(100);
@@ -104,9 +104,9 @@ impl Snapshotter {
     }
 
     /// Saves snapshots until the server stops. Start it before the tasks that write to the datastore.
-    pub async fn run(self: Arc<Self>, recorder: Recorder, failures: Arc<OwnFailures>) {
+    pub async fn run(self: Arc<Self>, recorder: Recorder, failures: Arc<LocalFailures>) {
         let timing = self.schedule.timing;
-        let mut pause = self.first_pause().await;
+        let mut pause = self.initial_delay().await;
         self.keeper.slot.wait().await;
 
         loop {
@@ -157,13 +157,13 @@ impl Snapshotter {
         self.in_dir(move |dir| outdated.iter().try_for_each(|old| dir.remove(&old.name))).await
     }
 
-    async fn first_pause(&self) -> Duration {
+    async fn initial_delay(&self) -> Duration {
         loop {
             let inventory = self.take_inventory(&mut *self.progress.lock().await).await;
 
             match inventory {
                 Ok(Inventory { position, snapshots }) => {
-                    return self.schedule.timing.first_pause(snapshots.last(), &position, minipod_clock::now());
+                    return self.schedule.timing.initial_delay(snapshots.last(), &position, minipod_clock::now());
                 }
                 Err(SnapshotError::Store(_)) => tokio::time::sleep(STARTUP_RETRY).await,
                 // The first attempt reports the error.
@@ -183,7 +183,7 @@ impl Snapshotter {
             && let Some(newest) = inventory.snapshots.last()
             && newest.is_current(&inventory.position, &content)
         {
-            return Ok(timing.idle_pause(newest));
+            return Ok(timing.idle_interval(newest));
         }
 
         let saved = self.save(inventory, content).await?;
@@ -266,7 +266,7 @@ impl Snapshotter {
         while let Some(chunk) = chunks.message().await.map_err(Box::new)? {
             // The first chunk gives the size of the whole file, before anything is written.
             let bytes = chunk.remaining_bytes().saturating_add(chunk.blob().len() as u64);
-            if !space.has_room(bytes, self.schedule.timing) {
+            if !space.has_space(bytes, self.schedule.timing) {
                 return Err(SnapshotError::NoRoom(bytes));
             }
 

@@ -111,7 +111,7 @@ impl Timing {
     }
 
     /// The pause after startup. The schedule continues from the newest snapshot, so that restarts add none.
-    pub(super) fn first_pause(self, newest: Option<&Snapshot>, position: &Position, now: SystemTime) -> Duration {
+    pub(super) fn initial_delay(self, newest: Option<&Snapshot>, position: &Position, now: SystemTime) -> Duration {
         match (self, newest) {
             (Timing::Every(_), None) => Duration::ZERO,
             (Timing::Every(_), Some(newest)) => self.remaining_after(newest, now),
@@ -143,7 +143,7 @@ impl Timing {
     }
 
     /// The pause after a check that has found no change.
-    pub(super) fn idle_pause(self, newest: &Snapshot) -> Duration {
+    pub(super) fn idle_interval(self, newest: &Snapshot) -> Duration {
         self.shortest().max(self.interval_after(newest) / 12)
     }
 
@@ -212,7 +212,7 @@ pub(super) struct DiskSpace {
 
 impl DiskSpace {
     /// Whether a snapshot of this size may be written.
-    pub fn has_room(self, bytes: u64, timing: Timing) -> bool {
+    pub fn has_space(self, bytes: u64, timing: Timing) -> bool {
         let tenth = self.total_bytes / 10;
         let left = self.free_bytes.saturating_sub(bytes);
         // A node evicts its pods when less than a tenth of its disk is free.

@@ -70,14 +70,14 @@ fn a_restart_continues_the_schedule() {
     let same = position("ours", 1, 200);
 
     for (now_s, scheduled_s, automatic_s) in [(1_010, 50, 3_590), (1_100, 0, 3_500), (999_999, 0, 60), (0, 0, 60)] {
-        assert_eq!(SCHEDULED.first_pause(Some(&newest), &same, at(now_s)).as_secs(), scheduled_s);
-        assert_eq!(AUTOMATIC.first_pause(Some(&newest), &same, at(now_s)).as_secs(), automatic_s);
+        assert_eq!(SCHEDULED.initial_delay(Some(&newest), &same, at(now_s)).as_secs(), scheduled_s);
+        assert_eq!(AUTOMATIC.initial_delay(Some(&newest), &same, at(now_s)).as_secs(), automatic_s);
     }
 
     let restored = position("ours", 2, 200);
-    assert_eq!(AUTOMATIC.first_pause(Some(&newest), &restored, at(1_010)).as_secs(), 5);
-    assert_eq!(AUTOMATIC.first_pause(None, &same, at(0)).as_secs(), 5);
-    assert_eq!(SCHEDULED.first_pause(None, &same, at(0)).as_secs(), 0);
+    assert_eq!(AUTOMATIC.initial_delay(Some(&newest), &restored, at(1_010)).as_secs(), 5);
+    assert_eq!(AUTOMATIC.initial_delay(None, &same, at(0)).as_secs(), 5);
+    assert_eq!(SCHEDULED.initial_delay(None, &same, at(0)).as_secs(), 0);
 }
 
 #[test]
@@ -133,8 +133,8 @@ fn a_snapshot_neither_fills_the_disk_nor_evicts_pods() {
     ] {
         let space = DiskSpace { total_bytes: total_mib * MIB, free_bytes: free_mib * MIB };
 
-        assert_eq!(space.has_room(100 * MIB, AUTOMATIC), automatic, "{space:?}");
-        assert_eq!(space.has_room(100 * MIB, SCHEDULED), scheduled, "{space:?}");
+        assert_eq!(space.has_space(100 * MIB, AUTOMATIC), automatic, "{space:?}");
+        assert_eq!(space.has_space(100 * MIB, SCHEDULED), scheduled, "{space:?}");
     }
 }
 

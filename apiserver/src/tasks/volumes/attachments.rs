@@ -41,7 +41,7 @@ impl Controller for AttachmentController {
 
     const NAME: &'static str = "attachments";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(
             kind,
             Kind::Pod

@@ -45,7 +45,7 @@ impl Controller for VolumeBindingController {
 
     const NAME: &'static str = "volumes";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::PersistentVolume | Kind::PersistentVolumeClaim | Kind::StorageClass | Kind::Node)
     }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 /// The pods of a deleted node are removed after 40 s. The rest is for their end and for the unmount.
-const TIME_TO_END: Duration = Duration::from_secs(120);
+const DETACH_DELAY: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
 pub(super) struct DeletedNodes {
@@ -26,7 +26,7 @@ impl DeletedNodes {
     }
 
     pub(super) fn note_deletion(&mut self, node: &str, now: Instant) {
-        self.deleted_at.retain(|_, since| now < *since + TIME_TO_END);
+        self.deleted_at.retain(|_, since| now < *since + DETACH_DELAY);
         self.deleted_at.extend(self.ready.take(node).map(|name| (name, now)));
     }
 
@@ -39,7 +39,7 @@ impl DeletedNodes {
     /// happen before [`DeletedNodes::note_deletion`].
     pub(super) fn writes_until(&self, node: &str, is_gone: bool, now: Instant) -> Option<Instant> {
         let since = if is_gone && self.ready.contains(node) { now } else { *self.deleted_at.get(node)? };
-        Some(since + TIME_TO_END).filter(|end| now < *end)
+        Some(since + DETACH_DELAY).filter(|end| now < *end)
     }
 }
 
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn only_a_ready_node_keeps_its_volumes_after_its_deletion() {
         let start = Instant::now();
-        let end = Some(start + TIME_TO_END);
+        let end = Some(start + DETACH_DELAY);
         let mut nodes = DeletedNodes::default();
         nodes.note_state("ready", true);
         nodes.note_state("silent", true);
@@ -59,7 +59,7 @@ mod tests {
 
         nodes.note_deletion("ready", start);
         nodes.note_deletion("silent", start);
-        for (now, until) in [(start, end), (start + TIME_TO_END / 2, end), (start + TIME_TO_END, None)] {
+        for (now, until) in [(start, end), (start + DETACH_DELAY / 2, end), (start + DETACH_DELAY, None)] {
             assert_eq!(["ready", "silent"].map(|node| nodes.writes_until(node, true, now)), [until, None]);
         }
     }

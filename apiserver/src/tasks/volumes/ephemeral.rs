@@ -56,7 +56,7 @@ impl Controller for EphemeralClaimController {
 
     const NAME: &'static str = "ephemeral_claims";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         matches!(kind, Kind::Pod | Kind::PersistentVolumeClaim)
     }
 

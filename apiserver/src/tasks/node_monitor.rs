@@ -1,5 +1,5 @@
 //! Marks nodes whose agents are silent: sets their Ready condition to `Unknown`, taints them as unreachable, and sets
-//! their pods to not ready. [`super::lost`] then moves pods to other nodes.
+//! their pods to not ready. [`super::lost_nodes`] then moves pods to other nodes.
 //!
 //! Heartbeats are not written into the store. Each API server knows when it last heard from the nodes that are
 //! connected to it. Every few seconds it writes one key with their names (its *summary*). The other servers count that
@@ -29,30 +29,30 @@ use minipod_proto::{
 };
 use prost::Message;
 
-use super::{data_facts::OwnFailures, lost::Remover};
+use super::{data_facts::LocalFailures, lost_nodes::LostPodRemover};
 
 /// Another server's summary is deleted when it has not been renewed for this many write intervals.
 const SUMMARY_INTERVALS: u32 = 20;
 
 /// The cleanup after deleted nodes iterates over all nodes several times. So the pause between two cleanups is this
 /// time multiplied by the number of nodes. That bounds the cleanup's share of the CPU in a cluster of any size.
-const TIDY_PAUSE_PER_NODE: Duration = Duration::from_millis(2);
+const CLEANUP_INTERVAL_PER_NODE: Duration = Duration::from_millis(2);
 
 /// Longest pause after a failed attempt to write a summary.
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Watches the nodes, and writes this server's summary.
-pub(crate) struct ContactTask {
+pub(crate) struct NodeMonitor {
     pub registry: Arc<Registry>,
     pub sessions: Arc<Sessions>,
     pub members: Members,
     pub recorder: Recorder,
-    pub own_failures: Arc<OwnFailures>,
+    pub own_failures: Arc<LocalFailures>,
     /// How long a node may be silent.
     pub grace: Duration,
 }
 
-impl ContactTask {
+impl NodeMonitor {
     /// Runs until the shutdown.
     pub async fn run(self, shutdown: Shutdown) {
         // The two loops run concurrently, because it can take long to mark many nodes and their pods. If this server
@@ -80,14 +80,14 @@ impl ContactTask {
 
             // Cancel safe: a sleep.
             tokio::select! {
-                () = tokio::time::sleep(if outcome.is_ok() { every } else { every.min(MAX_RETRY_PAUSE) }) => {}
+                () = tokio::time::sleep(if outcome.is_ok() { every } else { every.min(MAX_RETRY_DELAY) }) => {}
                 () = shutdown.requested() => return,
             }
         }
     }
 
     async fn write_summary(&self, interval: Duration) -> Result<(), ApiError> {
-        let ContactTask { registry, sessions, members, .. } = self;
+        let NodeMonitor { registry, sessions, members, .. } = self;
         let ours = sessions.identity();
         let nodes = sessions.nodes();
         let replicas = registry.cache.replicas();
@@ -130,10 +130,10 @@ impl ContactTask {
         let mut tick = tokio::time::interval(every);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
-        let mut remover = Remover::new(self);
+        let mut remover = LostPodRemover::new(self);
         // When the feed from the store broke; `None` while it runs.
         let mut broken_since = None::<Instant>;
-        let mut tidied = Instant::now();
+        let mut last_cleanup = Instant::now();
         loop {
             let waiting = Instant::now();
             // Cancel safe: a tick that is not consumed comes again.
@@ -170,18 +170,20 @@ impl ContactTask {
 
             let cache = &registry.cache;
             let mut nodes = Vec::new();
-            if tidied.elapsed() < TIDY_PAUSE_PER_NODE * u32::try_from(cache.count(Kind::Node)).unwrap_or(u32::MAX) {
+            if last_cleanup.elapsed()
+                < CLEANUP_INTERVAL_PER_NODE * u32::try_from(cache.count(Kind::Node)).unwrap_or(u32::MAX)
+            {
                 // Between two cleanups, only the nodes that have missed a heartbeat are checked.
                 let quiet = sessions.quiet_nodes(grace / 3, Instant::now());
                 nodes.extend(quiet.iter().filter_map(|name| cache.get(Kind::Node, name)));
             } else {
-                (tidied, nodes) = (Instant::now(), cache.all(Kind::Node));
+                (last_cleanup, nodes) = (Instant::now(), cache.all(Kind::Node));
                 if let Err(error) = self.forget_deleted().await.and(remover.empty_deleted().await) {
                     tracing::warn!(%error, "what a deleted node has left cannot be removed yet");
                 }
             }
 
-            if let Err(error) = self.mark_silent(&nodes).await {
+            if let Err(error) = self.mark_unreachable(&nodes).await {
                 tracing::warn!(%error, "a silent node cannot be marked yet");
             }
             if let Err(error) = remover.empty_lost().await {
@@ -193,7 +195,7 @@ impl ContactTask {
     /// Tells the agents of deleted nodes about the deletion, and forgets the contacts and sessions of these nodes.
     /// The record of a session stays while any server has that session.
     async fn forget_deleted(&self) -> Result<(), ApiError> {
-        let ContactTask { registry, sessions, .. } = self;
+        let NodeMonitor { registry, sessions, .. } = self;
         sessions.end_revoked();
         sessions.forget(|name| registry.cache.has(Kind::Node, name));
         sessions.notify_deleted(|name| !registry.cache.has(Kind::Node, name), ORPHAN_GRACE);
@@ -210,7 +212,7 @@ impl ContactTask {
         Ok(())
     }
 
-    async fn mark_silent(&self, nodes: &[Arc<CachedObject>]) -> Result<(), ApiError> {
+    async fn mark_unreachable(&self, nodes: &[Arc<CachedObject>]) -> Result<(), ApiError> {
         let registry = &self.registry;
         let sessions = &self.sessions;
         let grace = self.grace;
@@ -320,7 +322,7 @@ impl ContactTask {
 
     /// Marks the pods of a silent node as not ready. Their node and phase do not change.
     async fn mark_pods(&self, node: &str, no_new_session: &Guard) -> Result<(), ApiError> {
-        let ContactTask { registry, sessions, .. } = self;
+        let NodeMonitor { registry, sessions, .. } = self;
         for entry in registry.cache.pods_of(node) {
             let needs_mark =
                 |pod: &Pod| !pod.is_terminal() && pod.condition("Ready").is_none_or(|ready| ready.status != "False");

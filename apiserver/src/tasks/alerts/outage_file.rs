@@ -11,7 +11,7 @@ use minipod_proto::alarms::Alarm;
 use tokio::{fs, time::timeout};
 
 /// The disk may be the reason why the store is gone, and the message must not wait for it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The file of one target. It exists only until the receiver has heard of the end.
 pub(super) struct OutageFile {
@@ -35,8 +35,8 @@ impl OutageFile {
         let Some(path) = self.path.as_ref().filter(|_| self.alarms != alarms) else { return };
         self.alarms = alarms.to_vec();
         let written = match alarms {
-            [] => timeout(PATIENCE, fs::remove_file(path)).await,
-            _ => timeout(PATIENCE, fs::write(path, serde_json::json!(alarms).to_string())).await,
+            [] => timeout(DISK_TIMEOUT, fs::remove_file(path)).await,
+            _ => timeout(DISK_TIMEOUT, fs::write(path, serde_json::json!(alarms).to_string())).await,
         };
         if let Ok(Err(error)) = written {
             tracing::debug!(path = %path.display(), %error, "the alarm about the store is only in memory");

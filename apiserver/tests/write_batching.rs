@@ -120,7 +120,7 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
     let mut seen = BTreeMap::new();
     let mut last = 0;
     while seen.len() < stored_pods.len() {
-        let next = tokio::time::timeout(PATIENCE, watch.message()).await;
+        let next = tokio::time::timeout(WAIT_TIMEOUT, watch.message()).await;
         let event = next.expect("the next event comes").expect("the watch lives").expect("it goes on");
         if event.r#type() != Type::Added {
             continue;
@@ -253,7 +253,7 @@ async fn when_the_store_goes_away_every_call_has_one_end() {
     for ((namespace, name), _) in names.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_err()).take(20) {
         let there = stored_pods.contains_key(&format!("{namespace}/{name}"));
         let mut unsure = false;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             match api.create(create(pod(name, "1m", "1Mi"))).await.map_err(|status| status.code()) {
                 Ok(_) if !there => break,

@@ -15,7 +15,7 @@ use minipod_proto::{
 use tonic::{Code, Status};
 
 use crate::{
-    identity::{Secure, list_pods},
+    identity::{SecureCluster, list_pods},
     support::{self, eventually, node},
 };
 
@@ -46,12 +46,12 @@ impl Key {
     }
 }
 
-async fn register(secure: &Secure, login: &KeyAndCertificate) -> Result<(), Status> {
+async fn register(secure: &SecureCluster, login: &KeyAndCertificate) -> Result<(), Status> {
     let request = RegisterRequest { node: Some(node("a", "4", "8Gi", "10")), ..Default::default() };
     NodesClient::new(secure.show(login)).register(request).await.map(drop)
 }
 
-async fn renew(secure: &Secure, login: &KeyAndCertificate, next: &Key) -> Result<KeyAndCertificate, Status> {
+async fn renew(secure: &SecureCluster, login: &KeyAndCertificate, next: &Key) -> Result<KeyAndCertificate, Status> {
     // A list waits until the server's cache has the earlier writes.
     list_pods(secure.user("admin", MASTERS)).await?;
     let request = RenewRequest { signing_request: next.request.clone() };
@@ -59,14 +59,14 @@ async fn renew(secure: &Secure, login: &KeyAndCertificate, next: &Key) -> Result
     Ok(KeyAndCertificate { certificate, key: next.private.clone() })
 }
 
-async fn assert_final(secure: &Secure, login: &KeyAndCertificate, why: &str) {
+async fn assert_final(secure: &SecureCluster, login: &KeyAndCertificate, why: &str) {
     let refusal = renew(secure, login, &Key::of_node()).await.map(drop).expect_err(why);
     assert!(refusal.code() == Code::Unauthenticated && refusal.message().contains(why), "{refusal}");
 }
 
 #[tokio::test]
-async fn an_outdated_login_with_the_nodes_key_is_good_only_for_a_renewal() {
-    let secure = Secure::start().await;
+async fn an_expired_certificate_with_the_nodes_key_allows_only_renewal() {
+    let secure = SecureCluster::start().await;
     let ca = &secure.authority;
     let other_ca = CertificateAuthority::create(SystemTime::now()).expect("a CA");
     for (days, state) in [(-31, "has expired"), (-3_650, "has expired"), (25, "not valid yet"), (400, "not valid yet")]
@@ -93,8 +93,8 @@ async fn an_outdated_login_with_the_nodes_key_is_good_only_for_a_renewal() {
 }
 
 #[tokio::test]
-async fn a_removal_ends_the_logins_of_all_dates_and_a_join_records_the_key() {
-    let secure = Secure::start().await;
+async fn a_removal_revokes_certificates_of_all_dates_and_a_join_records_the_key() {
+    let secure = SecureCluster::start().await;
     let ca = &secure.authority;
     let key = Key::of_node();
     register(&secure, &key.login(ca, 0)).await.expect("a valid login");
@@ -127,7 +127,7 @@ async fn a_removal_ends_the_logins_of_all_dates_and_a_join_records_the_key() {
 
 #[tokio::test]
 async fn a_name_is_free_after_the_removal_of_a_node_with_a_random_serial_number() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let key = Key::of_node();
     let serial = SystemTime::UNIX_EPOCH + Duration::from_micros(0xf123_4567_89ab_cdef);
     let signed = secure.authority.sign_after(&key.request, &key.subject, SystemTime::now(), serial);
@@ -141,8 +141,8 @@ async fn a_name_is_free_after_the_removal_of_a_node_with_a_random_serial_number(
 }
 
 #[tokio::test]
-async fn of_other_users_only_a_scheduler_with_an_early_login_gets_a_renewal() {
-    let secure = Secure::start().await;
+async fn of_other_users_only_a_scheduler_with_a_not_yet_valid_certificate_may_renew() {
+    let secure = SecureCluster::start().await;
     let ca = &secure.authority;
     let scheduler = Key::of(SCHEDULER, "");
     assert_final(&secure, &scheduler.login(ca, -400), "has expired").await;
@@ -158,7 +158,7 @@ async fn of_other_users_only_a_scheduler_with_an_early_login_gets_a_renewal() {
 
 #[tokio::test]
 async fn a_refused_daemon_heals_without_a_restart() {
-    let secure = Secure::start().await;
+    let secure = SecureCluster::start().await;
     let ca = &secure.authority;
     let node = Key::of_node();
     register(&secure, &node.login(ca, 0)).await.expect("a valid login");
@@ -172,7 +172,8 @@ async fn a_refused_daemon_heals_without_a_restart() {
         write(-400);
 
         let login = DaemonLogin::open(&path, None, "a").await.expect("a good file").expect("a login");
-        let options = Options { credentials: Some(login.credentials.clone()), ..super::patient(&secure.url()) };
+        let options =
+            Options { credentials: Some(login.credentials.clone()), ..super::long_timeout_options(&secure.url()) };
         let client = Client::new(&options).expect("a client");
         super::refused(client.who_am_i().await, "has expired");
         if is_written_by_server {
@@ -188,7 +189,7 @@ async fn a_refused_daemon_heals_without_a_restart() {
 
 #[tokio::test]
 async fn a_silent_node_shows_its_last_refusal() {
-    let secure = Secure::with_config(|config| config.node_grace = Duration::from_millis(400)).await;
+    let secure = SecureCluster::with_config(|config| config.node_grace = Duration::from_millis(400)).await;
     let known = Key::of_node();
     register(&secure, &known.login(&secure.authority, 0)).await.expect("a valid login");
     let admin = secure.admin();

@@ -20,11 +20,11 @@ use nix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
 /// The pause after a look is this many times its CPU time. So the looks take at most 2 % of a core.
-const PAUSE_FACTOR: u32 = 50;
+const COOLDOWN_FACTOR: u32 = 50;
 /// The longest pause after a look. It is the most by which a list can be behind the cache.
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+const MAX_COOLDOWN: Duration = Duration::from_secs(60);
 /// A request may skip a pause while the pauses that the survey owes are shorter than this.
-const PAUSE_CREDIT: Duration = Duration::from_secs(30);
+const COOLDOWN_CREDIT: Duration = Duration::from_secs(30);
 /// Nothing announces a jump of the clock, so a survey compares the clock this often.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
 /// Nothing announces the return of the store either.
@@ -32,7 +32,7 @@ const STORE_CHECK: Duration = Duration::from_secs(2);
 /// The first report of a node may change no object, so a survey that awaits one looks again after this time.
 const NODE_CHECK_MS: i64 = 500;
 /// A start of the API server within this time belongs to the boot of its machine.
-const BOOT: Duration = Duration::from_secs(600);
+const BOOT_WINDOW: Duration = Duration::from_secs(600);
 
 /// The result of one look.
 #[derive(Debug, Default, PartialEq)]
@@ -60,7 +60,7 @@ impl FoundProblems {
         self.doubts.is_empty() && self.is_settled
     }
 
-    fn of(report: &ProblemReport, inputs: &LookInputs, awaits_node: bool) -> FoundProblems {
+    fn of(report: &ProblemReport, inputs: &ScanInputs, awaits_node: bool) -> FoundProblems {
         let is_store_down = report.problems.iter().any(|problem| problem.id.kind == ProblemKind::StoreDown);
         let doubt = if !inputs.is_filled {
             Some("this API server has not read its store yet")
@@ -109,11 +109,11 @@ impl ProblemSources {
     /// The start of this process. `None` if its machine has just booted, because the nodes may still be booting then.
     pub fn restart_ms() -> Option<i64> {
         let uptime = clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).ok()?;
-        (uptime > BOOT).then(|| Timers::now().steady_since_ms)
+        (uptime > BOOT_WINDOW).then(|| Timers::now().steady_since_ms)
     }
 
     /// Whether each node has had a session at some API server since this time.
-    fn has_heard_all_nodes(&self, since_ms: i64) -> bool {
+    fn have_all_nodes_connected(&self, since_ms: i64) -> bool {
         self.cache.all(Kind::Node).iter().all(|node| {
             let has_node = |names: &[String]| names.iter().any(|name| **name == *node.key);
             self.sessions.locate(&node.key) == SessionLocation::Here
@@ -124,7 +124,7 @@ impl ProblemSources {
 
 /// While these stay equal, only the time changes the result of a look.
 #[derive(PartialEq)]
-struct LookInputs {
+struct ScanInputs {
     is_filled: bool,
     is_cut_off: bool,
     steady_since_ms: i64,
@@ -134,12 +134,12 @@ struct LookInputs {
     scheduler: SchedulerLink,
 }
 
-impl LookInputs {
-    fn read(sources: &ProblemSources, timers: Timers) -> LookInputs {
+impl ScanInputs {
+    fn read(sources: &ProblemSources, timers: Timers) -> ScanInputs {
         let cache = &sources.cache;
         let changes = all_kinds().filter(|kind| ProblemTracker::follows(*kind)).map(|kind| cache.changed_at(kind));
         let changed_at = changes.max().unwrap_or(0);
-        LookInputs {
+        ScanInputs {
             is_filled: cache.revision() > 0,
             is_cut_off: cache.unhealthy_reason().is_some(),
             steady_since_ms: timers.steady_since_ms,
@@ -161,27 +161,27 @@ impl LookInputs {
 }
 
 /// The last look, with the memory that makes the next one cheap.
-pub(super) struct Survey {
+pub(super) struct ProblemScanner {
     tracker: ProblemTracker,
     /// The tracker has all changes up to this revision.
     noted_until: i64,
-    inputs: LookInputs,
+    inputs: ScanInputs,
     due_ms: Option<i64>,
-    pause_ends: Instant,
+    cooldown_ends: Instant,
     /// The time at which all pauses would have ended, with the skipped ones.
     debt_ends: Instant,
     pub found: Arc<FoundProblems>,
 }
 
-impl Survey {
+impl ProblemScanner {
     /// Applies the rules. This may take long in a large cluster, above all without an `earlier` survey.
-    pub fn evaluate(sources: &ProblemSources, earlier: Option<Survey>) -> Survey {
+    pub fn evaluate(sources: &ProblemSources, earlier: Option<ProblemScanner>) -> ProblemScanner {
         let cache = &*sources.cache;
         let cpu_before = thread_cpu_time();
         let timers = Timers::now();
 
         // Both are read before the objects. A change during the look then causes another look.
-        let inputs = LookInputs::read(sources, timers);
+        let inputs = ScanInputs::read(sources, timers);
         let revision = cache.revision();
         let earlier_debt_ends = earlier.as_ref().map(|earlier| earlier.debt_ends);
 
@@ -199,27 +199,35 @@ impl Survey {
         }
 
         let report = tracker.evaluate(cache, &inputs.facts(sources), timers);
-        let awaits_node = !report.is_settled && !sources.has_heard_all_nodes(timers.steady_since_ms);
+        let awaits_node = !report.is_settled && !sources.have_all_nodes_connected(timers.steady_since_ms);
         let found = Arc::new(FoundProblems::of(&report, &inputs, awaits_node));
-        let pause = (thread_cpu_time().saturating_sub(cpu_before) * PAUSE_FACTOR).min(MAX_PAUSE);
+        let pause = (thread_cpu_time().saturating_sub(cpu_before) * COOLDOWN_FACTOR).min(MAX_COOLDOWN);
         let of_rules_ms = report.reevaluate_at.map(|time| time.unix_ms());
         let due_ms = of_rules_ms.into_iter().chain(awaits_node.then_some(timers.now_ms + NODE_CHECK_MS)).min();
         let debt_ends = earlier_debt_ends.map_or_else(Instant::now, |ends| ends.max(Instant::now())) + pause;
-        Survey { tracker, noted_until: revision, inputs, due_ms, pause_ends: Instant::now() + pause, debt_ends, found }
+        ProblemScanner {
+            tracker,
+            noted_until: revision,
+            inputs,
+            due_ms,
+            cooldown_ends: Instant::now() + pause,
+            debt_ends,
+            found,
+        }
     }
 
     /// Ends the pause, unless the survey owes too many.
-    pub fn skip_pause(&mut self) {
+    pub fn skip_cooldown(&mut self) {
         let now = Instant::now();
-        if self.debt_ends < now + PAUSE_CREDIT {
-            self.pause_ends = now;
+        if self.debt_ends < now + COOLDOWN_CREDIT {
+            self.cooldown_ends = now;
         }
     }
 
     /// The time for which this survey stands unless an object or a fact changes. Zero: a new look is due.
-    pub fn lasts(&self, sources: &ProblemSources) -> Duration {
+    pub fn valid_for(&self, sources: &ProblemSources) -> Duration {
         let timers = Timers::now();
-        let inputs = LookInputs::read(sources, timers);
+        let inputs = ScanInputs::read(sources, timers);
 
         // A list must not seem certain for the rest of a pause after the store has failed.
         if (inputs.is_filled, inputs.is_cut_off) != (self.inputs.is_filled, self.inputs.is_cut_off) {
@@ -228,8 +236,8 @@ impl Survey {
 
         let due_ms = if inputs == self.inputs { self.due_ms.unwrap_or(i64::MAX) } else { timers.now_ms };
         let until_due = Duration::from_millis(due_ms.saturating_sub(timers.now_ms).try_into().unwrap_or(0));
-        let rest_of_pause = self.pause_ends.saturating_duration_since(Instant::now());
-        until_due.max(rest_of_pause).min(if inputs.is_cut_off { STORE_CHECK } else { CLOCK_CHECK })
+        let remaining_cooldown = self.cooldown_ends.saturating_duration_since(Instant::now());
+        until_due.max(remaining_cooldown).min(if inputs.is_cut_off { STORE_CHECK } else { CLOCK_CHECK })
     }
 }
 

@@ -12,11 +12,11 @@ use minipod_proto::{
 };
 
 /// Maximum number of kinds, and of finalizers, that a message names.
-const NAMED: usize = 20;
+const MAX_LISTED: usize = 20;
 
 /// The objects for which a deletion waits.
 #[derive(Default)]
-pub(super) struct Remains {
+pub(super) struct RemainingContent {
     /// The number of objects by `PLURAL.GROUP`.
     kinds: BTreeMap<String, usize>,
     /// The number of objects by finalizer.
@@ -25,7 +25,7 @@ pub(super) struct Remains {
     pub failure: Option<String>,
 }
 
-impl Remains {
+impl RemainingContent {
     pub fn add(&mut self, kind: Kind, key: &str, meta: &ObjectMeta) {
         let mut parts = key.split('/');
         let name = match (kind, parts.next(), parts.next()) {
@@ -101,7 +101,7 @@ impl Remains {
 }
 
 /// A condition of a namespace. It is true if there is a problem.
-struct Row {
+struct ConditionTemplate {
     kind: &'static str,
     bad_reason: &'static str,
     good_reason: &'static str,
@@ -109,32 +109,32 @@ struct Row {
 }
 
 /// The first two problems cannot arise in minipod, whose API server knows all stored kinds.
-const CONDITIONS: [Row; 5] = [
-    Row {
+const CONDITIONS: [ConditionTemplate; 5] = [
+    ConditionTemplate {
         kind: "NamespaceDeletionDiscoveryFailure",
         bad_reason: "DiscoveryFailed",
         good_reason: "ResourcesDiscovered",
         good_message: "all kinds are known",
     },
-    Row {
+    ConditionTemplate {
         kind: "NamespaceDeletionGroupVersionParsingFailure",
         bad_reason: "GroupVersionParsingFailed",
         good_reason: "ParsedGroupVersions",
         good_message: "all versions are known",
     },
-    Row {
+    ConditionTemplate {
         kind: "NamespaceDeletionContentFailure",
         bad_reason: "ContentDeletionFailed",
         good_reason: "ContentDeleted",
         good_message: "no deletion has failed",
     },
-    Row {
+    ConditionTemplate {
         kind: "NamespaceContentRemaining",
         bad_reason: "SomeResourcesRemain",
         good_reason: "ContentRemoved",
         good_message: "no object is left",
     },
-    Row {
+    ConditionTemplate {
         kind: "NamespaceFinalizersRemaining",
         bad_reason: "SomeFinalizersRemain",
         good_reason: "ContentHasNoFinalizers",
@@ -144,8 +144,8 @@ const CONDITIONS: [Row; 5] = [
 
 /// `None` if there is nothing to list.
 fn listed(beginning: &str, counts: &BTreeMap<String, usize>, word: &str) -> Option<String> {
-    let named = counts.iter().take(NAMED).map(|(name, count)| format!("{name} {word} {count} resource instances"));
-    let more = (counts.len() > NAMED).then(|| format!("and {} more", counts.len() - NAMED));
+    let named = counts.iter().take(MAX_LISTED).map(|(name, count)| format!("{name} {word} {count} resource instances"));
+    let more = (counts.len() > MAX_LISTED).then(|| format!("and {} more", counts.len() - MAX_LISTED));
     let parts: Vec<String> = named.chain(more).collect();
     (!parts.is_empty()).then(|| format!("{beginning}: {}", parts.join(", ")))
 }

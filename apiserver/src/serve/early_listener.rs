@@ -16,43 +16,43 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{Config, StoreAt};
+use super::{Config, StoreBackend};
 
 /// The door accepts connections for so long. A server that never gets the cluster's CA must not collect them for ever.
 const OPEN_FOR: Duration = Duration::from_secs(30);
 
 /// Accepts connections with the CA in this server's files, and holds them back.
-pub struct EarlyDoor {
-    door: ListenerKind,
+pub struct EarlyListener {
+    listener_kind: ListenerKind,
     /// The certificate of that CA.
     authority: String,
     closes_at: Instant,
-    doors: Acceptor,
+    acceptor: Acceptor,
     held: mpsc::Receiver<io::Result<Connection>>,
 }
 
-impl EarlyDoor {
+impl EarlyListener {
     /// `None` if the server's files have no usable CA. Also `None` if the cluster may have other API servers: a client
     /// that gets no handshake tries the next server sooner.
-    pub fn new(config: &Config) -> Option<EarlyDoor> {
-        let StoreAt::Embedded(dir) = &config.store else { return None };
+    pub fn new(config: &Config) -> Option<EarlyListener> {
+        let StoreBackend::Embedded(dir) = &config.store else { return None };
         if config.secure.is_none() || !matches!(MemberRecord::read(dir), Ok(None)) {
             return None;
         }
         let files = config.pki.shared_files().ok()??;
         let authority = CertificateAuthority::from_pem(&files.authority_certificate, &files.authority_key).ok()?;
-        EarlyDoor::of(&authority, config.hosts(SettingsSlot::new(config.settings.values))())
+        EarlyListener::of(&authority, config.hosts(SettingsSlot::new(config.settings.values))())
     }
 
-    fn of(authority: &CertificateAuthority, hosts: Vec<String>) -> Option<EarlyDoor> {
+    fn of(authority: &CertificateAuthority, hosts: Vec<String>) -> Option<EarlyListener> {
         let (own, clients) = tls_certificates(authority, hosts).ok()?;
-        let door = ListenerKind::secure(own, clients).ok()?;
-        let (doors, held) = Acceptor::new();
-        Some(EarlyDoor {
-            door,
+        let listener_kind = ListenerKind::secure(own, clients).ok()?;
+        let (acceptor, held) = Acceptor::new();
+        Some(EarlyListener {
+            listener_kind,
             authority: authority.certificate().to_owned(),
             closes_at: Instant::now() + OPEN_FOR,
-            doors,
+            acceptor,
             held,
         })
     }
@@ -64,19 +64,19 @@ impl EarlyDoor {
         tokio::select! {
             biased;
             done = &mut work => done,
-            _ = timeout_at(self.closes_at, self.doors.accept(listener, self.door.clone())) => work.await,
+            _ = timeout_at(self.closes_at, self.acceptor.accept(listener, self.listener_kind.clone())) => work.await,
         }
     }
 
     /// Passes the connections on to `doors` if `pki` has the same CA, and otherwise closes them. Returns when the last
     /// handshake has ended.
-    pub async fn hand_over(self, pki: &Pki, doors: &Acceptor) {
-        let EarlyDoor { authority, doors: early_doors, mut held, .. } = self;
-        drop(early_doors);
+    pub async fn hand_over(self, pki: &Pki, acceptor: &Acceptor) {
+        let EarlyListener { authority, acceptor: early_acceptor, mut held, .. } = self;
+        drop(early_acceptor);
         while authority == pki.authority.certificate()
             && let Some(connection) = held.recv().await
         {
-            doors.pass(connection).await;
+            acceptor.pass(connection).await;
         }
     }
 }
@@ -102,7 +102,7 @@ mod tests {
         let other = new_pki();
         for (confirmed, is_served) in [(&own, true), (&other, false)] {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-            let early = EarlyDoor::of(&own.authority, vec!["localhost".to_owned()]).expect("a door");
+            let early = EarlyListener::of(&own.authority, vec!["localhost".to_owned()]).expect("a door");
             let handshake = async {
                 let config = tls::client(&Trust::Authorities(own.authority.certificate().to_owned()), None);
                 let stream = TcpStream::connect(listener.local_addr()?).await?;
@@ -111,8 +111,8 @@ mod tests {
             };
             let mut client = early.accept_during(&listener, handshake).await.expect("a handshake");
 
-            let (doors, mut connections) = Acceptor::new();
-            early.hand_over(confirmed, &doors).await;
+            let (acceptor, mut connections) = Acceptor::new();
+            early.hand_over(confirmed, &acceptor).await;
             assert_eq!(connections.try_recv().is_ok(), is_served);
             assert!(!matches!(client.read(&mut [0]).await, Ok(1)), "the connection is closed by now");
         }

@@ -28,27 +28,27 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// Has one task, for the whole pool.
-pub(crate) struct AddressController {
+pub(crate) struct VirtualIpController {
     pub chain: Arc<WriteChain>,
     pub pki: PkiSlot,
     /// This server's secure port.
     pub api_port: u16,
     pub lists: watch::Sender<Option<MovingAddresses>>,
     /// The problems of the pool that have an event already.
-    pub told: Mutex<Vec<String>>,
+    pub reported: Mutex<Vec<String>>,
 }
 
-impl Controller for AddressController {
+impl Controller for VirtualIpController {
     type Key = ();
 
     const NAME: &'static str = "moving_addresses";
 
-    fn follows(kind: Kind) -> bool {
+    fn watches(kind: Kind) -> bool {
         kind == Kind::ConfigMap
     }
 
     /// The task waits in the queue while the cluster has a pool.
-    fn follows_while_busy(kind: Kind) -> bool {
+    fn watches_while_busy(kind: Kind) -> bool {
         matches!(kind, Kind::Service | Kind::Namespace | Kind::Node)
     }
 
@@ -58,7 +58,7 @@ impl Controller for AddressController {
 
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<()>) {
         let mut states = change.before.into_iter().chain(change.after);
-        let spares = |state: Option<&Arc<CachedObject>>| state.is_some_and(|node| is_spared(node));
+        let spares = |state: Option<&Arc<CachedObject>>| state.is_some_and(|node| is_last_resort(node));
         let is_concerned = match change.kind {
             Kind::ConfigMap => change.last.key == exposure::pool_key(),
             Kind::Service => states.any(|service| service.typed().is_some_and(exposure::may_have_places)),
@@ -91,12 +91,12 @@ impl Controller for AddressController {
             |ip: Ipv4Addr| !taken.contains(&ip) && !settings.pods.contains(ip) && !settings.services.contains(ip);
         let pool = exposure::pool_in(&stored, cache);
         let problems = problems(&pool, is_usable);
-        let told = std::mem::replace(&mut *lock(&self.told), problems.clone());
-        for problem in problems.into_iter().filter(|problem| !told.contains(problem)) {
+        let reported = std::mem::replace(&mut *lock(&self.reported), problems.clone());
+        for problem in problems.into_iter().filter(|problem| !reported.contains(problem)) {
             self.chain.recorder.of_controlled(Kind::ConfigMap, stored.meta(), ("Warning", "BadAddress", problem));
         }
 
-        let spared_nodes = nodes.iter().filter(|node| is_spared(node)).map(|node| node.key.clone()).collect();
+        let spared_nodes = nodes.iter().filter(|node| is_last_resort(node)).map(|node| node.key.clone()).collect();
         self.send(MovingAddresses { spared_nodes, ..list_of(&pool, is_usable, &pki, self.api_port) });
         let next = address_pool::next(&stored, cache, is_usable, registry.now());
         if next != stored && settings.has_controllers {
@@ -107,14 +107,14 @@ impl Controller for AddressController {
     }
 }
 
-impl AddressController {
+impl VirtualIpController {
     fn send(&self, list: MovingAddresses) {
         self.lists.send_if_modified(|known| known.replace(list.clone()) != Some(list));
     }
 }
 
 /// Whether this is a node that should hold an address only while no other one can.
-fn is_spared(entry: &CachedObject) -> bool {
+fn is_last_resort(entry: &CachedObject) -> bool {
     let object = entry.object.peek();
     object.as_node().is_some_and(|node| node.spec().unschedulable || node.meta().labels.contains_key(EXCLUDED))
 }

@@ -19,7 +19,7 @@ pub(crate) use self::service::AlarmsApi;
 use crate::problems::ProblemFinder;
 
 /// The parts that the tasks of all targets share.
-pub(crate) struct AlarmsTask {
+pub(crate) struct AlertsTask {
     pub registry: Arc<Registry>,
     pub tunnels: Arc<Tunnels>,
     pub problems: Arc<ProblemFinder>,
@@ -30,7 +30,7 @@ pub(crate) struct AlarmsTask {
     pub dir: PathBuf,
 }
 
-impl AlarmsTask {
+impl AlertsTask {
     /// Starts a task for each target. Such a task ends when its target is gone, or when this future is dropped.
     pub async fn run(self: Arc<Self>) {
         let cache = &self.registry.cache;

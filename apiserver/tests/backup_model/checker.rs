@@ -16,28 +16,28 @@ use super::{
 
 pub const RESTORES: &str = "a backup that is shown as good does not restore";
 pub const LAST_STAYS: &str = "a claim's last good backup is gone";
-pub const TOLD: &str = "a claim is without protection, and nothing says so";
+pub const GAP_IS_REPORTED: &str = "a claim is without protection, and nothing says so";
 /// The daily schedule may be late by this much without a word. A clock that is set back costs up to a day.
 const QUIET_SECONDS: i64 = 3 * DAY;
 
 #[derive(Default)]
-pub struct Judge {
+pub struct InvariantChecker {
     /// For each claim, the true time of its newest good copy.
     newest: BTreeMap<String, i64>,
     /// For each claim, the last time at which a user had a reason not to expect a fresh backup.
     excused_at: BTreeMap<String, i64>,
     /// The repositories with rotten bytes that a check may not have read yet, each with the end of that excuse.
-    pub rotten_until: BTreeMap<String, i64>,
+    pub corrupt_until: BTreeMap<String, i64>,
 }
 
-impl Judge {
+impl InvariantChecker {
     /// A user or a bad disk has destroyed backups of the claims whose keys begin so.
     pub fn excuse(&mut self, prefix: &str) {
         self.newest.retain(|key, _| !key.starts_with(prefix));
         self.excused_at.retain(|key, _| !key.starts_with(prefix));
     }
 
-    pub async fn look(&mut self, world: &World) -> Result<(), String> {
+    pub async fn check(&mut self, world: &World) -> Result<(), String> {
         let now = world.state().seconds;
         let wholes = world.listed("").await;
         self.restore_all(world, "", &wholes)?;
@@ -50,15 +50,15 @@ impl Judge {
                 }
             }
 
-            if self.rotten_until.contains_key(namespace) {
+            if self.corrupt_until.contains_key(namespace) {
                 self.newest.retain(|key, _| !key.starts_with(namespace));
             }
             for claim in claims_of(world, namespace) {
-                self.look_at_claim(world, &claim, &listed)?;
+                self.check_claim(world, &claim, &listed)?;
             }
         }
 
-        self.rotten_until.retain(|_, until| *until > now);
+        self.corrupt_until.retain(|_, until| *until > now);
         self.newest.retain(|key, _| world.claim(key).is_some());
         self.excused_at.retain(|key, _| world.claim(key).is_some());
         Ok(())
@@ -66,7 +66,7 @@ impl Judge {
 
     fn restore_all(&self, world: &World, namespace: &str, listed: &[BackupSummary]) -> Result<(), String> {
         let now = world.state().seconds;
-        let is_excused = self.rotten_until.get(namespace).is_some_and(|until| *until > now);
+        let is_excused = self.corrupt_until.get(namespace).is_some_and(|until| *until > now);
         for backup in listed {
             if let Some(error) = restore(world, namespace, backup).err().filter(|_| !is_excused) {
                 return Err(format!("{RESTORES}: {} in {namespace:?}: {error}", backup.name));
@@ -75,7 +75,7 @@ impl Judge {
         Ok(())
     }
 
-    fn look_at_claim(&mut self, world: &World, claim: &Claim, listed: &[BackupSummary]) -> Result<(), String> {
+    fn check_claim(&mut self, world: &World, claim: &Claim, listed: &[BackupSummary]) -> Result<(), String> {
         let key = claim.key();
         let now = world.state().seconds;
         let saved_at = newest_good_copy(listed, claim.name()).map(|(_, copy)| world.state().saved[&copy.snapshot].1);
@@ -96,7 +96,7 @@ impl Judge {
             *excused_at = now;
         }
         if now - saved_at.unwrap_or(0).max(*excused_at) > QUIET_SECONDS {
-            return Err(format!("{TOLD}: {key}, {:?}", plan.status));
+            return Err(format!("{GAP_IS_REPORTED}: {key}, {:?}", plan.status));
         }
 
         Ok(())

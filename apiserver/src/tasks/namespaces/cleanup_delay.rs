@@ -10,19 +10,19 @@ use minipod_proto::Kind;
 
 /// The emptying begins after this time without a deletion. Between two deletions, kubectl may have to parse a
 /// CustomResourceDefinition of a megabyte.
-const QUIET: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// The emptying begins at the latest after this time. Kubernetes always waits so long.
-const LONGEST: Duration = Duration::from_secs(5);
+const MAX_DELAY: Duration = Duration::from_secs(5);
 
 /// The times of the recent deletions that this server has seen.
 #[derive(Default)]
-pub(super) struct EmptyingPause {
+pub(super) struct CleanupDelay {
     /// When each namespace that still waits was marked for deletion.
     marked_at: HashMap<String, Instant>,
     last_deletion: Option<Instant>,
 }
 
-impl EmptyingPause {
+impl CleanupDelay {
     /// Notes that an object was removed, or marked for deletion. The object's namespace does not matter, because a file
     /// also has cluster-wide objects and those of other namespaces.
     pub fn note_deletion(&mut self, kind: Kind, key: &str, now: Instant) {
@@ -31,14 +31,14 @@ impl EmptyingPause {
             self.last_deletion = Some(now);
         }
         if kind == Kind::Namespace {
-            self.marked_at.retain(|_, marked_at| now < *marked_at + LONGEST);
+            self.marked_at.retain(|_, marked_at| now < *marked_at + MAX_DELAY);
             self.marked_at.insert(key.to_owned(), now);
         }
     }
 
     /// The time until which the namespace must wait. After the first `None`, no deletion delays the namespace again.
     pub fn waits_until(&mut self, namespace: &str, now: Instant) -> Option<Instant> {
-        let end = (*self.marked_at.get(namespace)? + LONGEST).min(self.last_deletion? + QUIET);
+        let end = (*self.marked_at.get(namespace)? + MAX_DELAY).min(self.last_deletion? + QUIET_PERIOD);
         if now < end {
             return Some(end);
         }
@@ -64,7 +64,7 @@ mod tests {
             (Kind::Secret, 5, 5_000),
             (Kind::Pod, 1, 1_000),
         ] {
-            let mut pause = EmptyingPause::default();
+            let mut pause = CleanupDelay::default();
             pause.note_deletion(Kind::Namespace, "team", start);
             for number in 1..=count {
                 pause.note_deletion(kind, "a", at(number * 900));

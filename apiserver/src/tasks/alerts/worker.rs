@@ -19,7 +19,7 @@ use minipod_proto::{
 };
 use tokio::sync::watch;
 
-use super::{AlarmsTask, outage_file::OutageFile, read_receiver};
+use super::{AlertsTask, outage_file::OutageFile, read_receiver};
 use crate::{
     problems::{FoundProblems, in_namespace},
     tasks::writes::write_unless_changed,
@@ -40,7 +40,7 @@ struct TargetView {
 
 impl TargetView {
     /// Takes a new state of the target. `None` if this server cannot read it.
-    fn set_target(&mut self, task: &AlarmsTask, object: &Object, revision: i64) -> Option<()> {
+    fn set_target(&mut self, task: &AlertsTask, object: &Object, revision: i64) -> Option<()> {
         (self.target, self.revision) = (AlarmTarget::read(object)?, revision);
         let wants_list = self.target.spec.format != AlarmFormat::Heartbeat;
         self.list = wants_list.then(|| self.list.take().unwrap_or_else(|| task.problems.subscribe()));
@@ -74,8 +74,8 @@ impl TargetView {
 }
 
 /// Serves the target with this name and uid until it is gone. `targets` tells of changes of any target.
-pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut targets: watch::Receiver<()>) {
-    let AlarmsTask { registry, identity, grace, .. } = &*task;
+pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut targets: watch::Receiver<()>) {
+    let AlertsTask { registry, identity, grace, .. } = &*task;
     let cache = &registry.cache;
     let started = Instant::now();
     let now = || Moment { running: started.elapsed(), wall: Time::from_unix(registry.now().seconds, 0) };
@@ -169,7 +169,7 @@ async fn save(
 }
 
 /// Asks the nodes at the same time. A node that does not answer costs a few seconds, and the message lacks its log.
-async fn with_logs(task: &AlarmsTask, mut message: AlertMessage) -> AlertMessage {
+async fn with_logs(task: &AlertsTask, mut message: AlertMessage) -> AlertMessage {
     let wanted = std::mem::take(&mut message.wanted_logs);
     let asked =
         wanted.iter().map(|(_, log)| last_lines::of_node(&task.registry, &task.tunnels, &log.pod, &log.container));

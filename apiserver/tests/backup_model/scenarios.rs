@@ -13,7 +13,7 @@ use minipod_proto::{
 };
 
 use super::{
-    judge::restore,
+    checker::restore,
     nodes::dir_of,
     world::{CLAIMS, DAY, HOUR, World},
 };
@@ -102,7 +102,7 @@ async fn a_namespace_that_goes_during_a_backup_of_the_cluster_is_not_missing() {
 }
 
 #[tokio::test]
-async fn the_care_tells_the_claims_of_a_repository_that_has_vanished() {
+async fn maintenance_marks_the_claims_of_a_vanished_repository() {
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
     world.pass_days(1).await;
@@ -154,7 +154,7 @@ async fn a_claim_that_is_newer_than_the_restored_store_keeps_its_last_backup() {
     world.revive("blog/new");
     world.pass_days(1).await;
     world.restore_store(&world.listed("").await[0].name);
-    world.state().troubles.clear();
+    world.state().failures.clear();
     world.pass_days(2).await;
     assert_eq!(shown(&world, "blog").await, ["0107 new posts", "0109 posts"]);
     assert_eq!(world.plan("").status.unknown_claims, ["blog/new"]);
@@ -197,7 +197,7 @@ async fn a_claim_that_exceeds_its_pause_is_frozen_once_a_day_and_only_warns_the_
     for (namespace, phase) in [("blog", Phase::Failed), ("", Phase::Succeeded)] {
         let world = World::new();
         world.add_plan(namespace, "'0 * * * *', keep: 1").await;
-        world.state().troubles.insert("blog/posts".into(), JobError::Fail(PAUSE_EXCEEDED.into()));
+        world.state().failures.insert("blog/posts".into(), JobError::Fail(PAUSE_EXCEEDED.into()));
         for (seconds, freezes) in [(HOUR, true), (120, false), (HOUR, false), (18 * HOUR, false), (HOUR, true)] {
             world.pass(seconds).await;
             assert_eq!(journal(&world).contains(&"blog/posts".to_owned()), freezes, "after {seconds} s");
@@ -285,7 +285,7 @@ async fn hooks_keep_their_workloads_awake_and_one_that_does_not_wake_costs_only_
 }
 
 #[tokio::test]
-async fn the_daily_care_finds_rot_within_a_month_and_the_next_backup_stores_the_blocks_anew() {
+async fn maintenance_finds_corruption_within_a_month_and_the_next_backup_repairs_it() {
     let world = World::new();
     world.add_plan("blog", "'0 3 6 * *'").await;
     world.pass_days(1).await;

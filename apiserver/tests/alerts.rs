@@ -21,8 +21,8 @@ use serde_json::{Value as Json, json};
 
 use crate::support::{Cluster, Etcd, Server, config, create, delete, eventually, get};
 
-fn hasten(config: &mut Config) {
-    (config.problem_patience, config.node_grace) = (TimeScale::divided_by(100), Duration::from_secs(3));
+fn shorten_thresholds(config: &mut Config) {
+    (config.problem_time_scale, config.node_grace) = (TimeScale::divided_by(100), Duration::from_secs(3));
     config.settings.values.has_controllers = false;
 }
 
@@ -67,7 +67,7 @@ async fn status_when(server: &Server, name: &str, holds: fn(&AlarmTargetStatus) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
-    let mut cluster = Cluster::with(hasten).await;
+    let mut cluster = Cluster::with(shorten_thresholds).await;
     let good = AlarmReceiver::start().await;
     let hanging = AlarmReceiver::start().await;
     let away = AlarmReceiver::start().await;
@@ -89,7 +89,7 @@ async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
     assert_eq!(failing.failure, "the receiver answers with 404 Not Found");
 
     let mut again = config(&cluster.etcd);
-    hasten(&mut again);
+    shorten_thresholds(&mut again);
     cluster.server.stop().await;
     cluster.server = Server::start(again).await;
     cluster.server.until_cache_is_filled().await;
@@ -112,7 +112,7 @@ async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
     let mut etcd = Etcd::start();
     let mut hasty = config(&etcd);
     let dir = tempfile::tempdir().expect("a directory");
-    hasten(&mut hasty);
+    shorten_thresholds(&mut hasty);
     hasty.pki.dir = dir.path().to_owned();
     let server = Server::start(hasty.clone()).await;
     server.pki.wait().await;

@@ -8,7 +8,7 @@ use minipod_component_base::ip;
 use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_store::members::host_and_port;
 
-use super::{Config, StoreAt};
+use super::{Config, StoreBackend};
 
 /// Interval of the checks. Each check logs again, so that the remedy is among the last lines of the log.
 const CHECK_EVERY: Duration = Duration::from_secs(20);
@@ -69,8 +69,8 @@ pub(super) fn watch(config: &Config, identity: &Identity) -> impl Future<Output 
 }
 
 /// The URL at which the other members know this one, if it has joined others.
-fn member_url(store: &StoreAt) -> Option<String> {
-    let StoreAt::Embedded(dir) = store else { return None };
+fn member_url(store: &StoreBackend) -> Option<String> {
+    let StoreBackend::Embedded(dir) = store else { return None };
     let is_alone = joining::saved_peer_urls(dir).is_some_and(|others| others.is_empty());
     joining::MemberRecord::read(dir).ok()?.map(|record| record.url).filter(|_| !is_alone)
 }

@@ -22,25 +22,25 @@ use minipod_proto::{
     v1::Pod,
 };
 
-use super::{contact::ContactTask, taints::tolerance_left};
+use super::{node_monitor::NodeMonitor, taints::tolerance_left};
 
 /// Moves or deletes the pods that must leave their nodes.
-pub(super) struct Remover<'a> {
-    task: &'a ContactTask,
+pub(super) struct LostPodRemover<'a> {
+    task: &'a NodeMonitor,
     /// Deleted nodes that have pods, each with the time at which this server noticed that.
     deleted: HashMap<String, Instant>,
     /// Lost nodes whose pods cannot move because too few nodes are heard. The set prevents repeated `MoveHeld` events.
     blocked_nodes: HashSet<String>,
 }
 
-impl<'a> Remover<'a> {
-    pub(super) fn new(task: &'a ContactTask) -> Self {
-        Remover { task, deleted: HashMap::new(), blocked_nodes: HashSet::new() }
+impl<'a> LostPodRemover<'a> {
+    pub(super) fn new(task: &'a NodeMonitor) -> Self {
+        LostPodRemover { task, deleted: HashMap::new(), blocked_nodes: HashSet::new() }
     }
 
     /// Moves or deletes the pods that must leave lost nodes now. The next call retries after a failure.
     pub(super) async fn empty_lost(&mut self) -> Result<(), ApiError> {
-        let ContactTask { registry, sessions, recorder, grace, .. } = self.task;
+        let NodeMonitor { registry, sessions, recorder, grace, .. } = self.task;
         let nodes = &registry.cache.evicting_nodes();
         let already_reported = std::mem::take(&mut self.blocked_nodes);
         let mut heard = None;
@@ -61,7 +61,7 @@ impl<'a> Remover<'a> {
 
             let mut pods = registry.cache.pods_of(&entry.key);
             pods.retain(|pod| pod.object.as_pod().is_some_and(is_due));
-            let (heard, all) = *heard.get_or_insert_with(|| self.count_heard(nodes));
+            let (heard, all) = *heard.get_or_insert_with(|| self.count_reachable(nodes));
             for pod in pods {
                 if node_loss::are_enough_heard(heard, all) {
                     self.move_pod(&pod, &guards, "is lost").await?;
@@ -95,12 +95,12 @@ impl<'a> Remover<'a> {
     }
 
     /// The number of heard nodes, and of all nodes. `troubled` is sorted by name, and has all tainted nodes.
-    fn count_heard(&self, troubled: &[Arc<CachedObject>]) -> (usize, usize) {
+    fn count_reachable(&self, unhealthy: &[Arc<CachedObject>]) -> (usize, usize) {
         let now = Instant::now();
         let all = self.task.registry.cache.all(Kind::Node);
         let is_tainted = |name: &String| {
-            let found = troubled.binary_search_by(|entry| entry.key.cmp(name));
-            found.is_ok_and(|at| troubled[at].object.as_node().and_then(node_loss::unreachable).is_some())
+            let found = unhealthy.binary_search_by(|entry| entry.key.cmp(name));
+            found.is_ok_and(|at| unhealthy[at].object.as_node().and_then(node_loss::unreachable).is_some())
         };
         let is_heard = |entry: &&Arc<CachedObject>| {
             !is_tainted(&entry.key) && self.task.sessions.silence(&entry.key, now) < self.task.grace
