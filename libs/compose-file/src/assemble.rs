@@ -1,5 +1,5 @@
-//! Makes one tree of all files of a project: it replaces the variables of each document, follows its `extends` and
-//! `include`, and merges it into the earlier ones.
+//! Combines all files of a Compose project into one YAML tree. For each document it interpolates variables, resolves
+//! `extends` and `include`, and merges the result into the earlier documents.
 
 use std::{
     collections::BTreeMap,
@@ -19,17 +19,17 @@ use crate::{
     yaml,
 };
 
-/// The keys of a project whose entries an `include` brings.
+/// The top-level keys whose entries `include` imports.
 const INCLUDED_KEYS: [&str; 6] = ["services", "volumes", "networks", "configs", "secrets", "models"];
 
-/// The text of a file. Standard input can be read only once, and the project's name is needed before the variables.
+/// The cached text of a file. It is parsed twice, first for the project name, but standard input can be read only once.
 pub(crate) struct ComposeText {
     path: PathBuf,
     text: String,
 }
 
 impl ComposeText {
-    /// Reads a file that the command line names, or the value `named_by`.
+    /// Reads a file given on the command line, or referenced by the field `named_by`.
     pub fn read(loading: &LoadContext, path: &Path, named_by: Option<&FieldReader>) -> Option<Self> {
         let text = loading.read_text(path).unwrap_or_else(|error| match named_by {
             Some(field) => field.fail(format!("cannot read {}: {}", field.node.shown(), describe_read_error(&error))),
@@ -45,7 +45,7 @@ impl ComposeText {
         Some(Self { path: path.to_owned(), text: text? })
     }
 
-    /// The documents as they are written.
+    /// Parses the YAML documents without interpolation.
     pub fn documents(
         &self,
         loading: &LoadContext,
@@ -76,7 +76,7 @@ impl<'a> TreeAssembler<'a> {
         Self { loading, including: Vec::new() }
     }
 
-    /// The merged tree. `None` if a part is missing, so that a check of the rest would find errors that are none.
+    /// Returns the merged tree, or `None` if a part is missing, because validating the rest would report false errors.
     pub fn assemble(
         &mut self,
         texts: &[ComposeText],
@@ -175,7 +175,7 @@ fn import(loading: &LoadContext, included: YamlNode, document: &mut YamlNode) {
     let (YamlValue::Map(included), Some(own)) = (included.value, document.map_mut()) else { return };
     for (key, section) in included {
         if !INCLUDED_KEYS.contains(&key.as_str()) {
-            // An unknown key gets its error when the tree is read. The project keeps its own name and extensions.
+            // An unknown key is reported when the tree is read. The project keeps its own name and extensions.
             if key == "x-minipod" {
                 loading.warn(&section.location(), &key, "this key has no effect in an included file");
             } else if !key.starts_with("x-") && key != "name" && key != "version" {
@@ -205,7 +205,7 @@ fn import(loading: &LoadContext, included: YamlNode, document: &mut YamlNode) {
     }
 }
 
-/// The same relative paths mean other files in another directory.
+/// Compares two entries, taking into account that equal relative paths differ between directories.
 fn is_same_entry(section: &str, first: &YamlNode, second: &YamlNode) -> bool {
     let may_have_paths = section == "services" || first.get("file").is_some();
     first.means_the_same(second) && (!may_have_paths || first.origin.directory == second.origin.directory)
@@ -217,7 +217,7 @@ struct ServiceExtender<'a> {
     /// The services of each file that was read. A service loses its `extends` when that is resolved. `None` stands for
     /// a file with an error.
     files: BTreeMap<PathBuf, Option<YamlMap>>,
-    /// The services that wait for the one that they extend.
+    /// The chain of services whose base is still being resolved.
     waiting: Vec<(PathBuf, String)>,
     is_complete: bool,
 }
@@ -298,7 +298,7 @@ impl<'a> ServiceExtender<'a> {
         Some(base)
     }
 
-    /// The services of another file. Its paths begin at its own directory.
+    /// Reads the services of another file. Its paths are relative to its own directory.
     fn read_services(&self, path: &Path, named_by: &FieldReader) -> Option<YamlMap> {
         let text = ComposeText::read(self.loading, path, Some(named_by))?;
         let mut tree = named_by.node.with(YamlValue::Null);

@@ -1,15 +1,15 @@
-//! Reads `.env` and the files of `env_file`. Any part of such a file may be secret, so messages have only the line.
+//! Parses `.env` and `env_file` files. Any part of them may be secret, so messages show only line numbers.
 
 use std::collections::BTreeMap;
 
 use crate::{load_context::LoadContext, model::Located, problem::FileLocation, syntax::template::TemplateError};
 
-/// The values that the files have given so far.
+/// The values read so far.
 pub(crate) type EnvValues = BTreeMap<String, Located<String>>;
 
 const WANT_ENTRY: &str = "want NAME=value, with a name of letters, digits and _, or # before a comment";
 
-/// One file of variables.
+/// A file of environment variables.
 pub(crate) struct EnvFile<'a> {
     pub loading: &'a LoadContext<'a>,
     pub location: FileLocation,
@@ -18,7 +18,7 @@ pub(crate) struct EnvFile<'a> {
 }
 
 impl EnvFile<'_> {
-    /// Adds the entries of a text in Docker Compose's format, which has quotes, comments and variables.
+    /// Adds the entries of a file in Docker Compose's format, which has quotes, comments and variables.
     pub fn read(&self, text: &str, values: &mut EnvValues) {
         let mut rest = text;
         let mut line = 1;
@@ -34,7 +34,7 @@ impl EnvFile<'_> {
         }
     }
 
-    /// Adds the entries of a text with `format: raw`, in which a value is all that follows the `=`.
+    /// Adds the entries of a file with `format: raw`, in which a value is all that follows the `=`.
     pub fn read_raw(&self, text: &str, values: &mut EnvValues) {
         let lines = text.lines().map(str::trim_start).zip(1..);
         for (entry, line) in lines.filter(|(entry, _)| !entry.is_empty() && !entry.starts_with('#')) {
@@ -56,7 +56,7 @@ impl EnvFile<'_> {
         }
     }
 
-    /// Reads the entry at the beginning of a text, and returns the rest.
+    /// Parses the first entry of `text` and returns the rest.
     fn entry<'t>(&self, text: &'t str, location: &FileLocation, values: &mut EnvValues) -> &'t str {
         let text = text.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t'])).unwrap_or(text);
         let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
@@ -119,7 +119,7 @@ fn line_end(text: &str) -> (&str, &str) {
     text.split_at(text.find('\n').unwrap_or(text.len()))
 }
 
-/// Splits a text at the first quote without a backslash. The other quotes lose their backslashes.
+/// Splits `text` at the first unescaped quote, and unescapes the quotes before it.
 fn until_quote(text: &str, quote: char) -> Option<(String, &str)> {
     let mut inside = String::new();
     let mut characters = text.chars();
@@ -135,7 +135,7 @@ fn until_quote(text: &str, quote: char) -> Option<(String, &str)> {
     }
 }
 
-/// Replaces the escapes of a value in double quotes. The result is a template, so a plain `$` is `$$`.
+/// Replaces the escapes of a value in double quotes. The result is a template, so a literal `$` is `$$`.
 fn unescape(mut rest: &str) -> String {
     let mut text = String::new();
     while let Some((before, after)) = rest.split_once('\\') {

@@ -1,4 +1,4 @@
-//! Finds the files, the directory, the variables and the name of a project.
+//! Discovers the files, directory, environment variables and name of a Compose project.
 
 use std::{
     io::ErrorKind,
@@ -14,19 +14,20 @@ use crate::{
     tree::YamlNode,
 };
 
-/// The names of a project's file, the best one first.
+/// The default file names, in order of preference.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const OVERRIDE_NAMES: [&str; 4] =
     ["compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"];
 
-/// The files of a project, with their surroundings.
+/// A project's files, directory and variables.
 pub(crate) struct ProjectFiles {
     pub files: Vec<PathBuf>,
     pub directory: PathBuf,
     pub variables: ProjectVariables,
 }
 
-/// `files` is empty if there is none. The `.env` of the working directory can name the files, so it is read first.
+/// Locates the project. `files` is empty if none is found. The working directory's `.env` can specify the files, so it
+/// is read first.
 pub(crate) fn find_project(loading: &LoadContext, options: &ComposeOptions) -> ProjectFiles {
     let here = loading.working_directory;
     let mut files: Vec<PathBuf> = options.files.iter().map(|file| file_path(here, file)).collect();
@@ -56,7 +57,7 @@ pub(crate) fn find_project(loading: &LoadContext, options: &ComposeOptions) -> P
     ProjectFiles { files, directory, variables }
 }
 
-/// Whether a variable that acts as a switch is on.
+/// Whether a boolean environment variable is true.
 pub(crate) fn is_enabled(loading: &LoadContext, variables: &ProjectVariables, name: &str) -> bool {
     let value = loading.variable(variables, name).unwrap_or_default();
     matches!(value.trim().to_ascii_lowercase().as_str(), "1" | "t" | "true" | "y")
@@ -121,7 +122,7 @@ fn first_existing(loading: &LoadContext, directory: &Path, names: [&str; 4]) -> 
     Some(first)
 }
 
-/// The name that the command line or a variable gives.
+/// The project name from the command line or the environment.
 pub(crate) fn given_name(
     loading: &LoadContext,
     options: &ComposeOptions,
@@ -142,7 +143,7 @@ pub(crate) fn given_name(
     Some(name)
 }
 
-/// The value of the key `name`, or else the name of the directory, without the letters that a name cannot have.
+/// The value of the `name` key, or else the directory name, with invalid characters removed.
 pub(crate) fn implied_name(loading: &LoadContext, key: Option<&YamlNode>, directory: &Path) -> String {
     let written = key.and_then(YamlNode::text).map(normal_name).filter(|name| !name.is_empty());
     let name = written.unwrap_or_else(|| normal_name(&directory.file_name().unwrap_or_default().to_string_lossy()));

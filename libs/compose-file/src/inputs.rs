@@ -1,4 +1,4 @@
-//! The inputs of a project: the options of the command line, the files and the environment.
+//! The inputs for loading a Compose project: command-line options, files and environment variables.
 
 use std::{
     collections::BTreeMap,
@@ -11,14 +11,14 @@ pub const MAX_FILE_BYTES: usize = 4 << 20;
 
 /// The files and the environment of the user's machine.
 pub trait ComposeInputs {
-    /// Reads a file. The path is absolute, or `-` for standard input. More than [`MAX_FILE_BYTES`] and one byte need
-    /// not be read.
+    /// Reads a file. The path is absolute, or `-` for standard input. Implementations may stop after [`MAX_FILE_BYTES`]
+    /// plus one byte.
     ///
     /// # Errors
     /// `NotFound` if the file does not exist, and `IsADirectory` for a directory.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// A variable of the process's environment.
+    /// Looks up an environment variable of the process.
     fn variable(&self, name: &str) -> Option<String>;
 }
 
@@ -45,23 +45,23 @@ impl ComposeInputs for InputsInMemory {
     }
 }
 
-/// The options of the command line. Relative paths begin at `working_directory`.
+/// The command-line options. Paths are relative to `working_directory`.
 #[derive(Debug, Clone, Default)]
 pub struct ComposeOptions {
     /// The absolute path of the current directory.
     pub working_directory: PathBuf,
-    /// `--file`. Without it `COMPOSE_FILE` counts, and then `compose.yaml` or one of its other names, with its override
-    /// file, in the working directory or above.
+    /// `--file`. Defaults to `COMPOSE_FILE`, then to `compose.yaml` (or an alternative name) and its override file in
+    /// the working directory or an ancestor.
     pub files: Vec<PathBuf>,
-    /// `--project-name`. Without it `COMPOSE_PROJECT_NAME` counts, then the key `name`, then the directory's name.
+    /// `--project-name`. Defaults to `COMPOSE_PROJECT_NAME`, then the `name` key, then the directory name.
     pub project_name: Option<String>,
     /// `--project-directory`. The default is the directory of the first file.
     pub project_directory: Option<PathBuf>,
-    /// `--env-file`. Without it `COMPOSE_ENV_FILES` counts, and then `.env`.
+    /// `--env-file`. Defaults to `COMPOSE_ENV_FILES`, then `.env`.
     pub env_files: Vec<PathBuf>,
-    /// `--profile`; `*` means all. Without it `COMPOSE_PROFILES` counts.
+    /// `--profile`; `*` means all. Defaults to `COMPOSE_PROFILES`.
     pub profiles: Vec<String>,
-    /// The services that the command line names. They must exist, and their profiles become active. The project still
-    /// has the other services.
+    /// The services given on the command line. They must exist, and their profiles become active. The project still has
+    /// the other services.
     pub services: Vec<String>,
 }

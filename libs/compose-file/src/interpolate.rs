@@ -1,12 +1,12 @@
-//! Replaces the variables in all values of a tree. Keys stay as they are, and a value stays one text whatever the
-//! variable contains.
+//! Interpolates variables into all values of a Compose file. Keys are left alone, and a value remains a single string
+//! whatever the variable contains.
 
 use crate::{
     load_context::LoadContext,
     tree::{YamlNode, YamlValue},
 };
 
-/// `path` has the keys that lead to the node. A value with a fault becomes null, so that it gets no second error.
+/// `path` holds the keys leading to the node. An invalid value becomes null, so that it is not reported twice.
 pub(crate) fn interpolate<'t>(loading: &LoadContext, node: &'t mut YamlNode, path: &mut Vec<&'t str>) {
     if node.text().is_some_and(|text| text.contains('$')) {
         return interpolate_text(loading, node, path);
@@ -27,7 +27,7 @@ pub(crate) fn interpolate<'t>(loading: &LoadContext, node: &'t mut YamlNode, pat
 
 fn interpolate_text(loading: &LoadContext, node: &mut YamlNode, path: &[&str]) {
     let location = node.location();
-    // A key below the first levels of an extension can be long, and adds nothing to the line.
+    // Deeply nested keys of an extension can be long, and the line number already locates them.
     let key = path[..path.len().min(6)].join(".");
     let lookup = |name: &str| loading.variable(&node.origin.variables, name);
     match loading.expand(&location, node.text().unwrap_or_default(), &lookup) {

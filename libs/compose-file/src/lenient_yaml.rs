@@ -1,5 +1,5 @@
-//! Mends texts that Docker Compose reads although YAML forbids them. The usual one is a `]` that is not indented more
-//! than the key of its list. The parser finds each such place, and a mend changes neither a value nor a line's number.
+//! Repairs invalid YAML that Docker Compose accepts. The usual case is a `]` that is not indented further than the key
+//! of its list. The parser locates each error, and a repair changes neither values nor line numbers.
 
 use std::borrow::Cow;
 
@@ -7,12 +7,12 @@ use saphyr_parser::{Parser, ScanError};
 
 use crate::{load_context::LoadContext, problem::FileLocation};
 
-/// The parser begins again after each mend.
+/// The parser restarts after each repair.
 const MAX_REPAIRS: usize = 500;
 const MAX_INDENT: usize = 256;
 
-/// Corrects the text to valid YAML. If that fails, returns the original text. Its first error lies nearest to the
-/// missing bracket or quote.
+/// Corrects the text to valid YAML. If that fails, returns the original text. Its first error is closest to the missing
+/// bracket or quote.
 pub(crate) fn strict_yaml<'t>(loading: &LoadContext, location: &FileLocation, text: &'t str) -> Cow<'t, str> {
     let deepest = text.lines().map(|line| line.len() - line.trim_start_matches([' ', '-']).len()).max();
     let indent = " ".repeat(deepest.unwrap_or(0).min(MAX_INDENT) + 2);
@@ -41,7 +41,7 @@ fn first_error(text: &str) -> Option<ScanError> {
     std::iter::from_fn(|| parser.next_event()).find_map(Result::err)
 }
 
-/// The texts that mend an error, each with its position, in the order of the positions.
+/// The strings to insert to repair an error, sorted by position.
 fn insertions<'i>(text: &str, error: &ScanError, indent: &'i str) -> Option<Vec<(usize, &'i str)>> {
     let line_start: usize = text.split_inclusive('\n').take(error.marker().line().checked_sub(1)?).map(str::len).sum();
     let position = line_start + text[line_start..].char_indices().nth(error.marker().col())?.0;
@@ -62,7 +62,7 @@ fn insertions<'i>(text: &str, error: &ScanError, indent: &'i str) -> Option<Vec<
     Some(insertions).filter(|insertions| !insertions.is_empty())
 }
 
-/// The bytes from the quote that begins a text to the quote that closes it.
+/// The length in bytes from a string's opening quote to its closing quote.
 fn quoted_length(text: &str) -> Option<usize> {
     let mut bytes = text.bytes().enumerate().peekable();
     let (_, quote) = bytes.next().filter(|(_, byte)| b"\"'".contains(byte))?;

@@ -1,18 +1,19 @@
-//! Reads compose files into one typed project, as Docker Compose version 2 does. Files and variables come through
-//! [`ComposeInputs`], so the crate has no I/O.
+//! Loads Compose files into one typed project, as Docker Compose v2 does. Files and environment variables come from
+//! [`ComposeInputs`], so the crate does no I/O.
 //!
 //! | step | module |
 //! |---|---|
-//! | find the files, `.env` and the name | `find`, `env_file` |
-//! | read each file into a tree with lines | `dialect`, `yaml`, `tree` |
-//! | replace its variables | `interpolate` |
-//! | follow `extends` and `include`, and merge the files | `assemble`, `merge` |
-//! | read the tree into the model, and check it | `read`, `model` |
+//! | find the files, `.env` and the project name | `find`, `env_file` |
+//! | parse each file into a tree with line numbers | `lenient_yaml`, `yaml`, `tree` |
+//! | interpolate variables | `interpolate` |
+//! | resolve `extends` and `include`, and merge the files | `assemble`, `merge` |
+//! | convert the tree to the model, and validate it | `read`, `model` |
 //!
-//! `syntax` has the small languages, such as ports and durations. `loading` collects the problems and has the limits.
+//! `syntax` parses short forms such as ports and durations. `load_context` collects errors and enforces size limits.
 //!
-//! The crate accepts some files that Docker Compose refuses, where their meaning is clear: a number in the place of a
-//! text, a key without a value, or an item that a list has twice. It does not look into the values of untyped keys.
+//! The crate accepts some files that Docker Compose rejects if their meaning is clear: a number instead of a string, a
+//! key without a value, or a duplicate list item. It does not validate the values of keys that the model has no field
+//! for (untyped keys).
 
 mod assemble;
 mod env_file;
@@ -56,9 +57,9 @@ pub fn load_project(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Res
     Ok(ComposeProject { warnings, ..project })
 }
 
-/// Reads as much of a project as its problems allow, and returns them with it. The project has at least its name, its
-/// directory and the paths of its files. A named project without any file has no problems. `inputs` must give the same
-/// bytes when a file is read again, also for a pipe.
+/// Loads as much of a project as possible, and returns it together with its errors. The name, directory and file paths
+/// are always set. A named project without files is not an error. `inputs` must return the same bytes when a file is
+/// read again, even from a pipe.
 ///
 /// # Errors
 /// As [`project_name`].
@@ -70,10 +71,10 @@ pub fn load_partial_project(
     let project = load(&loading, options);
     let Err(problems) = loading.finish(project.as_ref()) else { return Ok((project.unwrap_or_default(), None)) };
 
-    // A problem may have spoiled the name, so it is read again.
+    // An error may have affected the name, so read it again.
     let name = project_name(options, inputs)?;
 
-    // An unreadable file of variables may be the one that names the compose files.
+    // An unreadable env file may be the one that specifies the Compose files.
     let search = LoadContext::new(inputs, &options.working_directory);
     let found = find::find_project(&search, options);
     let problems = (!found.files.is_empty() || search.has_errors()).then_some(problems);
@@ -82,14 +83,14 @@ pub fn load_partial_project(
     Ok((ComposeProject { name, directory: found.directory, files: found.files, ..project }, problems))
 }
 
-/// Finds only the project's name, so that `down` works although a service has a problem or a variable is missing.
+/// Finds only the project's name, so that `down` works even if a service is invalid or a variable is missing.
 ///
 /// # Errors
 /// When the name is not valid, or no option names it and no file can be read.
 pub fn project_name(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Result<String, ComposeProblems> {
     let loading = LoadContext::new(inputs, &options.working_directory);
 
-    // With the option, no file is needed, so a broken `.env` is no obstacle.
+    // With `--project-name` no file is needed, so a broken `.env` does not matter.
     let name = if options.project_name.as_ref().is_some_and(|name| !name.is_empty()) {
         find::given_name(&loading, options, &Default::default())
     } else {
@@ -136,7 +137,7 @@ fn read_texts(loading: &LoadContext, found: &ProjectFiles) -> Option<Vec<Compose
     texts.into_iter().collect()
 }
 
-/// The files can use the name as a variable, so they are read once for the name alone.
+/// Reads the project name from the files. This is a separate pass, because the files can use the name as a variable.
 fn name_of_files(loading: &LoadContext, texts: &[ComposeText], found: &ProjectFiles) -> Option<String> {
     let variables = Rc::new(found.variables.clone());
     let mut name = None;

@@ -1,4 +1,4 @@
-//! The state of one load: its inputs, the problems so far, and the use of its limits.
+//! The shared state while a Compose project loads: its inputs, the errors and warnings so far, and its size budget.
 
 use std::{
     cell::{Cell, RefCell},
@@ -17,13 +17,14 @@ use crate::{
     },
 };
 
-/// The values of all files together. Each copy by an alias or `extends` counts, and so does each port of a range.
+/// The maximum number of values across all files. Each copy by an alias or `extends` counts, and so does each port of a
+/// range.
 const MAX_VALUES: usize = 500_000;
-/// The text of all files and values together, counted in the same way.
+/// The maximum total size of all files and values, counted the same way.
 const MAX_TEXT_BYTES: usize = 64 << 20;
 /// A file costs as much as this many values, so that a project reads at most 10,000 files.
 const VALUES_PER_FILE: usize = 50;
-/// More errors or warnings than these help nobody.
+/// The maximum number of errors or warnings to report.
 const MAX_PROBLEMS: usize = 1000;
 
 pub(crate) const PROJECT_NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
@@ -84,7 +85,8 @@ impl<'a> LoadContext<'a> {
         values > MAX_VALUES || bytes > MAX_TEXT_BYTES
     }
 
-    /// Counts values and their text before they are made. `None` if the project is too large.
+    /// Counts values and their bytes against the limits before they are allocated. Returns `None` if the project is too
+    /// large.
     pub fn charge(&self, location: &FileLocation, values: usize, bytes: usize) -> Option<()> {
         if self.is_exhausted() {
             return None;
@@ -105,7 +107,7 @@ impl<'a> LoadContext<'a> {
         None
     }
 
-    /// Runs work whose values are dropped at its end, and gives back what it has used of the limits.
+    /// Runs `work`, whose values are temporary, and refunds what it counted against the limits.
     pub fn without_charge(&self, work: impl FnOnce()) {
         let before = self.used.get();
         work();
@@ -119,8 +121,8 @@ impl<'a> LoadContext<'a> {
         project_name.cloned().or_else(|| self.inputs.variable(name)).or_else(|| variables.of_files.get(name).cloned())
     }
 
-    /// Replaces the variables of a text, and counts their values, also if the text has a fault. `None` if the project
-    /// is too large.
+    /// Interpolates a string and counts the variables' values against the limits, even if the string is invalid.
+    /// Returns `None` if the project is too large.
     pub fn expand(
         &self,
         location: &FileLocation,
@@ -134,7 +136,7 @@ impl<'a> LoadContext<'a> {
         (!self.is_exhausted()).then_some(expansion)
     }
 
-    /// The place of a whole file.
+    /// The location of a whole file.
     pub fn location_of(&self, path: &Path) -> FileLocation {
         let short = path.strip_prefix(self.working_directory).ok().filter(|short| *short != Path::new(""));
         let name =
@@ -142,8 +144,8 @@ impl<'a> LoadContext<'a> {
         FileLocation { file: Arc::from(name), line: 0 }
     }
 
-    /// Reads a text file. The caller reports an error, because it knows who names the file. A file that is no text gets
-    /// its error here, and gives `None`.
+    /// Reads a text file. The caller reports I/O errors, because it knows where the file is referenced. An encoding
+    /// error is reported here and yields `None`.
     pub fn read_text(&self, path: &Path) -> io::Result<Option<String>> {
         if self.is_exhausted() {
             return Ok(None);
@@ -183,7 +185,7 @@ impl<'a> LoadContext<'a> {
         let mut problems: Vec<_> = errors.into_iter().chain(self.likely_causes.into_inner()).collect();
         problems.sort();
 
-        // A variable without a value often is the cause of an error in its line.
+        // An unset variable is often the cause of an error on the same line.
         for problem in &mut problems {
             if let Some(warning) = unset.iter().find(|warning| warning.location == problem.location) {
                 problem.message = format!("{} ({})", problem.message, warning.message);
@@ -205,7 +207,7 @@ fn add(problems: &RefCell<BTreeSet<ComposeProblem>>, location: &FileLocation, ke
     }
 }
 
-/// The reason why a file cannot be read, without the system's number.
+/// Describes why a file cannot be read, without the errno.
 pub(crate) fn describe_read_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "it does not exist".to_owned(),

@@ -1,7 +1,8 @@
-//! Merges a later file into an earlier one, and a service into the one that it extends.
+//! Merges a later Compose file into an earlier one, and a service into the one that it extends.
 //!
-//! Keys with two spellings first get one form. Then maps merge key by key, lists are joined, and a later text replaces
-//! an earlier one. Of two items for the same thing, such as two mounts with one target, `read` keeps the later one.
+//! Keys with two syntaxes are normalized first. Then maps merge key by key, lists are concatenated, and a later scalar
+//! replaces an earlier one. Of two items for the same thing, such as two mounts with one target, `read` keeps the
+//! later.
 
 use std::{collections::btree_map::Entry, mem};
 
@@ -10,7 +11,7 @@ use crate::{
     tree::{MergeTag, YamlMap, YamlNode, YamlValue},
 };
 
-/// The form and the merge of a key.
+/// How a key is normalized and merged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KeyRule {
     /// A map, or a list of `NAME=value`. A later name without a value replaces an earlier value.
@@ -52,12 +53,12 @@ fn rule_of(path: &[&str]) -> KeyRule {
     }
 }
 
-/// Gives each key with two spellings its one form. `path` has the keys that lead to the node.
+/// Converts each key that has two syntaxes to its canonical form. `path` holds the keys leading to the node.
 pub(crate) fn normalize<'t>(loading: &LoadContext, node: &'t mut YamlNode, path: &mut Vec<&'t str>) {
     let rule = rule_of(path);
     node.value = match (rule, mem::take(&mut node.value)) {
         (KeyRule::Pairs | KeyRule::Names | KeyRule::Dependencies, YamlValue::List(items)) => {
-            // An item is null after an error of its variables, and after `!reset`.
+            // An item is null after an interpolation error, and after `!reset`.
             let items = items.iter().filter(|item| !item.is_null());
             YamlValue::Map(items.filter_map(|item| entry_of(loading, rule, item, path)).collect())
         }
@@ -105,8 +106,8 @@ fn host_items(loading: &LoadContext, hosts: YamlMap) -> Vec<YamlNode> {
     items
 }
 
-/// Merges `later` into `node`. The tags of `later` stay in the result, because the tags of a service count against the
-/// service that it extends, and then against earlier files. `settle` removes them.
+/// Merges `later` into `node`. Its `!reset` and `!override` tags are kept, because they apply first to the extended
+/// service and then to earlier files. `apply_merge_tags` removes them.
 pub(crate) fn merge(loading: &LoadContext, node: &mut YamlNode, later: YamlNode, path: &[&str]) {
     let rule = rule_of(path);
     let drivers = (node.get("driver").and_then(YamlNode::text), later.get("driver").and_then(YamlNode::text));
@@ -139,7 +140,7 @@ pub(crate) fn merge(loading: &LoadContext, node: &mut YamlNode, later: YamlNode,
     }
 }
 
-/// Removes the values with `!reset`, and the other tags.
+/// Removes the values tagged `!reset`, and clears all other tags.
 pub(crate) fn apply_merge_tags(node: &mut YamlNode) {
     node.tag = None;
     match &mut node.value {

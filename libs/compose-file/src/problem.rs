@@ -1,11 +1,11 @@
-//! Places in files, and the problems that name them.
+//! Errors and warnings about Compose files, and their source locations.
 
 use std::{fmt, sync::Arc};
 
 /// A line of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileLocation {
-    /// The file as messages name it: relative to the working directory if it is below it. Empty for the command line.
+    /// The file as shown in messages: relative to the working directory if it is below it. Empty for the command line.
     pub file: Arc<str>,
     /// The line, from 1. 0 stands for the whole file.
     pub line: u32,
@@ -34,12 +34,12 @@ pub struct ComposeProblem {
     pub location: FileLocation,
     /// The path of keys, such as `services.web.ports`. May be empty.
     pub key: String,
-    /// The fault, and what would be right. It never has the value of a variable.
+    /// What is wrong and what is expected. Never contains the value of a variable.
     pub message: String,
 }
 
 impl ComposeProblem {
-    /// A problem of the key at this place.
+    /// Creates a problem for the key at this location.
     pub fn new(location: &FileLocation, key: impl Into<String>, message: impl Into<String>) -> Self {
         Self { location: location.clone(), key: key.into(), message: message.into() }
     }
@@ -75,7 +75,7 @@ impl fmt::Display for ComposeProblems {
 
 impl std::error::Error for ComposeProblems {}
 
-/// Puts a text in quotes, and cuts it after 60 letters.
+/// Quotes a string and truncates it to 60 characters.
 pub(crate) fn quoted(text: &str) -> String {
     match text.char_indices().nth(60) {
         Some((end, _)) => format!("{:?}...", &text[..end]),
@@ -83,7 +83,7 @@ pub(crate) fn quoted(text: &str) -> String {
     }
 }
 
-/// A question such as `; did you mean image?` if a known name differs from `name` in a few letters.
+/// A hint such as `; did you mean image?` if a known name differs from `name` in a few characters.
 pub(crate) fn suggestion<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
     // The limits bound the time, which grows with the product of both lengths and the number of names.
     let name = Some(name).filter(|name| name.len() <= 40)?.to_ascii_lowercase();

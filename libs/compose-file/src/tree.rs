@@ -1,5 +1,5 @@
-//! The tree of a compose file. Each value knows its file, so that it keeps its line, its directory and its variables
-//! through all merges.
+//! The YAML tree of a Compose file. Each value remembers its source file, so its line number, base directory and
+//! variables survive merging.
 
 use std::{collections::BTreeMap, path::PathBuf, rc::Rc};
 
@@ -12,16 +12,16 @@ use crate::{
 /// How deep lists and maps may be nested, and how long a chain of `extends` or `include` may be.
 pub(crate) const MAX_DEPTH: usize = 64;
 
-/// The surroundings of a file.
+/// The source file of a value.
 #[derive(Debug)]
 pub(crate) struct FileOrigin {
     pub location: FileLocation,
-    /// The directory at which the file's relative paths begin.
+    /// The base directory for the file's relative paths.
     pub directory: PathBuf,
     pub variables: Rc<ProjectVariables>,
 }
 
-/// The tags that steer a merge.
+/// The YAML tags `!reset` and `!override`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MergeTag {
     Reset,
@@ -46,7 +46,7 @@ pub(crate) enum YamlValue {
     #[default]
     Null,
     Text(String),
-    /// An unquoted number. `is_respelled`: the file spells it in another way than `text`.
+    /// An unquoted number. `is_respelled` is true if `text` differs from the source, such as `1.1` for `1.10`.
     Number {
         text: String,
         is_respelled: bool,
@@ -97,14 +97,14 @@ impl YamlNode {
         items.iter().chain(self.map().into_iter().flat_map(BTreeMap::values))
     }
 
-    /// The number of values, and the bytes of their keys and texts.
+    /// The number of values, and the bytes of their keys and strings.
     pub fn size(&self) -> (usize, usize) {
         let key_bytes: usize = self.map().into_iter().flat_map(BTreeMap::keys).map(String::len).sum();
         let own = (1, key_bytes + self.text().map_or(0, str::len));
         self.children().map(Self::size).fold(own, |sum, size| (sum.0 + size.0, sum.1 + size.1))
     }
 
-    /// The levels of lists and maps.
+    /// The nesting depth of lists and maps.
     pub fn height(&self) -> usize {
         self.children().map(|child| child.height() + 1).max().unwrap_or(0)
     }
@@ -113,7 +113,7 @@ impl YamlNode {
         self.variable.is_some() || self.children().any(Self::has_variable)
     }
 
-    /// Whether both have the same values, in whichever lines.
+    /// Compares values, ignoring their locations.
     pub fn means_the_same(&self, other: &Self) -> bool {
         self.text() == other.text()
             && self.map().into_iter().flat_map(BTreeMap::keys).eq(other.map().into_iter().flat_map(BTreeMap::keys))
@@ -137,7 +137,7 @@ impl YamlNode {
         }
     }
 
-    /// Gives a value the line of this node.
+    /// Attaches this node's location to a value.
     pub fn located<T>(&self, value: T) -> Located<T> {
         Located { value, location: self.location(), from_variable: self.has_variable() }
     }

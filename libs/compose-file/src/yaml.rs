@@ -18,7 +18,7 @@ use crate::{
 /// YAML's own limit for a key without `?`.
 const MAX_KEY_BYTES: usize = 1024;
 
-/// Reads all documents that are not empty. `None` after an error that ends the reading.
+/// Parses all non-empty documents. Returns `None` after a fatal error.
 pub(crate) fn read_documents(loading: &LoadContext, origin: &Rc<FileOrigin>, text: &str) -> Option<Vec<YamlNode>> {
     if let Some((line, space)) = encoding::misplaced_space(text) {
         let message =

@@ -1,6 +1,6 @@
-//! A project after interpolation and merges, with every short syntax in its long form. Paths of the user's machine are
-//! absolute. Each key of the Compose specification has a field or appears as an [`UntypedKey`]. Keys that begin with
-//! `x-` are dropped, except `x-minipod`.
+//! The typed model of a Compose project after interpolation and merges, with every short syntax in its long form. Paths
+//! on the user's machine are absolute. Each key of the Compose specification has a field or appears as an
+//! [`UntypedKey`]. Keys that begin with `x-` are dropped, except `x-minipod`.
 
 mod parts;
 mod service;
@@ -12,7 +12,7 @@ pub use service::*;
 
 use crate::problem::{ComposeProblem, FileLocation};
 
-/// A value with its line.
+/// A value with its source location.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Located<T> {
     /// The value.
@@ -24,7 +24,7 @@ pub struct Located<T> {
     pub from_variable: bool,
 }
 
-/// YAML without a type of its own, after interpolation and merges.
+/// A YAML value that the model has no type for, after interpolation and merging.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UntypedValue {
     /// No value.
@@ -52,13 +52,13 @@ pub struct UntypedKey {
 pub struct ComposeProject {
     /// Lower-case letters, digits, `-` and `_`. It begins with a letter or a digit.
     pub name: String,
-    /// The directory at which relative paths begin.
+    /// The base directory for relative paths.
     pub directory: PathBuf,
     /// The compose files, without those of `include` and `extends`.
     pub files: Vec<PathBuf>,
     /// The services without profiles, and those with an active profile.
     pub services: BTreeMap<String, ComposeService>,
-    /// The names of the other services. The files have not lost them, so `up` must not remove them.
+    /// The names of the other services. They are still defined, so `up` must not remove them.
     pub inactive_services: Vec<String>,
     /// `COMPOSE_IGNORE_ORPHANS`, from the environment or `.env`.
     pub ignores_orphans: bool,
@@ -108,7 +108,7 @@ pub struct ComposeNetwork {
     pub name: Option<Located<String>>,
     /// The network exists outside of the project.
     pub external: bool,
-    /// The network has no way to the outside.
+    /// The network has no external connectivity.
     pub internal: bool,
     /// `driver`.
     pub driver: Option<Located<String>>,

@@ -1,4 +1,4 @@
-//! The values of a service's keys. A field without a comment has the meaning of the key with its name.
+//! The types of a Compose service's fields. An undocumented field corresponds to the Compose key of the same name.
 #![allow(missing_docs)]
 
 use std::{collections::BTreeMap, net::IpAddr, ops::RangeInclusive, path::PathBuf, time::Duration};
@@ -13,7 +13,7 @@ pub struct ImageBuild {
     /// As written: absolute, or relative to the context.
     pub dockerfile: Option<String>,
     pub dockerfile_inline: Option<String>,
-    /// A name without a value has the value of the variable, and is missing if that is not set.
+    /// An argument without a value takes it from the environment, and is omitted if the variable is unset.
     pub args: BTreeMap<String, Located<String>>,
     pub target: Option<String>,
     pub labels: BTreeMap<String, Located<String>>,
@@ -43,7 +43,7 @@ pub struct LifecycleHook {
 }
 
 /// `healthcheck`. Docker's defaults are not filled in: 30 s for `interval` and `timeout`, and 3 for `retries`. A value
-/// of 0 asks for the default, so it is `None` here.
+/// of 0 selects the default, so it is `None` here.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Healthcheck {
     pub test: HealthTest,
@@ -57,14 +57,14 @@ pub struct Healthcheck {
 /// The command of a healthcheck.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum HealthTest {
-    /// No `test`: the image's command counts.
+    /// No `test`: the image's command applies.
     #[default]
     OfImage,
     /// `disable: true` or `NONE`.
     Disabled,
     /// `CMD`, with at least one word.
     Command(Vec<String>),
-    /// `CMD-SHELL` or a text: the arguments after `/bin/sh -c`, at least one.
+    /// `CMD-SHELL` or a string: the arguments after `/bin/sh -c`, at least one.
     Shell(Vec<String>),
 }
 
@@ -100,7 +100,7 @@ pub enum DependencyCondition {
 pub struct PortMapping {
     /// The container's port, from 1.
     pub target: u16,
-    /// The machine's port. With a range, any one of its ports will do. `None` means any free port.
+    /// The host port. With a range, any one of its ports will do. `None` means any free port.
     pub published: Option<RangeInclusive<u16>>,
     pub host_ip: Option<IpAddr>,
     pub protocol: PortProtocol,
@@ -138,8 +138,7 @@ pub struct ExtraHost {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceMount {
     pub source: MountSource,
-    /// The path in the container, without `.`, `..` and a slash at its end. Docker begins a relative one at `/`, so it
-    /// is absolute here.
+    /// The normalized, absolute path in the container. Docker resolves a relative path against `/`.
     pub target: String,
     pub read_only: bool,
 }
@@ -149,8 +148,8 @@ pub struct ServiceMount {
 pub enum MountSource {
     /// A key of the project's `volumes`, or without a name an anonymous volume.
     Volume { name: Option<String>, subpath: Option<String>, nocopy: bool },
-    /// A path of the user's machine. `is_relative`: it was written as `./x`, `../x` or `~/x`, and not as `/x`.
-    /// `create_host_path`: Docker makes a missing directory.
+    /// A path on the user's machine. `is_relative`: it was written as `./x`, `../x` or `~/x`, and not as `/x`.
+    /// `create_host_path`: Docker creates a missing directory.
     Bind { path: PathBuf, is_relative: bool, create_host_path: bool },
     /// `options` has the other options of the key `tmpfs`, such as `noexec` or `uid=1000`.
     Tmpfs { size_bytes: Option<u64>, mode: Option<u32>, options: Vec<String> },
@@ -176,7 +175,7 @@ pub struct ContentMount {
 /// An entry of `devices`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceMapping {
-    /// A path of the machine, or a name of the Container Device Interface such as `nvidia.com/gpu=all`.
+    /// A host path, or a name of the Container Device Interface such as `nvidia.com/gpu=all`.
     pub source: String,
     pub target: String,
     /// Letters of `rwm`.
@@ -208,7 +207,7 @@ pub struct ResourceAmounts {
     pub memory_bytes: Option<Located<u64>>,
 }
 
-/// The keys of `deploy` that have no twin in the service.
+/// The keys of `deploy` that have no service-level equivalent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeploySettings {
     /// `replicated`, `global`, `replicated-job` or `global-job`.

@@ -1,11 +1,11 @@
-//! A service of a project.
+//! The typed model of a Compose service.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Located, UntypedKey, UntypedValue, parts::*};
 use crate::problem::FileLocation;
 
-/// A service. A field without a comment of its own has the meaning of the key with its name.
+/// A service. An undocumented field corresponds to the Compose key of the same name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct ComposeService {
@@ -19,12 +19,12 @@ pub struct ComposeService {
     pub platform: Option<Located<String>>,
     pub profiles: Vec<String>,
 
-    /// A text is split as a shell splits it. An empty list removes the image's command.
+    /// A string is split as a shell splits it. An empty list removes the image's command.
     pub command: Option<Located<Vec<String>>>,
     /// As `command`.
     pub entrypoint: Option<Located<Vec<String>>>,
-    /// `environment` over `env_file`. A name without a value has the value of the variable, and is missing if that
-    /// is not set.
+    /// `environment` merged over `env_file`. A name without a value takes it from the environment, and is omitted if
+    /// unset.
     pub environment: BTreeMap<String, Located<String>>,
     pub working_dir: Option<Located<String>>,
     /// `USER` or `USER:GROUP`, each a name or a number.
@@ -40,8 +40,8 @@ pub struct ComposeService {
     pub healthcheck: Option<Located<Healthcheck>>,
     /// `deploy.restart_policy`, or else `restart`.
     pub restart: Option<Located<RestartRule>>,
-    /// With the services that `links`, `volumes_from` and `service:NAME` imply. All of them are active, and form no
-    /// circle.
+    /// Includes the services that `links`, `volumes_from` and `service:NAME` imply. All of them are active, and form no
+    /// cycle.
     pub depends_on: BTreeMap<String, Located<ServiceDependency>>,
 
     /// One entry for each port of a range.
@@ -94,7 +94,7 @@ pub struct ComposeService {
     pub device_requests: Vec<Located<DeviceRequest>>,
     pub deploy: DeploySettings,
 
-    /// `labels` over `label_file`.
+    /// `labels` merged over `label_file`.
     pub labels: BTreeMap<String, Located<String>>,
     pub annotations: BTreeMap<String, Located<String>>,
     /// `x-minipod`.

@@ -8,9 +8,9 @@ use crate::{
     problem::{FileLocation, quoted, suggestion},
 };
 
-/// A name that a service uses.
+/// A service's reference to a top-level entry.
 pub(super) struct EntryReference<'a> {
-    /// The key of the project that must have the name.
+    /// The top-level section that must define the name.
     pub section: &'static str,
     pub name: &'a str,
     service: &'a str,
@@ -93,7 +93,7 @@ pub(super) fn check_dependencies(loading: &LoadContext, project: &mut ComposePro
     check_cycles(loading, &project.services);
 }
 
-/// Reports the first circle. The search has a stack of its own, because a chain of services has no limit.
+/// Reports the first dependency cycle. Uses an explicit stack, because chains can be arbitrarily long.
 fn check_cycles(loading: &LoadContext, services: &BTreeMap<String, ComposeService>) {
     let mut is_finished: BTreeMap<&str, bool> = BTreeMap::new();
     for (start, service) in services {
@@ -125,7 +125,7 @@ fn check_cycles(loading: &LoadContext, services: &BTreeMap<String, ComposeServic
     }
 }
 
-/// A `container_name` belongs to one container.
+/// Checks that each `container_name` is used by only one container.
 pub(super) fn check_container_names(loading: &LoadContext, services: &BTreeMap<String, ComposeService>) {
     let mut owners = BTreeMap::new();
     for (service_name, service) in services {

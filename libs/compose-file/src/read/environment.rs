@@ -1,4 +1,4 @@
-//! Reads the variables and labels of a service, with the files that it names for them.
+//! Reads a Compose service's environment variables and labels, including `env_file` and `label_file`.
 
 use std::{collections::BTreeMap, io::ErrorKind};
 
@@ -18,7 +18,7 @@ struct NamedEnvFile<'a> {
     is_raw: bool,
 }
 
-/// Reads `environment` or `build.args`. A name without a value has the value of the variable, if that is set.
+/// Reads `environment` or `build.args`. A name without a value takes it from the environment, if set.
 pub(super) fn variables(fields: &MapReader, key: &'static str) -> BTreeMap<String, Option<Located<String>>> {
     let mut variables = BTreeMap::new();
     for (name, field) in fields.entries(key) {
@@ -44,7 +44,7 @@ pub(super) fn variables(fields: &MapReader, key: &'static str) -> BTreeMap<Strin
     variables
 }
 
-/// `environment` over `env_file`. The files of a service that is not active need not exist.
+/// `environment` merged over `env_file`. The files of a service that is not active need not exist.
 pub(super) fn environment(fields: &MapReader, is_active: bool) -> EnvValues {
     let own = variables(fields, "environment");
     let mut values =
@@ -59,7 +59,7 @@ pub(super) fn environment(fields: &MapReader, is_active: bool) -> EnvValues {
     values
 }
 
-/// `labels` over `label_file`.
+/// `labels` merged over `label_file`.
 pub(super) fn labels(fields: &MapReader, is_active: bool) -> EnvValues {
     let mut values = values_of_files(fields, "label_file", is_active, &|_| None);
     values.extend(fields.pairs("labels"));

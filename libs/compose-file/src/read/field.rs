@@ -1,4 +1,5 @@
-//! Reads single values and maps of keys. The keys that the code asks for are the known keys, so no schema lists them.
+//! Typed readers for the YAML values and maps of a Compose file. There is no separate schema: a key is known if the
+//! code looks it up.
 
 use std::{
     cell::{Cell, RefCell},
@@ -16,7 +17,7 @@ use crate::{
     tree::{YamlNode, YamlValue},
 };
 
-/// A service or another entry that collects its untyped keys.
+/// A service or other top-level entry. It collects the keys below it that the model has no field for.
 pub(crate) struct KeyOwner<'a> {
     pub loading: &'a LoadContext<'a>,
     allowed: &'static [&'static str],
@@ -44,7 +45,7 @@ pub(crate) struct FieldReader<'a> {
     pub node: &'a YamlNode,
     /// The whole path, for messages.
     pub key: String,
-    /// The path as [`UntypedKey::key`] has it, with a point at its end.
+    /// The path as [`UntypedKey::key`] has it, with a trailing dot.
     prefix: String,
 }
 
@@ -80,7 +81,7 @@ impl<'a> FieldReader<'a> {
         self.node.text().and_then(parse).or_else(|| self.fail_expecting(want))
     }
 
-    /// As `parsed`, for a parser whose error says what would be right.
+    /// As `parsed`, for a parser whose error says what is expected.
     pub fn checked<T>(&self, parse: impl FnOnce(&str) -> Result<T, &'static str>) -> Option<T> {
         parse(&self.text()?).map_or_else(|want| self.fail_expecting(want), Some)
     }
@@ -89,7 +90,7 @@ impl<'a> FieldReader<'a> {
         self.parsed("a text", |text| Some(text.to_owned()))
     }
 
-    /// An empty text gives `None` without an error, because `user: ${UNSET}` means no user.
+    /// An empty string yields `None` without an error, because `user: ${UNSET}` means no user.
     pub fn non_empty_text(&self) -> Option<String> {
         self.text().filter(|text| !text.is_empty())
     }
@@ -130,7 +131,7 @@ impl<'a> FieldReader<'a> {
         self.path_of(&self.parsed("a path", |text| (!text.is_empty()).then(|| text.to_owned()))?)
     }
 
-    /// Makes a path of the user's machine absolute.
+    /// Makes a path on the user's machine absolute.
     pub fn path_of(&self, text: &str) -> Option<PathBuf> {
         let directory = &self.node.origin.directory;
         let Some(rest) = text.strip_prefix('~') else { return Some(paths::absolute(directory, text)) };
@@ -147,7 +148,7 @@ impl<'a> FieldReader<'a> {
             YamlValue::List(items) => {
                 items.iter().filter(|item| !item.is_null()).map(|node| Self { node, ..self.clone() }).collect()
             }
-            // A text in this place can be a password, so the message does not show it.
+            // A string here could be a password, so the message does not show it.
             _ => self.fail("want a list, with a dash before each item").unwrap_or_default(),
         }
     }
@@ -156,7 +157,7 @@ impl<'a> FieldReader<'a> {
         if self.node.text().is_some() { vec![self.clone()] } else { self.items() }
     }
 
-    /// The entries of a map whose keys are the user's names.
+    /// The entries of a map with user-defined keys.
     pub fn entries(&self) -> Vec<(&'a str, Self)> {
         match &self.node.value {
             YamlValue::Null => Vec::new(),
@@ -175,7 +176,7 @@ impl<'a> FieldReader<'a> {
         Self { owner: self.owner, node, key, prefix: self.prefix.clone() }
     }
 
-    /// Reads a map with fixed keys. `read` must ask for all keys before it gives up, or they count as unknown.
+    /// Reads a map with fixed keys. `read` must look up all keys before it returns, or they count as unknown.
     pub fn fields<T>(&self, read: impl FnOnce(&MapReader<'a>) -> Option<T>) -> Option<T> {
         if self.node.map().is_none() && !self.node.is_null() {
             return self.fail_expecting("a map of keys");
@@ -245,7 +246,7 @@ impl<'a> MapReader<'a> {
         self.items(key).iter().filter_map(|item| Some(item.node.located(read(item)?))).collect()
     }
 
-    /// A list in which each text appears once.
+    /// A list of strings, without duplicates.
     pub fn texts(&self, key: &'static str) -> Vec<Located<String>> {
         last_of_each(self.list(key, &FieldReader::non_empty_text), Clone::clone)
     }
@@ -254,7 +255,7 @@ impl<'a> MapReader<'a> {
         self.texts(key).into_iter().map(|text| text.value).collect()
     }
 
-    /// A map of texts. A name without a value has an empty one.
+    /// A map of strings. A missing value becomes the empty string.
     pub fn pairs(&self, key: &'static str) -> BTreeMap<String, Located<String>> {
         let pairs = self.entries(key).into_iter().filter_map(|(name, field)| {
             let text = if field.node.is_null() { String::new() } else { field.text()? };
@@ -273,7 +274,7 @@ impl<'a> MapReader<'a> {
         Some(self.get("x-minipod")?.node.to_untyped())
     }
 
-    /// Ends the reading of the owner's own map, and returns the untyped keys of all its levels.
+    /// Finishes reading the owner's map, and returns the untyped keys found at any depth.
     pub fn untyped(&self) -> Vec<UntypedKey> {
         self.check_other_keys();
         let mut untyped = self.field.owner.untyped.take();
@@ -328,7 +329,7 @@ fn has_meaningful_value(node: &YamlNode) -> bool {
     }
 }
 
-/// Of the items with the same identity, the last one stays, at the position of the first one.
+/// Deduplicates items by identity. The last one wins, at the position of the first.
 pub(crate) fn last_of_each<T, K: Ord>(items: Vec<Located<T>>, identity: fn(&T) -> K) -> Vec<Located<T>> {
     let mut kept = Vec::new();
     let mut positions = BTreeMap::new();

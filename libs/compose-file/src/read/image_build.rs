@@ -1,4 +1,4 @@
-//! Reads `build`.
+//! Reads the `build` section of a Compose service.
 
 use std::path::Path;
 

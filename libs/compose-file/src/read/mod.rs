@@ -1,5 +1,5 @@
-//! Reads the merged tree into the model. Each function reports its errors and goes on, so that the user gets all
-//! problems at once.
+//! Converts the merged YAML tree to the typed model. Each function reports its errors and continues, so that the user
+//! sees all of them at once.
 
 mod checks;
 mod environment;

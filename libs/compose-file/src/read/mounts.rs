@@ -130,7 +130,7 @@ fn tmpfs(item: &FieldReader) -> Option<ServiceMount> {
     Some(ServiceMount { source, target: in_container("/", target), read_only })
 }
 
-/// Reads `configs` or `secrets`. Relative targets begin at `directory`. The secrets of a build have none.
+/// Reads `configs` or `secrets`. Relative targets are resolved against `directory`. The secrets of a build have none.
 pub(super) fn content_mounts(
     fields: &MapReader,
     key: &'static str,
@@ -176,7 +176,7 @@ fn device(item: &FieldReader) -> Option<DeviceMapping> {
         })?,
     };
 
-    // Docker also takes /dev/snd:rw, with the permissions in the target's place.
+    // Docker also accepts /dev/snd:rw, with the permissions instead of a target.
     let (target, permissions) = match (target, permissions) {
         (Some(characters), None) if characters.chars().all(|character| "rwm".contains(character)) => {
             (None, Some(characters))

@@ -17,7 +17,7 @@ use crate::{
     tree::{YamlNode, YamlValue},
 };
 
-/// The limit of a name in DNS.
+/// The maximum length of a DNS name.
 const MAX_NAME_BYTES: usize = 253;
 const UNTYPED_NETWORK_KEYS: &[&str] = &["attachable", "driver_opts", "enable_ipv4", "enable_ipv6", "ipam", "labels"];
 const UNTYPED_CONTENT_KEYS: &[&str] = &["driver", "driver_opts", "labels", "template_driver"];
@@ -120,7 +120,7 @@ fn active_profiles(top: &FieldReader, options: &ComposeOptions, services: &[(&st
     profiles
 }
 
-/// Checks all entries of a section, and returns those that a service uses. `read` learns whether one does.
+/// Checks all entries of a section, and returns those that a service uses. `read` is told whether the entry is used.
 fn used_entries<T>(
     fields: &MapReader,
     section: &'static str,

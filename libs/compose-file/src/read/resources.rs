@@ -1,4 +1,4 @@
-//! Reads the limits of a service, and `deploy`. Several keys exist in both, and must agree.
+//! Reads a Compose service's resource limits and `deploy` section. Settings that appear in both must agree.
 
 use super::field::{FieldReader, MapReader};
 use crate::{
@@ -76,7 +76,7 @@ fn read_deploy(deploy: &MapReader, service: &mut ComposeService) {
     });
 }
 
-/// Reads a key of `deploy` into the field that a key of the service may have filled.
+/// Reads a `deploy` key into a field that its service-level equivalent may already have set.
 fn read_equivalent_key<T: PartialEq>(
     fields: &MapReader,
     (key, service_key): (&'static str, &str),

@@ -62,10 +62,10 @@ pub(super) fn read_service(fields: &MapReader, is_active: &dyn Fn(&[String]) -> 
     }
 
     add_implied_dependencies(&mut service);
-    // This key is resolved already. The question makes it a known key for the hints.
+    // Already resolved. Looking it up registers it as a known key for the spelling hints.
     fields.get("extends");
 
-    // A key that is null has had an error of its variables, unless there is no error.
+    // If errors were reported, a null value means that its interpolation failed.
     let has_failed = node.get("image").is_some_and(|image| image.is_null()) && fields.field.owner.loading.has_errors();
     if is_active
         && service.image.is_none()

@@ -1,15 +1,15 @@
-//! Durations, sizes and numbers of CPUs.
+//! Parses Compose's syntax for durations, sizes and CPU counts.
 
 use std::time::Duration;
 
-/// Splits a text after its leading digits and points.
+/// Splits off the leading decimal number.
 fn leading_number(text: &str) -> Option<(f64, &str)> {
     let end = text.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(text.len());
     let (number, rest) = text.split_at(end);
     Some((number.parse().ok()?, rest))
 }
 
-/// The whole part of a number, if it fits into the 63 bits that Docker has for it.
+/// The integer part of a number, if it fits into the 63 bits that Docker has for it.
 fn whole(number: f64) -> Option<u64> {
     (0.0..i64::MAX as f64).contains(&number).then_some(number as u64)
 }
@@ -61,7 +61,7 @@ pub(crate) fn bytes(text: &str) -> Option<u64> {
     whole(number * (1_u64 << (10 * power)) as f64)
 }
 
-/// Reads a number of CPUs as thousandths. A number above 0 stays above 0.
+/// Parses a CPU count into millicores. A positive value never rounds to 0.
 pub(crate) fn cpu_millis(text: &str) -> Option<u64> {
     let cpus = text.parse::<f64>().ok().filter(|cpus| *cpus >= 0.0)?;
     Some(whole((cpus * 1000.0).round())?.max(u64::from(cpus > 0.0)))

@@ -3,10 +3,10 @@
 /// The byte order mark (U+FEFF) in UTF-8.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Bytes that are no text.
+/// The input is not valid in its text encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecodeTextError {
-    /// The line of the first such byte, from 1.
+    /// The 1-based line of the first invalid byte.
     pub line: usize,
     /// `UTF-8` or `UTF-16`.
     pub encoding: &'static str,
@@ -27,8 +27,8 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, DecodeTextError> {
     };
 
     let order = if is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
-    // An odd number of bytes means that the file was cut. The last byte becomes 0xd800, which is an unpaired surrogate,
-    // so the decoder reports it.
+    // An odd number of bytes means that the file was truncated. The last byte becomes 0xd800, which is an unpaired
+    // surrogate, so the decoder reports it.
     let units = units.chunks(2).map(|pair| <[u8; 2]>::try_from(pair).map_or(0xd800, order));
     let mut text = String::with_capacity(bytes.len() / 2);
     for character in char::decode_utf16(units) {
@@ -46,7 +46,7 @@ fn not_text(before: impl Iterator<Item = u8>, encoding: &'static str) -> DecodeT
     DecodeTextError { line: before.filter(|byte| *byte == b'\n').count() + 1, encoding }
 }
 
-/// Ends each line with a line feed alone. Removes the byte order marks that joined files have at beginnings of lines.
+/// Normalizes line endings to LF, and removes the byte order marks that concatenated files have at line starts.
 pub(crate) fn normalize_lines(text: &str) -> String {
     let text = if text.contains('\n') { text.replace("\r\n", "\n") } else { text.replace('\r', "\n") };
     text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n")

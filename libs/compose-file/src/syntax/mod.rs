@@ -1,4 +1,4 @@
-//! The small languages inside the files. Each parser is a function from a text to a value.
+//! Parsers for the string syntaxes inside Compose files, such as ports, durations and `${NAME}`.
 
 pub(crate) mod amounts;
 pub(crate) mod encoding;

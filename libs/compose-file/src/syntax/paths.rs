@@ -1,8 +1,8 @@
-//! Joins paths by their text alone, as Docker Compose does: `a/..` vanishes even if `a` is a link.
+//! Joins paths lexically, as Docker Compose does: `a/..` is removed even if `a` is a symlink.
 
 use std::path::{Component, Path, PathBuf};
 
-/// `path` from the absolute `directory`, without `.` and `..`.
+/// Resolves `path` against the absolute `directory`, removing `.` and `..`.
 pub(crate) fn absolute(directory: &Path, path: impl AsRef<Path>) -> PathBuf {
     let mut clean = PathBuf::new();
     for part in directory.join(path).components() {
@@ -15,12 +15,12 @@ pub(crate) fn absolute(directory: &Path, path: impl AsRef<Path>) -> PathBuf {
     clean
 }
 
-/// A path in a container, from the absolute `directory`.
+/// Resolves a container path against the absolute `directory`.
 pub(crate) fn in_container(directory: &str, path: &str) -> String {
     absolute(Path::new(directory), path).to_string_lossy().into_owned()
 }
 
-/// Whether a text is an address such as `https://...`, `docker-image://...` or `git@host:...`, and no path.
+/// Whether a string is a URL such as `https://...`, `docker-image://...` or `git@host:...`, rather than a path.
 pub(crate) fn is_address(text: &str) -> bool {
     text.contains("://") || text.starts_with("git@") || text.starts_with("github.com/")
 }

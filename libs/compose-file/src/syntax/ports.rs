@@ -12,7 +12,7 @@ fn range(text: &str) -> Option<RangeInclusive<u16>> {
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
 }
 
-/// Reads the ports of the machine. No text and 0 mean any free port. The error says what would be right.
+/// Parses host ports. An empty string or 0 means any free port. The error describes the expected syntax.
 pub(crate) fn published(text: &str) -> Result<Option<RangeInclusive<u16>>, &'static str> {
     match range(text) {
         Some(range) if *range.start() > 0 => Ok(Some(range)),
@@ -21,7 +21,7 @@ pub(crate) fn published(text: &str) -> Result<Option<RangeInclusive<u16>>, &'sta
     }
 }
 
-/// Reads an address, with or without brackets. The error says what would be right.
+/// Reads an address, with or without brackets. The error describes the expected syntax.
 pub(crate) fn host_ip(text: &str) -> Result<Option<IpAddr>, &'static str> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     if text.is_empty() {
@@ -31,7 +31,7 @@ pub(crate) fn host_ip(text: &str) -> Result<Option<IpAddr>, &'static str> {
     }
 }
 
-/// Reads a protocol. The error says what would be right.
+/// Reads a protocol. The error describes the expected syntax.
 pub(crate) fn protocol(text: &str) -> Result<PortProtocol, &'static str> {
     match text.to_ascii_lowercase().as_str() {
         "" | "tcp" => Ok(PortProtocol::Tcp),
@@ -41,7 +41,7 @@ pub(crate) fn protocol(text: &str) -> Result<PortProtocol, &'static str> {
     }
 }
 
-/// Gives one mapping for each port of the container. The error says what would be right.
+/// Returns one mapping per container port. The error describes the expected syntax.
 pub(crate) fn mappings(text: &str) -> Result<impl ExactSizeIterator<Item = PortMapping> + use<>, &'static str> {
     let mut parts = text.rsplitn(3, ':');
     let container = parts.next().unwrap_or_default();

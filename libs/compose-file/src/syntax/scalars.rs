@@ -1,5 +1,5 @@
-//! The meaning of an unquoted YAML scalar. Docker Compose reads YAML 1.2, in which `yes` and `no` are text, and also
-//! takes numbers with a leading 0 as octal.
+//! Resolves unquoted YAML scalars. Docker Compose reads YAML 1.2, in which `yes` and `no` are strings, and also treats
+//! numbers with a leading 0 as octal.
 
 /// An unquoted scalar.
 pub(crate) enum PlainScalar {

@@ -1,9 +1,9 @@
-//! Replaces `$NAME`, `${NAME}` and `${NAME:-default}` with its relatives in a text.
+//! Expands `$NAME`, `${NAME}`, `${NAME:-default}` and the related forms in a string.
 
-/// How deep defaults may contain further variables with defaults.
+/// The maximum nesting of variables within defaults.
 const MAX_NESTING: usize = 32;
 
-/// A text with the values of its variables.
+/// A string after interpolation.
 #[derive(Debug, Default)]
 pub(crate) struct Expansion {
     pub text: String,
@@ -79,7 +79,7 @@ impl Expansion {
             return Ok(());
         }
 
-        // With a colon, an empty value counts as none.
+        // With a colon, an empty value counts as unset.
         let value = lookup(name).filter(|value| !(rest.starts_with(':') && value.is_empty()));
         match (rest.strip_prefix(':').unwrap_or(rest).split_at_checked(1), value) {
             (Some(("-" | "?", _)), value @ Some(_)) => self.append_value(name, value),

@@ -3,16 +3,16 @@
 /// The words of a command.
 pub(crate) struct SplitCommand {
     pub words: Vec<String>,
-    /// An operator of shells, such as `&`. Docker Compose ends the command there.
+    /// The shell operator, such as `&`, at which the command was cut off, as in Docker Compose.
     pub ended_at: Option<char>,
 }
 
-/// The error says what would be right.
+/// Splits a command. The error describes the expected syntax.
 pub(crate) fn split(text: &str) -> Result<SplitCommand, &'static str> {
     let mut command = SplitCommand { words: Vec::new(), ended_at: None };
     let (mut word, mut quote): (Option<String>, Option<char>) = (None, None);
 
-    // The letter that ends an open `...` or $(...). Such a part stays in one word, with its marks.
+    // The character that closes an open `...` or $(...). A substitution stays in one word, with its delimiters.
     let mut closer = None;
     let mut characters = text.chars();
     while let Some(character) = characters.next() {

@@ -1,4 +1,4 @@
-//! Encodings, limits, and the name of a broken project.
+//! Tests file encodings, size limits, and finding the name of an invalid project.
 
 use super::{inputs, load, options};
 use crate::{ComposeOptions, MAX_FILE_BYTES, UNTYPED_SERVICE_KEYS, project_name};

@@ -1,4 +1,4 @@
-//! Tests of whole projects.
+//! Helpers for tests that load whole Compose projects.
 
 mod limits;
 mod random;
@@ -10,7 +10,7 @@ fn options() -> ComposeOptions {
     ComposeOptions { working_directory: "/home/me/shop".into(), ..ComposeOptions::default() }
 }
 
-/// Files with paths from the working directory.
+/// In-memory files, with paths relative to the working directory.
 fn inputs<B: AsRef<[u8]>>(files: &[(&str, B)]) -> InputsInMemory {
     let directory = options().working_directory;
     let files = files.iter().map(|(name, bytes)| (directory.join(name), bytes.as_ref().to_vec()));

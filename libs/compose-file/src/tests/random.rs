@@ -1,4 +1,4 @@
-//! Properties of random inputs. A failure prints its seed.
+//! Property tests of the Compose loader on random input. A failure prints its seed.
 
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ fn amounts_and_ranges_have_their_values() {
     });
 }
 
-/// The keys of the tables get random values and damage. No input may panic, and no message may show a secret.
+/// Randomly corrupts the `testdata` cases. No input may panic, and no message may reveal a secret.
 #[test]
 fn damaged_files_give_problems_without_secrets() {
     let table = include_str!("../../testdata/keys.txt");
