@@ -148,7 +148,7 @@ fn balancer(service: &Service, exposure: &Exposure, is_balancer_on: bool, is_enf
     if !is_balancer_on {
         balancer.addresses = assigned_addresses(service, is_enforced);
     } else if let Some(address) = exposure.virtual_ip {
-        balancer.virtual_ip = address.to_string();
+        balancer.moving_address = address.to_string();
         balancer.addresses.push(address.to_string());
     } else {
         balancer.is_on_nodes = exposure.places.contains(&ExposedAt::Nodes);
@@ -180,7 +180,7 @@ fn expose(exposure: &Exposure, mut balancer: LimitedBalancer, ranges: Option<Vec
         route.limited_balancer = Some(balancer);
     } else {
         route.is_load_balancer = balancer.is_on_nodes;
-        route.virtual_ip = balancer.virtual_ip;
+        route.moving_address = balancer.moving_address;
         route.external_ips.extend(balancer.addresses);
         route.external_ips_since_ms.resize(route.external_ips.len(), route.load_balancer_since_ms);
     }

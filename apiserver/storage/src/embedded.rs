@@ -58,7 +58,7 @@ pub fn outcome(answer: TxnResult, revision: i64) -> CommitOutcome {
 
 /// The item that each read of a transaction has found.
 pub fn items(answer: TxnResult) -> impl Iterator<Item = Option<Item>> {
-    answer.op_results.into_iter().map(|op_results| match op_results {
+    answer.op_results.into_iter().map(|result| match result {
         OpResult::Range(found) => found.into_iter().next().map(item),
         OpResult::Changed | OpResult::Txn(_) => None,
     })
@@ -66,7 +66,7 @@ pub fn items(answer: TxnResult) -> impl Iterator<Item = Option<Item>> {
 
 /// Translates the response to a transaction that [`each`] made.
 pub fn outcomes(answer: TxnResult, revision: i64) -> impl Iterator<Item = CommitOutcome> {
-    answer.op_results.into_iter().filter_map(move |op_results| match op_results {
+    answer.op_results.into_iter().filter_map(move |result| match result {
         OpResult::Txn(answer) => Some(outcome(answer, revision)),
         OpResult::Range(_) | OpResult::Changed => None,
     })

@@ -232,7 +232,7 @@ impl<R: Replicator> EtcdApi<R> {
     /// Waits until the compacted versions are removed from memory, which takes a while in a large store. The wait also
     /// ends if the client disconnects, or with an error if the server stops.
     pub(super) async fn wait_for_sweep(&self) -> Result<(), Status> {
-        let wait_for_sweep = async {
+        let swept = async {
             while self.shared.read().has_garbage() {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
