@@ -10,9 +10,9 @@ use clap::Args;
 use minipod_tests::cluster::{bin_dir, image, text};
 use minipod_tests::plane::http_get;
 use minipod_tests::port::free_port;
-use minipod_tests::wait::PATIENCE;
+use minipod_tests::wait::WAIT_TIMEOUT;
 
-use super::{figure, millis, one_node, percentile};
+use super::{millis, one_node, percentile, print_measurement};
 
 /// The first round is a warm-up, and is not measured.
 const ROUNDS: usize = 11;
@@ -20,7 +20,7 @@ const ROUNDS: usize = 11;
 const REQUEST_PAUSE: Duration = Duration::from_millis(5);
 /// The pause before the release, for minipod and for Docker. minipod watches a first start for 5 s after `up` has
 /// ended. An earlier release would wait for that watch.
-const REST: Duration = Duration::from_secs(6);
+const IDLE_PERIOD: Duration = Duration::from_secs(6);
 
 const FILE: &str = r#"x-server: &server
   image: minipod.local/busybox:latest
@@ -84,7 +84,7 @@ impl Side {
         std::thread::scope(|scope| {
             let command = scope.spawn(|| self.compose(dir, version, &["up", "-d", "--wait"]).map(|()| start.elapsed()));
             let mut answered = None;
-            while answered.is_none() && start.elapsed() < PATIENCE {
+            while answered.is_none() && start.elapsed() < WAIT_TIMEOUT {
                 std::thread::sleep(REQUEST_PAUSE);
                 answered = http_get(self.web, "/").is_ok_and(|page| page.contains(&wanted)).then(|| start.elapsed());
             }
@@ -96,7 +96,7 @@ impl Side {
 
     fn round(&mut self, dir: &Path) -> Result<(), String> {
         let measured = self.up(dir, 1).and_then(|first| {
-            std::thread::sleep(REST);
+            std::thread::sleep(IDLE_PERIOD);
             Ok([first, self.up(dir, 2)?])
         });
         self.compose(dir, 2, &["down", "--volumes"])?;
@@ -135,7 +135,7 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
     measured?;
     for Side { prefix, times, .. } in sides {
         for (key, mut times) in times {
-            figure(&format!("{prefix}{key}"), percentile(&mut times[1..], 50));
+            print_measurement(&format!("{prefix}{key}"), percentile(&mut times[1..], 50));
         }
     }
     Ok(())

@@ -11,7 +11,7 @@ use minipod_proto::v1::{Namespace, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, client_of, example, logs, pod};
 use minipod_tests::wait;
 
-use super::{figure, millis, percentile};
+use super::{millis, percentile, print_measurement};
 
 const SERVERS: usize = 3;
 /// The time between two heartbeats of an agent.
@@ -48,9 +48,9 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
         leader_ms.push(lose_server(&mut cluster, 0, &mover).await?.write_ms);
     }
 
-    figure("store_leader_write_p99_ms", percentile(&mut leader_ms, 99));
-    figure("apiserver_switch_p99_ms", percentile(&mut switch_ms, 99));
-    figure("node_replacement_max_ms", node_ms.into_iter().fold(0.0, f64::max));
+    print_measurement("store_leader_write_p99_ms", percentile(&mut leader_ms, 99));
+    print_measurement("apiserver_switch_p99_ms", percentile(&mut switch_ms, 99));
+    print_measurement("node_replacement_max_ms", node_ms.into_iter().fold(0.0, f64::max));
     cluster.local.stop().map_err(|error| error.to_string())
 }
 
@@ -63,7 +63,7 @@ async fn lose_node(cluster: &Cluster, pod: &mut Pod) -> f64 {
     *pod = cluster.until_moved(pod).await;
     let took_ms = millis(start.elapsed());
     cluster.cut_link(&node, false);
-    cluster.until_heard(&node).await;
+    cluster.until_reachable(&node).await;
     took_ms
 }
 

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
 use minictl::local::Store;
-use minipod_tests::plane::{Plane, Port};
+use minipod_tests::plane::{ControlPlane, Port};
 use minipod_tests::rest::{JSON, Rest};
 use serde_json::{Value as Json, json};
 
-use super::{figure, millis};
+use super::{millis, print_measurement};
 
 const NODES: usize = 5_000;
 const PODS: usize = 11_000;
@@ -26,16 +26,16 @@ const POD_PATH: &str = "/api/v1/namespaces/default/pods";
 
 /// Measures both control planes, one after the other.
 pub async fn run() -> Result<(), String> {
-    measure("", Plane::start(Store::Embedded, Port::Secure, Path::new("."))?).await?;
-    let (mut peer, _) = Plane::start_kubernetes(Path::new("."), &[]).await?;
+    measure("", ControlPlane::start(Store::Embedded, Port::Secure, Path::new("."))?).await?;
+    let (mut peer, _) = ControlPlane::start_kubernetes(Path::new("."), &[]).await?;
     peer.start_client("kube-scheduler", &[])?;
     peer.start_client("kube-controller-manager", &[])?;
     measure("peer_", peer).await
 }
 
-async fn measure(prefix: &str, mut plane: Plane) -> Result<(), String> {
+async fn measure(prefix: &str, mut plane: ControlPlane) -> Result<(), String> {
     let rest = Rest::to(plane.admin())?;
-    let report = |key: &str, value| figure(&format!("{prefix}{key}"), value);
+    let report = |key: &str, value| print_measurement(&format!("{prefix}{key}"), value);
     rest.until_ready().await;
     tokio::time::sleep(SETTLE).await;
     report("idle_mb", plane.pss_mb());
@@ -56,7 +56,7 @@ async fn measure(prefix: &str, mut plane: Plane) -> Result<(), String> {
     report("loaded_mb", plane.resident_mb());
 
     let start = Instant::now();
-    let mut kubectl = Command::new(Plane::judge("kubectl")?);
+    let mut kubectl = Command::new(ControlPlane::kubernetes_binary("kubectl")?);
     kubectl
         .args(["get", "pods", "-A", "--cache-dir=", "--kubeconfig"])
         .arg(plane.admin_kubeconfig())
@@ -111,7 +111,7 @@ pub async fn until_bound(rest: &Rest, pods: &str, count: usize) -> Result<(), St
 }
 
 /// The memory while many clients watch all pods and read nothing, and while pods are created.
-async fn with_watchers(plane: &Plane, rest: &Rest) -> Result<f64, String> {
+async fn with_watchers(plane: &ControlPlane, rest: &Rest) -> Result<f64, String> {
     let (_, list) = rest.send("GET", &format!("{POD_PATH}?limit=1"), JSON, String::new()).await?;
     let list: Json = serde_json::from_slice(&list).map_err(|error| format!("the list of pods: {error}"))?;
     let path = format!(

@@ -14,7 +14,7 @@ use minipod_tests::e2e::{measure, workload};
 use minipod_tests::kernel;
 use minipod_tests::plane::Port;
 
-use super::{delete, figure, measured_pod, millis, one_node, percentile, settle, start_pod};
+use super::{delete, measured_pod, millis, one_node, percentile, print_measurement, settle, start_pod};
 
 /// The workload of the benchmark `schedule-e2e` that makes the most API calls: it creates each pod with a separate
 /// call.
@@ -39,14 +39,15 @@ async fn tls() -> Result<(), String> {
     let workload = workload::ALL.iter().find(|workload| workload.name == WORKLOAD).ok_or("no such workload")?;
     let mut cpu_us = [Vec::new(), Vec::new()];
     for side in alternating_sides(RUN_PAIRS) {
-        let figures =
+        let measurements =
             measure::run(workload, Store::Embedded, [Port::Plain, Port::Secure][side], Path::new(".")).await?;
-        cpu_us[side].push(figures.iter().filter(|(key, _)| key.ends_with("_cpu_us_per_pod")).map(|(_, us)| us).sum());
+        cpu_us[side]
+            .push(measurements.iter().filter(|(key, _)| key.ends_with("_cpu_us_per_pod")).map(|(_, us)| us).sum());
     }
 
-    figure("tls_to_plain_cpu_ratio", median_of_pairs(&cpu_us, |plain, tls| tls / plain));
-    figure("plain_cpu_us_per_pod", percentile(&mut cpu_us[0], 50));
-    figure("tls_cpu_us_per_pod", percentile(&mut cpu_us[1], 50));
+    print_measurement("tls_to_plain_cpu_ratio", median_of_pairs(&cpu_us, |plain, tls| tls / plain));
+    print_measurement("plain_cpu_us_per_pod", percentile(&mut cpu_us[0], 50));
+    print_measurement("tls_cpu_us_per_pod", percentile(&mut cpu_us[1], 50));
     Ok(())
 }
 
@@ -54,7 +55,10 @@ async fn tls() -> Result<(), String> {
 async fn token() -> Result<(), String> {
     let mut cluster = one_node().await;
     let apiserver = cluster.local.daemon("apiserver").ok_or("no API server")?.pid();
-    figure("apiserver_idle_mb", kernel::rss_kb(apiserver).ok_or("the API server has ended")? as f64 / 1024.0);
+    print_measurement(
+        "apiserver_idle_mb",
+        kernel::rss_kb(apiserver).ok_or("the API server has ended")? as f64 / 1024.0,
+    );
     let mut start_ms = [Vec::new(), Vec::new()];
     for (index, side) in alternating_sides(POD_PAIRS).enumerate() {
         let name = format!("token-{index}");
@@ -65,9 +69,9 @@ async fn token() -> Result<(), String> {
         delete(&cluster, &name).await;
     }
 
-    figure("token_cost_ms", median_of_pairs(&start_ms, |without, with| with - without));
-    figure("start_without_token_p50_ms", percentile(&mut start_ms[0], 50));
-    figure("start_with_token_p50_ms", percentile(&mut start_ms[1], 50));
+    print_measurement("token_cost_ms", median_of_pairs(&start_ms, |without, with| with - without));
+    print_measurement("start_without_token_p50_ms", percentile(&mut start_ms[0], 50));
+    print_measurement("start_with_token_p50_ms", percentile(&mut start_ms[1], 50));
     cluster.local.stop().map_err(|error| error.to_string())
 }
 
@@ -92,7 +96,7 @@ fn authorization() {
         let request = Request { namespace: "team-7", ..Request::new(&user, "delete", resource) };
         let start = Instant::now();
         (0..CALLS).for_each(|_| assert_eq!(is_allowed(black_box(&request)), resource == "pods"));
-        figure(key, start.elapsed().as_secs_f64() * 1e6 / f64::from(CALLS));
+        print_measurement(key, start.elapsed().as_secs_f64() * 1e6 / f64::from(CALLS));
     };
 
     let with_reason = |request: &Request| black_box(policy.authorize(request)) == Decision::Allowed;

@@ -28,7 +28,7 @@ use minipod_client::{ChangeKind, DeleteOptions, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Document, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, pod};
-use minipod_tests::e2e::{board, limits, measure, questions, workload};
+use minipod_tests::e2e::{limits, measure, pod_tracker, queries, workload};
 use minipod_tests::kernel::{self, Process};
 use minipod_tests::plane::Port;
 use minipod_tests::podman::Podman;
@@ -45,11 +45,11 @@ const BLOCK: usize = 5;
 /// Number of blocks that minipod and podman each start. The first block is a warm-up and is not measured.
 const BLOCKS: usize = 7;
 /// Number of pods that run while the footprint is measured.
-const RESTING_PODS: usize = 20;
+const IDLE_PODS: usize = 20;
 /// The time over which `density` measures the CPU use of the idle agent.
-const REST: Duration = Duration::from_secs(20);
+const IDLE_PERIOD: Duration = Duration::from_secs(20);
 /// The time over which `footprint` measures idle daemons. Some of their work comes only once a minute.
-const LONG_REST: Duration = Duration::from_secs(120);
+const LONG_IDLE_PERIOD: Duration = Duration::from_secs(120);
 /// Number of writes to the store (revisions) after which `footprint` measures the API server's memory a second time.
 const CHURN: i64 = 20_000;
 /// Clock ticks per second in /proc: sysconf(_SC_CLK_TCK) is 100 on every Linux that we support.
@@ -165,7 +165,9 @@ async fn main() -> ExitCode {
             ("sidecar-release", sidecar_release::run(pods.into()).await.map_err(|error| error.to_string()))
         }
         Bench::Apiserver { nodes, dir } => {
-            let show = |figures: measure::Figures| figures.iter().for_each(|(key, value)| figure(key, *value));
+            let show = |measurements: measure::Measurements| {
+                measurements.iter().for_each(|(key, value)| print_measurement(key, *value))
+            };
             ("apiserver", scale::measure::run(nodes.into(), &dir, show).await)
         }
         Bench::KubernetesApi => ("kubernetes-api", kubernetes_api::run().await),
@@ -197,15 +199,15 @@ async fn main() -> ExitCode {
 
 async fn access() -> Result<(), String> {
     let cluster = one_node().await;
-    let figures = minipod_tests::access::run(&cluster).await;
+    let measurements = minipod_tests::access::run(&cluster).await;
     cluster.local.stop().expect("taken down");
-    figures?.into_iter().for_each(|(key, value)| figure(key, value));
+    measurements?.into_iter().for_each(|(key, value)| print_measurement(key, value));
     scrape::run().await
 }
 
 async fn schedule_e2e(flags: &Flags) -> Result<(), String> {
     let names: Vec<&str> =
-        workload::ALL.iter().map(|workload| workload.name).chain([limits::NAME, questions::NAME]).collect();
+        workload::ALL.iter().map(|workload| workload.name).chain([limits::NAME, queries::NAME]).collect();
     if let Some(unknown) = flags.workload.iter().find(|wanted| !names.contains(&wanted.as_str())) {
         return Err(format!("--workload: there is no {unknown:?}; there are {}", names.join(", ")));
     }
@@ -218,9 +220,9 @@ async fn schedule_e2e(flags: &Flags) -> Result<(), String> {
             continue;
         }
 
-        let show = |what: &str, figures: Result<measure::Figures, String>| -> Result<(), String> {
-            let figures = figures.map_err(|error| format!("{name}: {what}: {error}"))?;
-            figures.iter().for_each(|(key, value)| figure(&format!("{prefix}{key}"), *value));
+        let show = |what: &str, measurements: Result<measure::Measurements, String>| -> Result<(), String> {
+            let measurements = measurements.map_err(|error| format!("{name}: {what}: {error}"))?;
+            measurements.iter().for_each(|(key, value)| print_measurement(&format!("{prefix}{key}"), *value));
             Ok(())
         };
         for workload in workload::ALL.iter().filter(|workload| wanted(workload.name)) {
@@ -229,15 +231,15 @@ async fn schedule_e2e(flags: &Flags) -> Result<(), String> {
         if wanted(limits::NAME) {
             show(limits::NAME, limits::run(store, port, &flags.dir, divisor).await)?;
         }
-        if wanted(questions::NAME) {
-            show(questions::NAME, questions::run(store, port, &flags.dir, divisor).await)?;
+        if wanted(queries::NAME) {
+            show(queries::NAME, queries::run(store, port, &flags.dir, divisor).await)?;
         }
     }
 
     Ok(())
 }
 
-fn figure(key: &str, value: f64) {
+fn print_measurement(key: &str, value: f64) {
     println!("{key} {value:.2}");
 }
 
@@ -348,15 +350,15 @@ async fn podstart() {
     eprintln!(
         "podman's pod is infra and two containers, without the init container (podman 4.3 may wait 20 s for its exit)"
     );
-    figure("pods", end_to_end.len() as f64);
+    print_measurement("pods", end_to_end.len() as f64);
     for (key, sample) in
         [("e2e", &mut end_to_end), ("bound", &mut bound), ("node", &mut node), ("podman", &mut podman_ms)]
     {
-        figure(&format!("{key}_p50_ms"), percentile(sample, 50));
-        figure(&format!("{key}_p99_ms"), percentile(sample, 99));
+        print_measurement(&format!("{key}_p50_ms"), percentile(sample, 50));
+        print_measurement(&format!("{key}_p99_ms"), percentile(sample, 99));
     }
 
-    figure("podman_to_e2e_p50_ratio", percentile(&mut podman_ms, 50) / percentile(&mut end_to_end, 50));
+    print_measurement("podman_to_e2e_p50_ratio", percentile(&mut podman_ms, 50) / percentile(&mut end_to_end, 50));
     podman.clean_up();
     starts_with_policies(&cluster).await;
     cluster.local.stop().expect("taken down");
@@ -380,8 +382,8 @@ async fn starts_with_policies(cluster: &Cluster) {
             delete(cluster, &name).await;
         }
 
-        figure(&format!("e2e_{key}_policy_p50_ms"), percentile(&mut times, 50));
-        figure(&format!("e2e_{key}_policy_p99_ms"), percentile(&mut times, 99));
+        print_measurement(&format!("e2e_{key}_policy_p50_ms"), percentile(&mut times, 50));
+        print_measurement(&format!("e2e_{key}_policy_p99_ms"), percentile(&mut times, 99));
     }
 }
 
@@ -391,7 +393,7 @@ fn millis(duration: Duration) -> f64 {
 
 fn percentile(sample: &mut [f64], percent: usize) -> f64 {
     sample.sort_by(f64::total_cmp);
-    board::percentile(sample, percent)
+    pod_tracker::percentile(sample, percent)
 }
 
 // -------------------------------------------------------------------------------------------------------- footprint
@@ -399,7 +401,7 @@ fn percentile(sample: &mut [f64], percent: usize) -> f64 {
 async fn footprint() {
     let mut cluster = one_node().await;
     let mut uids = Vec::new();
-    for index in 0..RESTING_PODS {
+    for index in 0..IDLE_PODS {
         let name = format!("rest-{index}");
         start_one(&cluster, &name).await;
         uids.push(cluster.pod(&name).await.expect("it is there").uid().to_owned());
@@ -407,38 +409,41 @@ async fn footprint() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     let daemons = ["apiserver", "scheduler-0", "node"].map(|name| cluster.local.daemon(name).expect("it runs").pid());
     for (key, pid) in ["apiserver_rss_mb", "scheduler_rss_mb", "nodeagent_rss_mb"].iter().zip(daemons) {
-        figure(key, kernel::rss_kb(pid).expect("it lives") as f64 / 1024.0);
+        print_measurement(key, kernel::rss_kb(pid).expect("it lives") as f64 / 1024.0);
     }
     let minipod_kb: f64 = uids.iter().map(|uid| overhead_kb(uid)).sum();
-    figure("per_pod_pss_kb", minipod_kb / RESTING_PODS as f64);
-    measure_rest(&daemons).await;
+    print_measurement("per_pod_pss_kb", minipod_kb / IDLE_PODS as f64);
+    measure_idle(&daemons).await;
     churn(&cluster).await;
     // The API server returns unused memory to the kernel once a minute.
     tokio::time::sleep(Duration::from_secs(65)).await;
-    figure("apiserver_after_churn_mb", kernel::rss_kb(daemons[0]).expect("it lives") as f64 / 1024.0);
+    print_measurement("apiserver_after_churn_mb", kernel::rss_kb(daemons[0]).expect("it lives") as f64 / 1024.0);
 
     let podman = Podman::prepare();
     podman.start_pod("footprint");
     let conmons = kernel::processes_with_argument("/usr/bin/conmon").into_iter();
     let pauses = kernel::processes_with_argument("/catatonit -P").into_iter();
     let podman_kb: u64 = conmons.chain(pauses).filter_map(|process| kernel::pss_kb(process.pid)).sum();
-    figure("podman_per_pod_pss_kb", podman_kb as f64);
+    print_measurement("podman_per_pod_pss_kb", podman_kb as f64);
     podman.remove_pod("footprint");
     podman.clean_up();
     cluster.local.stop().expect("taken down");
 }
 
 /// Measures the CPU time and the disk writes of idle daemons.
-async fn measure_rest(daemons: &[u32]) {
+async fn measure_idle(daemons: &[u32]) {
     let sum = |counter: fn(u32) -> Option<u64>| daemons.iter().map(|pid| counter(*pid).expect("it lives")).sum::<u64>();
     // The events of the pods' starts reach the store a little later.
     tokio::time::sleep(Duration::from_secs(10)).await;
     let ticks_before = sum(kernel::cpu_ticks);
     let bytes_before = sum(kernel::written_bytes);
-    tokio::time::sleep(LONG_REST).await;
-    let per_s = |count: u64| count as f64 / LONG_REST.as_secs_f64();
-    figure("idle_cpu_pct", per_s(sum(kernel::cpu_ticks) - ticks_before) / TICKS_PER_S * 100.0);
-    figure("idle_written_mb_per_day", per_s(sum(kernel::written_bytes) - bytes_before) * 86_400.0 / f64::from(1 << 20));
+    tokio::time::sleep(LONG_IDLE_PERIOD).await;
+    let per_s = |count: u64| count as f64 / LONG_IDLE_PERIOD.as_secs_f64();
+    print_measurement("idle_cpu_pct", per_s(sum(kernel::cpu_ticks) - ticks_before) / TICKS_PER_S * 100.0);
+    print_measurement(
+        "idle_written_mb_per_day",
+        per_s(sum(kernel::written_bytes) - bytes_before) * 86_400.0 / f64::from(1 << 20),
+    );
 }
 
 /// Creates and deletes pods until the store has [`CHURN`] more revisions. The pods match no node, so none of them runs.
@@ -525,7 +530,7 @@ spec:
 }
 
 async fn densities(pods: usize, volumes: &str) -> Result<(), String> {
-    figure("pods", pods as f64);
+    print_measurement("pods", pods as f64);
     if volumes != "with" {
         density(pods, false).await?;
     }
@@ -539,7 +544,7 @@ async fn densities(pods: usize, volumes: &str) -> Result<(), String> {
 async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
     let prefix = if has_volumes { "volumes_" } else { "" };
     let make_pod = if has_volumes { pod_with_volumes } else { dense_pod };
-    let figure = |key: &str, value: f64| figure(&format!("{prefix}{key}"), value);
+    let measurement = |key: &str, value: f64| print_measurement(&format!("{prefix}{key}"), value);
     let mut cluster = dense_node().await;
     if has_volumes {
         for index in 0..pods {
@@ -583,21 +588,24 @@ async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
     let (created, seen) = tokio::join!(create, until_all_run);
     let created = created?;
     let start_s = seen?;
-    figure("start_s", start_s);
-    figure("pods_per_s", pods as f64 / start_s);
+    print_measurement("start_s", start_s);
+    print_measurement("pods_per_s", pods as f64 / start_s);
 
     tokio::time::sleep(Duration::from_secs(5)).await;
     let uids: Vec<String> = created.iter().map(|pod| pod.uid().to_owned()).collect();
-    figure("per_pod_pss_kb", supervisors_kb() / pods as f64);
+    print_measurement("per_pod_pss_kb", supervisors_kb() / pods as f64);
     let agent = cluster.local.daemon("node").ok_or("the agent runs")?.pid();
     let ticks = || kernel::cpu_ticks(agent).unwrap_or(0);
     let before = ticks();
-    tokio::time::sleep(REST).await;
-    figure("agent_idle_cpu_pct", (ticks() - before) as f64 / TICKS_PER_S / REST.as_secs_f64() * 100.0);
+    tokio::time::sleep(IDLE_PERIOD).await;
+    print_measurement(
+        "agent_idle_cpu_pct",
+        (ticks() - before) as f64 / TICKS_PER_S / IDLE_PERIOD.as_secs_f64() * 100.0,
+    );
     // The agent releases the memory that it needed for the starts only at its next periodic measurement of the machine.
     // So the benchmark reads the agent's memory after the idle time.
-    figure("agent_rss_mb", kernel::rss_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
-    figure("agent_anonymous_mb", kernel::anonymous_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
+    print_measurement("agent_rss_mb", kernel::rss_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
+    print_measurement("agent_anonymous_mb", kernel::anonymous_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
 
     let began = Instant::now();
     let with_grace = DeleteOptions { grace_seconds: None, ..DeleteOptions::default() };
@@ -620,7 +628,7 @@ async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    figure("delete_s", began.elapsed().as_secs_f64());
+    print_measurement("delete_s", began.elapsed().as_secs_f64());
     nothing_is_left(&uids).await?;
     cluster.local.stop().map_err(|error| error.to_string())
 }

@@ -15,7 +15,7 @@ use minipod_tests::cluster::{Cluster, bin_dir, pod, text};
 use minipod_tests::{kernel, wait};
 use nix::sched::{CloneFlags, setns};
 
-use super::{figure, percentile};
+use super::{percentile, print_measurement};
 
 const NODES: [&str; 2] = ["node-a", "node-b"];
 /// The first round is a warm-up.
@@ -58,13 +58,13 @@ pub async fn run() -> Outcome<()> {
 
     let mut ratios: Vec<f64> = samples[2].1.iter().zip(&samples[3].1).map(|(ours, theirs)| ours / theirs).collect();
     for ((key, _), (round_trips_us, throughputs_mb_s)) in ways.iter().zip(&mut samples) {
-        figure(&format!("{key}_mb_s"), percentile(&mut throughputs_mb_s[1..], 50));
-        figure(&format!("{key}_round_trip_us"), percentile(&mut round_trips_us[1..], 50));
+        print_measurement(&format!("{key}_mb_s"), percentile(&mut throughputs_mb_s[1..], 50));
+        print_measurement(&format!("{key}_round_trip_us"), percentile(&mut round_trips_us[1..], 50));
     }
 
-    figure("encrypted_to_by_hand", percentile(&mut ratios[1..], 50));
+    print_measurement("encrypted_to_by_hand", percentile(&mut ratios[1..], 50));
     let is_kernel = !on_node(&encrypted, 0, "ip link show type wireguard")?.is_empty();
-    figure("kernel_wireguard", f64::from(u8::from(is_kernel)));
+    print_measurement("kernel_wireguard", f64::from(u8::from(is_kernel)));
     drop(by_hand);
     for cluster in [plain, tunnel, encrypted] {
         cluster.local.stop()?;
@@ -170,11 +170,11 @@ fn in_pod<T: Send>(pod: &PodEnd, open: impl FnOnce() -> io::Result<T> + Send) ->
 fn connect([from, to]: &[PodEnd; 2]) -> io::Result<(TcpStream, TcpStream)> {
     let listener = in_pod(to, || TcpListener::bind((to.address.as_str(), 0)))?;
     let target = listener.local_addr()?;
-    let client = in_pod(from, || TcpStream::connect_timeout(&target, wait::PATIENCE))?;
+    let client = in_pod(from, || TcpStream::connect_timeout(&target, wait::WAIT_TIMEOUT))?;
     let (server, _) = listener.accept()?;
     for stream in [&client, &server] {
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(wait::PATIENCE))?;
+        stream.set_read_timeout(Some(wait::WAIT_TIMEOUT))?;
     }
     Ok((client, server))
 }

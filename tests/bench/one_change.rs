@@ -9,14 +9,14 @@ use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use minictl::local::Store;
 use minipod_proto::v1::ExplainRouteRequest;
-use minipod_tests::plane::{Plane, Port};
+use minipod_tests::plane::{ControlPlane, Port};
 use minipod_tests::rest::{JSON, Rest};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use serde_json::{Value as Json, json};
 
-use super::figure;
 use super::kubernetes_api::{create_all, node};
+use super::print_measurement;
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
@@ -36,7 +36,7 @@ const AFTER_CHANGE: Duration = Duration::from_millis(250);
 /// How long the API server must be quiet before and after a series of changes.
 const AROUND_SERIES: Duration = Duration::from_secs(1);
 /// The time over which the CPU time at rest is measured.
-const REST: Duration = Duration::from_secs(2);
+const IDLE_PERIOD: Duration = Duration::from_secs(2);
 const QUIET_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Args)]
@@ -66,7 +66,7 @@ enum Case {
 
 /// Measures each case in a control plane of its own.
 pub async fn run(flags: &Flags) -> Result<(), String> {
-    figure("objects", flags.objects.into());
+    print_measurement("objects", flags.objects.into());
     for case in if flags.cases.is_empty() { Case::value_variants() } else { &flags.cases } {
         measure(*case, flags).await.map_err(|error| format!("{}: {error}", case.key()))?;
     }
@@ -74,7 +74,7 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
 }
 
 async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
-    let plane = Plane::start_with(Store::Embedded, Port::Secure, Path::new("."), &["--node-grace=1h"])?;
+    let plane = ControlPlane::start_with(Store::Embedded, Port::Secure, Path::new("."), &["--node-grace=1h"])?;
     let rest = Rest::to(plane.admin())?;
     let meter = CpuMeter::of(plane.apiserver_pid())?;
     let few = usize::from(flags.objects);
@@ -95,7 +95,7 @@ async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
         step += 1;
         change(&rest, case, step).await?;
         meter.until_quiet(AROUND_SERIES).await?;
-        let idle_cores = meter.cores_during(REST).await?;
+        let idle_cores = meter.cores_during(IDLE_PERIOD).await?;
 
         let began = Instant::now();
         let cpu_before_s = meter.cpu_s()?;
@@ -110,12 +110,12 @@ async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
         check_effect(&plane, case, count, step).await?;
 
         let cost_us = cpu_s * 1e6 / changes as f64;
-        figure(&format!("{}{suffix}_cpu_us", case.key()), cost_us);
-        figure(&format!("{}{suffix}_idle_cpu_pct", case.key()), idle_cores * 100.0);
+        print_measurement(&format!("{}{suffix}_cpu_us", case.key()), cost_us);
+        print_measurement(&format!("{}{suffix}_idle_cpu_pct", case.key()), idle_cores * 100.0);
         costs_us.push(cost_us);
     }
 
-    figure(&format!("{}_ratio", case.key()), costs_us[1] / costs_us[0]);
+    print_measurement(&format!("{}_ratio", case.key()), costs_us[1] / costs_us[0]);
     Ok(())
 }
 
@@ -166,7 +166,7 @@ pub async fn send(rest: &Rest, method: &str, path: &str, media_type: &str, body:
 }
 
 /// Fails unless the API server acts on the objects, because a change of an object that it ignores would look cheap.
-async fn check_effect(plane: &Plane, case: Case, count: usize, step: usize) -> Result<(), String> {
+async fn check_effect(plane: &ControlPlane, case: Case, count: usize, step: usize) -> Result<(), String> {
     let rest = Rest::to(plane.admin())?;
     let (things, found, wanted) = match case {
         Case::Claim => {

@@ -9,13 +9,13 @@ use minictl::local::Store;
 use minipod_client::{Client, Query};
 use minipod_proto::v1::{Namespace, ProblemList, Time};
 use minipod_tests::kernel;
-use minipod_tests::plane::{Plane, Port};
+use minipod_tests::plane::{ControlPlane, Port};
 use minipod_tests::rest::{JSON, Rest};
 use serde_json::{Value as Json, json};
 
 use super::kubernetes_api::{create_all, node};
 use super::one_change::{CpuMeter, send};
-use super::{figure, millis, percentile};
+use super::{millis, percentile, print_measurement};
 
 const TARGETS: &str = "/apis/minipod.dev/v1/alarmtargets";
 const PODS: usize = 5_000;
@@ -26,7 +26,7 @@ const AT_ONCE: usize = 32;
 /// Number of lists whose median is reported.
 const LISTS: usize = 50;
 /// The time over which the API server is measured at rest.
-const REST: Duration = Duration::from_secs(20);
+const IDLE_PERIOD: Duration = Duration::from_secs(20);
 /// The time for which the API server must be quiet before a measurement. It is longer than its pause between two looks.
 const QUIET: Duration = Duration::from_secs(3);
 /// The nodes are only objects, so they must not count as lost. The rules wait for seconds instead of minutes.
@@ -40,9 +40,9 @@ pub async fn run() -> Result<(), String> {
     let url = format!("http://{address}/");
 
     let empty = MeasuredPlane::start().await?;
-    empty.measure_rest("idle").await?;
+    empty.measure_idle("idle").await?;
     empty.add_alarm_target(&url).await?;
-    empty.measure_rest("idle_with_target").await?;
+    empty.measure_idle("idle_with_target").await?;
     drop(empty);
 
     let full = MeasuredPlane::start().await?;
@@ -51,7 +51,7 @@ pub async fn run() -> Result<(), String> {
     full.report(PODS, false).await?;
     full.measure_lists("healthy", 0).await?;
     full.add_alarm_target(&url).await?;
-    full.measure_rest("full_with_target").await?;
+    full.measure_idle("full_with_target").await?;
     // With a target, the API server would read the crashing pods before the first list.
     send(&full.rest, "DELETE", &format!("{TARGETS}/bench"), JSON, json!({})).await?;
     full.report(CRASHING, true).await?;
@@ -59,7 +59,7 @@ pub async fn run() -> Result<(), String> {
 }
 
 struct MeasuredPlane {
-    plane: Plane,
+    plane: ControlPlane,
     rest: Rest,
     client: Client,
     meter: CpuMeter,
@@ -67,7 +67,7 @@ struct MeasuredPlane {
 
 impl MeasuredPlane {
     async fn start() -> Result<MeasuredPlane, String> {
-        let plane = Plane::start_with(Store::Embedded, Port::Secure, Path::new("."), &FLAGS)?;
+        let plane = ControlPlane::start_with(Store::Embedded, Port::Secure, Path::new("."), &FLAGS)?;
         let rest = Rest::to(plane.admin())?;
         let client = plane.admin().client()?;
         rest.until_ready().await;
@@ -98,13 +98,13 @@ impl MeasuredPlane {
         Ok(list.map_err(|error| error.to_string())?.revision)
     }
 
-    async fn measure_rest(&self, key: &str) -> Result<(), String> {
+    async fn measure_idle(&self, key: &str) -> Result<(), String> {
         self.meter.until_quiet(QUIET).await?;
         let before = self.revision().await?;
-        figure(&format!("{key}_cpu_pct"), self.meter.cores_during(REST).await? * 100.0);
-        figure(&format!("{key}_store_writes"), (self.revision().await? - before) as f64);
+        print_measurement(&format!("{key}_cpu_pct"), self.meter.cores_during(IDLE_PERIOD).await? * 100.0);
+        print_measurement(&format!("{key}_store_writes"), (self.revision().await? - before) as f64);
         let pss_kb = kernel::pss_kb(self.plane.apiserver_pid()).ok_or("the API server has ended")?;
-        figure(&format!("{key}_pss_mb"), pss_kb as f64 / 1024.0);
+        print_measurement(&format!("{key}_pss_mb"), pss_kb as f64 / 1024.0);
         Ok(())
     }
 
@@ -121,8 +121,8 @@ impl MeasuredPlane {
             check(&list, crashing)?;
         }
 
-        figure(&format!("{key}_first_list_ms"), times_ms.remove(0));
-        figure(&format!("{key}_list_p50_ms"), percentile(&mut times_ms, 50));
+        print_measurement(&format!("{key}_first_list_ms"), times_ms.remove(0));
+        print_measurement(&format!("{key}_list_p50_ms"), percentile(&mut times_ms, 50));
         Ok(())
     }
 }

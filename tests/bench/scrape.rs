@@ -7,7 +7,7 @@ use minipod_tests::kernel;
 use minipod_tests::rest::Rest;
 use minipod_tests::target::Target;
 
-use super::{TICKS_PER_S, dense_node, figure};
+use super::{TICKS_PER_S, dense_node, print_measurement};
 
 const PODS: usize = 250;
 /// Number of scrapes. The kernel counts CPU time in steps of 10 ms, so the average is exact to 0.25 ms.
@@ -76,8 +76,8 @@ async fn measure(cluster: &mut Cluster) -> Result<(), String> {
         }
 
         let [agent, server] = cpu_ms();
-        figure(&format!("{key}_{PODS}_cpu_ms"), (agent - agent_before) / f64::from(ROUNDS));
-        figure(&format!("{key}_{PODS}_apiserver_cpu_ms"), (server - server_before) / f64::from(ROUNDS));
+        print_measurement(&format!("{key}_{PODS}_cpu_ms"), (agent - agent_before) / f64::from(ROUNDS));
+        print_measurement(&format!("{key}_{PODS}_apiserver_cpu_ms"), (server - server_before) / f64::from(ROUNDS));
     }
 
     Ok(())

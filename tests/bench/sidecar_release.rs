@@ -13,7 +13,7 @@ use minipod_proto::{Kind, Resource, manifest};
 use minipod_tests::cluster::pod;
 use minipod_tests::{kernel, wait};
 
-use super::{dense_node, figure, run_concurrently};
+use super::{dense_node, print_measurement, run_concurrently};
 
 /// The fields of the app and of the helper. Both end at SIGTERM, so no figure contains a grace period.
 const CONTAINER: &str =
@@ -55,11 +55,11 @@ spec: {{selector: {{}}, rollout: {{steps: [100%]}}, container: {{name: helper, {
     start(client, &manifests).await?;
     let recreate_s = began.elapsed().as_secs_f64();
 
-    figure("pods", pods as f64);
-    figure("release_s", release_s);
-    figure("watch_s", watch_s);
-    figure("app_restarts", (pods - unchanged) as f64);
-    figure("recreate_s", recreate_s);
+    print_measurement("pods", pods as f64);
+    print_measurement("release_s", release_s);
+    print_measurement("watch_s", watch_s);
+    print_measurement("app_restarts", (pods - unchanged) as f64);
+    print_measurement("recreate_s", recreate_s);
     Ok(cluster.local.stop()?)
 }
 
@@ -118,7 +118,7 @@ async fn until_each_pod(
         }
         Ok(())
     };
-    let both = tokio::time::timeout(wait::PATIENCE, async { tokio::try_join!(work, follow) });
+    let both = tokio::time::timeout(wait::WAIT_TIMEOUT, async { tokio::try_join!(work, follow) });
     both.await.map_err(|_| "the pods do not start or end in time")?.map(drop)
 }
 

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use minipod_proto::sleep::Depth;
 use minipod_tests::cluster::{Cluster, image};
 use minipod_tests::kernel;
-use minipod_tests::sleeper::{Sleeper, get};
+use minipod_tests::sleeper::{SleepingApp, get};
 
-use super::{figure, one_node, percentile};
+use super::{one_node, percentile, print_measurement};
 
 /// The apps of each depth whose wake is measured. Each wakes once in a round, while the others rest.
 const MEASURED: u16 = 10;
@@ -38,16 +38,21 @@ pub async fn run() -> Result<(), String> {
     Ok(())
 }
 
-async fn create(cluster: &Cluster, depth: Depth, after: &'static str, numbers: std::ops::Range<u16>) -> Vec<Sleeper> {
-    let app = |number| Sleeper { after, ..Sleeper::new(&format!("app-{number}"), depth, 30_000 + number) };
-    let apps: Vec<Sleeper> = numbers.map(app).collect();
+async fn create(
+    cluster: &Cluster,
+    depth: Depth,
+    after: &'static str,
+    numbers: std::ops::Range<u16>,
+) -> Vec<SleepingApp> {
+    let app = |number| SleepingApp { after, ..SleepingApp::new(&format!("app-{number}"), depth, 30_000 + number) };
+    let apps: Vec<SleepingApp> = numbers.map(app).collect();
     for app in &apps {
         cluster.create_all(&app.manifest()).await;
     }
     apps
 }
 
-async fn until_asleep(cluster: &Cluster, apps: &[Sleeper]) {
+async fn until_asleep(cluster: &Cluster, apps: &[SleepingApp]) {
     for app in apps {
         app.until_asleep(cluster).await;
     }
@@ -71,9 +76,9 @@ async fn measure_wakes(cluster: &Cluster) -> Result<(), String> {
             }
         }
 
-        figure(&format!("{key}_wake_ms"), percentile(&mut asleep_ms, 50));
-        figure(&format!("{key}_wake_p90_ms"), percentile(&mut asleep_ms, 90));
-        figure(&format!("{key}_awake_answer_ms"), percentile(&mut awake_ms, 50));
+        print_measurement(&format!("{key}_wake_ms"), percentile(&mut asleep_ms, 50));
+        print_measurement(&format!("{key}_wake_p90_ms"), percentile(&mut asleep_ms, 90));
+        print_measurement(&format!("{key}_awake_answer_ms"), percentile(&mut awake_ms, 50));
     }
 
     Ok(())
@@ -96,8 +101,8 @@ async fn measure_memory(cluster: &mut Cluster) -> Result<(), String> {
     }
 
     let after = settled_mb().await;
-    figure(&format!("stopped_{STOPPED}_node_mb"), after[0] - before[0]);
-    figure(&format!("stopped_{STOPPED}_apiserver_mb"), after[1] - before[1]);
+    print_measurement(&format!("stopped_{STOPPED}_node_mb"), after[0] - before[0]);
+    print_measurement(&format!("stopped_{STOPPED}_apiserver_mb"), after[1] - before[1]);
     let mut asleep_ms = Vec::new();
     for app in &apps[..MEASURED.into()] {
         tokio::time::sleep(PAUSE).await;
@@ -106,6 +111,6 @@ async fn measure_memory(cluster: &mut Cluster) -> Result<(), String> {
         asleep_ms.push(began.elapsed().as_secs_f64() * 1000.0);
     }
 
-    figure(&format!("stop_wake_among_{STOPPED}_ms"), percentile(&mut asleep_ms, 50));
+    print_measurement(&format!("stop_wake_among_{STOPPED}_ms"), percentile(&mut asleep_ms, 50));
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use minipod_tests::cluster::{bin_dir, text};
 
-use super::{figure, millis, percentile};
+use super::{millis, percentile, print_measurement};
 
 const RUNS: usize = 10;
 const FIRST_POD: &str = "run first --image=minipod.local/busybox --image-pull-policy=IfNotPresent -- sleep 1000";
@@ -37,10 +37,10 @@ pub fn run() -> Result<(), String> {
         minictl("", &format!("down {name}"))?;
     }
 
-    figure("no_nodes_ready_ms", percentile(&mut no_nodes_ms, 50));
-    figure("ready_ms", percentile(&mut ready_ms, 50));
-    figure("first_pod_ms", percentile(&mut first_pod_ms, 50));
-    figure("first_pod_max_ms", percentile(&mut first_pod_ms, 100));
+    print_measurement("no_nodes_ready_ms", percentile(&mut no_nodes_ms, 50));
+    print_measurement("ready_ms", percentile(&mut ready_ms, 50));
+    print_measurement("first_pod_ms", percentile(&mut first_pod_ms, 50));
+    print_measurement("first_pod_max_ms", percentile(&mut first_pod_ms, 100));
     Ok(())
 }
 

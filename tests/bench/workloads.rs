@@ -11,14 +11,14 @@ use minictl::local::Store;
 use minipod_proto::v1::{Document, Object};
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, pod};
-use minipod_tests::plane::{Plane, Port};
+use minipod_tests::plane::{ControlPlane, Port};
 use minipod_tests::rest::{JSON, Rest};
 use minipod_tests::{kernel, wait};
 use nix::sched::{CloneFlags, setns};
 use serde_json::{Value as Json, json};
 
 use super::kubernetes_api::{create_all, node, until_bound};
-use super::{figure, millis, percentile};
+use super::{millis, percentile, print_measurement};
 
 const PODS: usize = 500;
 /// Number of Deployments at each control plane. The two take turns.
@@ -47,28 +47,28 @@ pub async fn run() -> Result<(), String> {
         create(&cluster, (existing..count).flat_map(other_service).collect()).await?;
         existing = count;
         let mut times = changes(&cluster, &backends).await?;
-        figure(&format!("service_change{suffix}_p50_ms"), percentile(&mut times, 50));
-        figure(&format!("service_change{suffix}_p99_ms"), percentile(&mut times, 99));
+        print_measurement(&format!("service_change{suffix}_p50_ms"), percentile(&mut times, 50));
+        print_measurement(&format!("service_change{suffix}_p99_ms"), percentile(&mut times, 99));
         medians.push(percentile(&mut times, 50));
 
         let mut times = new_names(&cluster, backends[0].0, count).await?;
-        figure(&format!("service_name{suffix}_p50_ms"), percentile(&mut times, 50));
-        figure(&format!("service_name{suffix}_p99_ms"), percentile(&mut times, 99));
+        print_measurement(&format!("service_name{suffix}_p50_ms"), percentile(&mut times, 50));
+        print_measurement(&format!("service_name{suffix}_p99_ms"), percentile(&mut times, 99));
         memory(&mut cluster, &format!("loaded{suffix}"))?;
     }
 
     // 1 if the cost of a change does not depend on the number of Services.
-    figure("service_change_5000_ratio", medians[1] / medians[0]);
+    print_measurement("service_change_5000_ratio", medians[1] / medians[0]);
     dns(&cluster, backends[0].0).await?;
     cluster.local.stop().map_err(|error| error.to_string())
 }
 
 /// From the creation of a Deployment until all its pods are bound. The nodes are only objects.
 async fn deployments() -> Result<(), String> {
-    let ours = Plane::start_with(Store::Embedded, Port::Secure, Path::new("."), &["--node-grace=1h"])?;
-    let (mut peer, _) = Plane::start_kubernetes(Path::new("."), &[]).await?;
+    let ours = ControlPlane::start_with(Store::Embedded, Port::Secure, Path::new("."), &["--node-grace=1h"])?;
+    let (mut peer, _) = ControlPlane::start_kubernetes(Path::new("."), &[]).await?;
     peer.start_client("kube-scheduler", &[])?;
-    peer.start_client("kube-controller-manager", &[Plane::WITHOUT_NODE_CONTROLLER])?;
+    peer.start_client("kube-controller-manager", &[ControlPlane::WITHOUT_NODE_CONTROLLER])?;
     let mut sides = [(Rest::to(ours.admin())?, Vec::new()), (Rest::to(peer.admin())?, Vec::new())];
     for (rest, _) in &sides {
         rest.until_ready().await;
@@ -101,9 +101,9 @@ async fn deployments() -> Result<(), String> {
     }
 
     let [ours, peers] = sides.map(|(_, mut times)| percentile(&mut times, 50));
-    figure("deployment_500_ms", ours);
-    figure("peer_deployment_500_ms", peers);
-    figure("deployment_500_ratio", peers / ours);
+    print_measurement("deployment_500_ms", ours);
+    print_measurement("peer_deployment_500_ms", peers);
+    print_measurement("deployment_500_ratio", peers / ours);
     Ok(())
 }
 
@@ -113,10 +113,13 @@ fn memory(cluster: &mut Cluster, state: &str) -> Result<(), String> {
     let dns = kernel::processes_with_argument(&lock.to_string_lossy())
         .first()
         .and_then(|process| kernel::pss_kb(process.pid));
-    figure(&format!("dns_{state}_pss_mb"), dns.ok_or("no DNS server runs")? as f64 / 1024.0);
+    print_measurement(&format!("dns_{state}_pss_mb"), dns.ok_or("no DNS server runs")? as f64 / 1024.0);
     for (name, daemon) in cluster.local.daemons().filter(|(name, _)| *name == "a" || name.starts_with("apiserver")) {
         let kb = kernel::rss_kb(daemon.pid()).ok_or("a daemon has ended")?;
-        figure(&format!("{}_{state}_mb", if name == "a" { "agent" } else { "apiserver" }), kb as f64 / 1024.0);
+        print_measurement(
+            &format!("{}_{state}_mb", if name == "a" { "agent" } else { "apiserver" }),
+            kb as f64 / 1024.0,
+        );
     }
 
     Ok(())
@@ -180,7 +183,7 @@ async fn changes(cluster: &Cluster, backends: &[(&str, String)]) -> Result<Vec<f
             .map_err(|error| error.to_string())?;
 
         while !all_say(name) {
-            if start.elapsed() > wait::PATIENCE {
+            if start.elapsed() > wait::WAIT_TIMEOUT {
                 return Err("the nodes do not follow a change".to_owned());
             }
             std::thread::sleep(Duration::from_millis(2));
@@ -213,7 +216,7 @@ async fn new_names(cluster: &Cluster, pod: &str, round: usize) -> Result<Vec<f64
         let start = Instant::now();
         create(cluster, vec![new]).await?;
         while !has_address(&socket, &name).map_err(|error| error.to_string())? {
-            if start.elapsed() > wait::PATIENCE {
+            if start.elapsed() > wait::WAIT_TIMEOUT {
                 return Err("the DNS server does not follow a change".to_owned());
             }
             std::thread::sleep(Duration::from_millis(1));
@@ -281,7 +284,7 @@ pub fn ask_dns(server: Ipv4Addr) -> io::Result<()> {
         times.push(millis(start.elapsed()));
     }
 
-    figure("dns_p50_ms", percentile(&mut times, 50));
-    figure("dns_p99_ms", percentile(&mut times, 99));
+    print_measurement("dns_p50_ms", percentile(&mut times, 50));
+    print_measurement("dns_p99_ms", percentile(&mut times, 99));
     Ok(())
 }

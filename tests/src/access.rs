@@ -67,7 +67,7 @@ spec:
 /// # Panics
 /// When a pod does not start in time.
 pub async fn run(cluster: &Cluster) -> Result<Vec<(&'static str, f64)>, String> {
-    let mut figures = Vec::new();
+    let mut measurements = Vec::new();
     cluster.create(pod(POD)).await;
     cluster.until_phase("hands", "Running").await;
     let slot = cluster.local.names();
@@ -97,12 +97,12 @@ pub async fn run(cluster: &Cluster) -> Result<Vec<(&'static str, f64)>, String> 
         ("exec_true_e2e_p50_ms", "exec_true_e2e_p99_ms", end_to_end),
     ] {
         sample.sort_by(f64::total_cmp);
-        figures.push((p50, crate::e2e::board::percentile(&sample, 50)));
-        figures.push((p99, crate::e2e::board::percentile(&sample, 99)));
+        measurements.push((p50, crate::e2e::pod_tracker::percentile(&sample, 50)));
+        measurements.push((p99, crate::e2e::pod_tracker::percentile(&sample, 99)));
     }
 
-    figures.push(("log_mb_per_s", log(cluster).await?));
-    Ok(figures)
+    measurements.push(("log_mb_per_s", log(cluster).await?));
+    Ok(measurements)
 }
 
 fn ms(duration: Duration) -> f64 {

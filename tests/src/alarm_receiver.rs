@@ -22,7 +22,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 /// How the receiver answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReceiverMood {
+pub enum ReceiverBehavior {
     /// With 200.
     Taking,
     /// With this status and the headers after it, such as `429 Slow\r\nRetry-After: 7`, and this body.
@@ -50,7 +50,7 @@ pub struct ReceivedRequest {
 
 /// The beginning or the end of an alarm, from a message in Alertmanager's format.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AlarmNews {
+pub struct AlertTransition {
     /// Whether the alarm has ended.
     pub is_end: bool,
     /// Such as `NodeLost`.
@@ -70,7 +70,7 @@ pub struct AlarmReceiver {
 
 /// The mood and the record. A server with TLS of its own passes its connections to [`ReceiverState::serve`].
 pub struct ReceiverState {
-    mood: watch::Sender<ReceiverMood>,
+    behavior: watch::Sender<ReceiverBehavior>,
     requests: watch::Sender<Vec<ReceivedRequest>>,
 }
 
@@ -83,8 +83,8 @@ impl AlarmReceiver {
     /// Starts a receiver on a port that the test has opened, for API servers in other network namespaces.
     pub fn on(listener: TcpListener) -> AlarmReceiver {
         let address = listener.local_addr().expect("an address");
-        let mood = watch::Sender::new(ReceiverMood::Taking);
-        let state = Arc::new(ReceiverState { mood, requests: watch::Sender::default() });
+        let behavior = watch::Sender::new(ReceiverBehavior::Taking);
+        let state = Arc::new(ReceiverState { behavior, requests: watch::Sender::default() });
         let shared = Arc::clone(&state);
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
@@ -106,8 +106,8 @@ impl AlarmReceiver {
     }
 
     /// Sets the answer to further requests.
-    pub fn set_mood(&self, mood: ReceiverMood) {
-        self.state.mood.send_replace(mood);
+    pub fn set_behavior(&self, behavior: ReceiverBehavior) {
+        self.state.behavior.send_replace(behavior);
     }
 
     /// All requests so far.
@@ -124,10 +124,10 @@ impl AlarmReceiver {
     }
 
     /// Waits for the beginning or the end of an alarm of this kind, and returns all news so far.
-    pub async fn until_news(&self, kind: &str, is_end: bool) -> Vec<AlarmNews> {
+    pub async fn until_transition(&self, kind: &str, is_end: bool) -> Vec<AlertTransition> {
         let what = format!("the {} of {kind}", if is_end { "end" } else { "beginning" });
-        let is_wanted = |news: &AlarmNews| news.kind == kind && news.is_end == is_end;
-        news_in(&self.until(&what, |requests| news_in(requests).iter().any(is_wanted)).await)
+        let is_wanted = |news: &AlertTransition| news.kind == kind && news.is_end == is_end;
+        transitions_in(&self.until(&what, |requests| transitions_in(requests).iter().any(is_wanted)).await)
     }
 }
 
@@ -139,7 +139,7 @@ impl Drop for AlarmReceiver {
 
 /// The news in the taken messages of Alertmanager's format, without test messages. Each message has all open alarms
 /// again, so an open alarm counts once. Count the requests to find a repeated message.
-pub fn news_in(requests: &[ReceivedRequest]) -> Vec<AlarmNews> {
+pub fn transitions_in(requests: &[ReceivedRequest]) -> Vec<AlertTransition> {
     let mut open = BTreeSet::new();
     let mut news = Vec::new();
     for request in requests.iter().filter(|request| request.is_taken) {
@@ -153,7 +153,7 @@ pub fn news_in(requests: &[ReceivedRequest]) -> Vec<AlarmNews> {
             }
 
             if kind != "AlarmTest" && (is_end || open.insert(text("/fingerprint"))) {
-                news.push(AlarmNews {
+                news.push(AlertTransition {
                     is_end,
                     kind,
                     object: text("/labels/object"),
@@ -182,16 +182,16 @@ impl ReceiverState {
 
         let length = request.headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
         (&mut stream).take(length).read_to_string(&mut request.body).await?;
-        let mood = self.mood.borrow().clone();
-        request.is_taken = matches!(mood, ReceiverMood::Taking | ReceiverMood::Endless);
+        let behavior = self.behavior.borrow().clone();
+        request.is_taken = matches!(behavior, ReceiverBehavior::Taking | ReceiverBehavior::Endless);
         self.requests.send_modify(|requests| requests.push(request));
 
-        let (head, body) = match mood {
-            ReceiverMood::Taking => ("200 OK".to_owned(), "ok".to_owned()),
-            ReceiverMood::Answering(head, body) => (head, body),
-            ReceiverMood::Hanging => return stream.read_to_end(&mut Vec::new()).await.map(drop),
-            ReceiverMood::Closing => return Ok(()),
-            ReceiverMood::Endless => {
+        let (head, body) = match behavior {
+            ReceiverBehavior::Taking => ("200 OK".to_owned(), "ok".to_owned()),
+            ReceiverBehavior::Answering(head, body) => (head, body),
+            ReceiverBehavior::Hanging => return stream.read_to_end(&mut Vec::new()).await.map(drop),
+            ReceiverBehavior::Closing => return Ok(()),
+            ReceiverBehavior::Endless => {
                 stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
                 loop {
                     stream.write_all(&[b'x'; 4_096]).await?;

@@ -136,7 +136,7 @@ impl Cluster {
     }
 
     /// Repeats minictl until its output has this part, and returns the output.
-    pub async fn until_said(&self, arguments: &[&str], part: &str) -> String {
+    pub async fn until_output_has(&self, arguments: &[&str], part: &str) -> String {
         wait::until(part, || async {
             let said = text(&self.minictl(arguments).stdout);
             if said.contains(part) { Ok(said) } else { Err(said) }
@@ -188,7 +188,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When the pod does not get such a message in time.
-    pub async fn until_told_why(&self, name: &str, part: &str) -> Pod {
+    pub async fn until_unschedulable(&self, name: &str, part: &str) -> Pod {
         wait::until(&format!("pod {name} to be told: {part}"), || async {
             let pod = self.pod(name).await?;
             let is_told = pod.condition("PodScheduled").is_some_and(|condition| condition.message.contains(part));

@@ -32,7 +32,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When that does not happen in time.
-    pub async fn until_heard(&self, name: &str) {
+    pub async fn until_reachable(&self, name: &str) {
         wait::until(&format!("node {name} to be heard"), || async {
             let node = self.client().get::<Node>("", name).await.map_err(|error| error.to_string())?;
             if node.is_ready() && node_loss::unreachable(&node).is_none() { Ok(()) } else { Err(format!("{node:?}")) }

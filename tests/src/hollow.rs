@@ -27,7 +27,7 @@ use crate::wire;
 const QUEUE: usize = 4;
 
 /// A function that a hollow node calls for every pod that its session delivers.
-pub type Seen = Arc<dyn Fn(&ObjectMeta) + Send + Sync>;
+pub type PodCallback = Arc<dyn Fn(&ObjectMeta) + Send + Sync>;
 
 /// The part of a `ServerMessage` that a hollow node reads: the metadata of its pods.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -54,7 +54,7 @@ struct PartialPod {
 
 /// The properties that a hollow node registers with.
 #[derive(Debug, Clone, Copy)]
-pub struct Shape<'a> {
+pub struct NodeTemplate<'a> {
     /// Its name.
     pub name: &'a str,
     /// The resources that pods may use, as names and quantities.
@@ -75,14 +75,18 @@ impl HollowNode {
     /// # Errors
     /// When the API server refuses the node or its session.
     pub async fn join(channel: Channel, name: &str, allocatable: &[(&str, &str)]) -> Result<HollowNode, tonic::Status> {
-        HollowNode::join_as(channel, Shape { name, allocatable, labels: &[] }, Arc::new(|_| {})).await
+        HollowNode::join_as(channel, NodeTemplate { name, allocatable, labels: &[] }, Arc::new(|_| {})).await
     }
 
     /// As [`HollowNode::join`], with labels. The node calls `seen` for each pod that it gets.
     ///
     /// # Errors
     /// When the API server refuses the node or its session.
-    pub async fn join_as(channel: Channel, shape: Shape<'_>, seen: Seen) -> Result<HollowNode, tonic::Status> {
+    pub async fn join_as(
+        channel: Channel,
+        shape: NodeTemplate<'_>,
+        seen: PodCallback,
+    ) -> Result<HollowNode, tonic::Status> {
         let mut client = NodesClient::new(channel.clone());
         let registered = client
             .register(RegisterRequest { node: Some(node(shape)), ..RegisterRequest::default() })
@@ -136,7 +140,7 @@ impl Drop for HollowNode {
 }
 
 /// Calls `seen` for the pods of a message. Returns a final report for each pod that is being deleted.
-fn reports(message: PartialServerMessage, seen: &Seen) -> Vec<AgentMessage> {
+fn reports(message: PartialServerMessage, seen: &PodCallback) -> Vec<AgentMessage> {
     let listed = message.snapshot.into_iter().flat_map(|list| list.items);
     let pods: Vec<ObjectMeta> = listed.chain(message.upsert).filter_map(|pod| pod.metadata).collect();
     pods.iter().for_each(|pod| seen(pod));
@@ -152,7 +156,7 @@ fn reports(message: PartialServerMessage, seen: &Seen) -> Vec<AgentMessage> {
     ending.map(|pod| AgentMessage { message: Some(Message::PodStatus(report(pod))) }).collect()
 }
 
-fn node(shape: Shape<'_>) -> Node {
+fn node(shape: NodeTemplate<'_>) -> Node {
     let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
     let resources: HashMap<_, _> = shape.allocatable.iter().map(owned).collect();
     let host = [("kubernetes.io/hostname".to_owned(), shape.name.to_owned())];

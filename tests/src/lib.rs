@@ -48,4 +48,4 @@ pub mod wire;
 pub mod world;
 
 // The module `registry` takes this limit from its parent.
-use wait::PATIENCE;
+use wait::WAIT_TIMEOUT;

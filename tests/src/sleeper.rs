@@ -18,7 +18,7 @@ pub const NGINX: &str = r#"echo "$CONFIG" >/etc/nginx/nginx.conf; exec nginx"#;
 
 /// A workload with one pod, and a Service of the same name with a node port.
 #[derive(Clone)]
-pub struct Sleeper {
+pub struct SleepingApp {
     /// Deployment or StatefulSet.
     pub kind: Kind,
     /// Also the value of the label `app`.
@@ -39,11 +39,11 @@ pub struct Sleeper {
     pub of_container: String,
 }
 
-impl Sleeper {
+impl SleepingApp {
     /// A Deployment that sleeps after a second.
     #[must_use]
-    pub fn new(name: &str, depth: Depth, node_port: u16) -> Sleeper {
-        Sleeper {
+    pub fn new(name: &str, depth: Depth, node_port: u16) -> SleepingApp {
+        SleepingApp {
             kind: Kind::Deployment,
             name: name.to_owned(),
             depth,
@@ -59,7 +59,7 @@ impl Sleeper {
     /// The workload and its Service.
     #[must_use]
     pub fn manifest(&self) -> String {
-        let Sleeper { kind, name, depth, after, wake_timeout, node_port, command, of_pod, of_container } = self;
+        let SleepingApp { kind, name, depth, after, wake_timeout, node_port, command, of_pod, of_container } = self;
         format!(
             r#"apiVersion: v1
 kind: Service
@@ -147,7 +147,7 @@ pub async fn get(address: SocketAddr) -> io::Result<String> {
 pub async fn ask(mut stream: TcpStream) -> io::Result<String> {
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
     let mut answer = String::new();
-    tokio::time::timeout(wait::PATIENCE, stream.read_to_string(&mut answer)).await??;
+    tokio::time::timeout(wait::WAIT_TIMEOUT, stream.read_to_string(&mut answer)).await??;
     match answer.split_once("\r\n\r\n") {
         Some((head, body)) if head.contains(" 200 ") => Ok(body.trim_end().to_owned()),
         _ => Err(io::Error::other(format!("the answer is {answer:?}"))),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 /// Maximum duration of a wait. It is enough for a busy CI machine that unpacks a large image and starts a JVM. Tests
 /// that pass need a fraction of it.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
@@ -18,7 +18,7 @@ fn pause_after(began: Instant) -> Duration {
 /// Repeats `attempt` until it succeeds and returns its value.
 ///
 /// # Panics
-/// After [`PATIENCE`], with `what` and the last error.
+/// After [`WAIT_TIMEOUT`], with `what` and the last error.
 pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(what: &str, mut attempt: impl FnMut() -> F) -> T {
     let start = Instant::now();
     loop {
@@ -26,7 +26,7 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(what: &str, 
         match attempt().await {
             Ok(value) => return value,
             Err(last) => {
-                assert!(start.elapsed() < PATIENCE, "waited {} s for {what}; last: {last}", PATIENCE.as_secs());
+                assert!(start.elapsed() < WAIT_TIMEOUT, "waited {} s for {what}; last: {last}", WAIT_TIMEOUT.as_secs());
                 tokio::time::sleep(pause_after(began)).await;
             }
         }
@@ -36,9 +36,9 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(what: &str, 
 /// As [`until`], for code that is not async.
 ///
 /// # Panics
-/// After [`PATIENCE`], with `what` and the last error.
+/// After [`WAIT_TIMEOUT`], with `what` and the last error.
 pub fn blocking<T>(what: &str, attempt: impl FnMut() -> Result<T, String>) -> T {
-    at_most(PATIENCE, what, attempt)
+    at_most(WAIT_TIMEOUT, what, attempt)
 }
 
 /// As [`blocking`], with another limit.
@@ -60,7 +60,7 @@ pub fn at_most<T>(limit: Duration, what: &str, mut attempt: impl FnMut() -> Resu
 /// Waits until `condition` holds.
 ///
 /// # Panics
-/// After [`PATIENCE`], with `what`.
+/// After [`WAIT_TIMEOUT`], with `what`.
 pub async fn until_true(what: &str, mut condition: impl FnMut() -> bool) {
     until(what, || std::future::ready(if condition() { Ok(()) } else { Err("not yet") })).await;
 }

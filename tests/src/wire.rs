@@ -16,7 +16,7 @@ use tonic::{Request, Status, Streaming};
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// A type that can be read from an answer.
-pub trait Answer: Send + Sync + 'static {
+pub trait DecodeResponse: Send + Sync + 'static {
     /// Reads the value from the message's bytes.
     ///
     /// # Errors
@@ -30,14 +30,14 @@ pub trait Answer: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unread;
 
-impl Answer for Unread {
+impl DecodeResponse for Unread {
     fn read(bytes: &mut DecodeBuf<'_>) -> Result<Unread, Status> {
         bytes.advance(bytes.remaining());
         Ok(Unread)
     }
 }
 
-impl<M: Message + Default + Sync + 'static> Answer for M {
+impl<M: Message + Default + Sync + 'static> DecodeResponse for M {
     fn read(bytes: &mut DecodeBuf<'_>) -> Result<M, Status> {
         M::decode(bytes).map_err(|error| Status::internal(format!("the server's message cannot be decoded: {error}")))
     }
@@ -46,7 +46,7 @@ impl<M: Message + Default + Sync + 'static> Answer for M {
 /// A codec that sends bytes unchanged and reads answers of type `A`.
 struct Raw<A>(PhantomData<fn() -> A>);
 
-impl<A: Answer> Codec for Raw<A> {
+impl<A: DecodeResponse> Codec for Raw<A> {
     type Encode = Bytes;
     type Decode = A;
     type Encoder = Raw<A>;
@@ -71,7 +71,7 @@ impl<A> Encoder for Raw<A> {
     }
 }
 
-impl<A: Answer> Decoder for Raw<A> {
+impl<A: DecodeResponse> Decoder for Raw<A> {
     type Item = A;
     type Error = Status;
 
@@ -90,7 +90,7 @@ async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
 ///
 /// # Errors
 /// When the server refuses the request or the connection fails.
-pub async fn unary<A: Answer>(channel: Channel, path: &'static str, request: Bytes) -> Result<A, Status> {
+pub async fn unary<A: DecodeResponse>(channel: Channel, path: &'static str, request: Bytes) -> Result<A, Status> {
     let mut grpc = ready(channel).await?;
     let answer = grpc.unary(Request::new(request), PathAndQuery::from_static(path), Raw(PhantomData)).await?;
     Ok(answer.into_inner())
@@ -100,7 +100,7 @@ pub async fn unary<A: Answer>(channel: Channel, path: &'static str, request: Byt
 ///
 /// # Errors
 /// As [`unary`].
-pub async fn streams<A: Answer>(
+pub async fn streams<A: DecodeResponse>(
     channel: Channel,
     path: &'static str,
     requests: impl tokio_stream::Stream<Item = Bytes> + Send + 'static,

@@ -113,14 +113,14 @@ async fn an_alarm_has_the_log_of_a_container_only_on_request() {
     let container = format!("{{name: app, {IMAGE}, command: [sh, -c, 'echo last words; exit 3']}}");
     let spec = format!("{{backoffLimit: 0, template: {{spec: {{restartPolicy: Never, containers: [{container}]}}}}}}");
     cluster.create_all(&format!("{{apiVersion: batch/v1, kind: Job, metadata: {{name: import}}, spec: {spec}}}")).await;
-    cluster.until_said(&["problems"], "JobFailed").await;
+    cluster.until_output_has(&["problems"], "JobFailed").await;
 
     for (name, flags, log) in [("plain", &[][..], None), ("logs", &["--with-logs"], Some("last words"))] {
         let receiver = AlarmReceiver::start().await;
         let add = ["alarms", "add", name, &receiver.url(), "--format=alertmanager", "--group-wait=1s", "--no-test"];
         let added = cluster.minictl(&[&add[..], flags].concat());
         assert!(added.status.success(), "{}", text(&added.stderr));
-        receiver.until_news("JobFailed", false).await;
+        receiver.until_transition("JobFailed", false).await;
         let body = receiver.requests().remove(0).body;
         let json: serde_json::Value = serde_json::from_str(&body).expect("JSON");
         assert_eq!(json["alerts"][0]["annotations"]["log"].as_str(), log, "{body}");

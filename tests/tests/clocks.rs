@@ -11,7 +11,7 @@ use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
 use tempfile::TempDir;
 
-use crate::claim_data::claims::{self, Keeper};
+use crate::claim_data::claims::{self, VolumePod};
 use crate::claim_data::repository::Destination;
 use crate::claim_data::user::User;
 
@@ -70,12 +70,12 @@ impl Site {
 
         let local = User::admin(&cluster);
         let _destination = Destination::create(&local, "a");
-        let keeper = Keeper::deployment(&cluster, &local, "data").await;
+        let keeper = VolumePod::deployment(&cluster, &local, "data").await;
         keeper.write(&cluster, "kept").await;
         local.ok("volume move data");
         local.ok("backup create often --schedule '* * * * *' --keep 99");
         local.apply(CRON_JOB);
-        let root = local.with_login(&pki.join("admin.conf"));
+        let root = local.with_kubeconfig(&pki.join("admin.conf"));
         Site { cluster, root, local, shifts, skipped_s: 0, _destination }
     }
 

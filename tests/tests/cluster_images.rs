@@ -80,7 +80,7 @@ async fn version_in(cluster: &Cluster, reference: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loaded_image_reaches_later_nodes_and_outlives_its_keepers() {
+async fn a_loaded_image_reaches_later_nodes_and_outlives_its_replica_holders() {
     let nodes = ["node-a", "node-b", "node-c"].map(|name| NodeOptions::with_memory(name, "1Gi"));
     let options =
         Options { apiserver_flags: vec!["--node-grace=5s".to_owned()], ..Options::new(bin_dir(), nodes.into()) };

@@ -265,7 +265,7 @@ async fn data_of_a_claim_outlives_its_pods_and_goes_with_the_claim() {
     elsewhere.spec_mut().node_selector.insert("kubernetes.io/hostname".to_owned(), other.to_owned());
     cluster.create(elsewhere).await;
     let why = format!("the data of persistentvolumeclaim \"visits\" is on {node}");
-    cluster.until_told_why("visits", &why).await;
+    cluster.until_unschedulable("visits", &why).await;
     cluster.delete("visits").await;
     cluster.create(visits.clone()).await;
     assert_eq!(cluster.until_phase("visits", "Running").await.node_name(), Some(node.as_str()));
@@ -303,7 +303,7 @@ async fn data_of_a_claim_outlives_its_pods_and_goes_with_the_claim() {
     next.meta_mut().name = "next".to_owned();
     cluster.create(next).await;
     let why = "is used by pod \"visits\"";
-    cluster.until_told_why("next", why).await;
+    cluster.until_unschedulable("next", why).await;
     let explanation = cluster.minictl(&["why", "next"]);
     assert!(text(&explanation.stdout).contains(why), "{}{}", text(&explanation.stdout), text(&explanation.stderr));
     cluster.delete_completely("visits").await;
@@ -341,7 +341,7 @@ async fn an_ambassador_answers_for_an_app_that_listens_on_localhost_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_adapter_gives_an_app_the_face_that_monitoring_expects() {
+async fn an_adapter_gives_an_app_the_interface_that_monitoring_expects() {
     let cluster = Cluster::start(&NODES).await;
     cluster.create(pod(&example("adapter.yaml"))).await;
     cluster.until_phase("adapter", "Running").await;

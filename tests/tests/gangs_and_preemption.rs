@@ -103,8 +103,8 @@ async fn audit(client: Client, revision: i64, want: usize) -> History {
     let mut history = History::default();
     let mut at = revision;
     loop {
-        let patience = if history.gangs() < want { wait::PATIENCE } else { Duration::from_secs(3) };
-        let Ok(change) = tokio::time::timeout(patience, watch.next()).await else { return history };
+        let timeout = if history.gangs() < want { wait::WAIT_TIMEOUT } else { Duration::from_secs(3) };
+        let Ok(change) = tokio::time::timeout(timeout, watch.next()).await else { return history };
         let change = change.expect("the watch lives").expect("the watch goes on");
 
         // All objects of a transaction have the same revision, so a different revision means that the previous
@@ -219,7 +219,7 @@ async fn phase_at_binding(client: &Client, revision: i64, victim: &str, preempto
     let mut watch = client.watch::<Pod>(&Query::all(), revision).await.expect("watched");
     let mut phase = String::new();
     loop {
-        let change = tokio::time::timeout(wait::PATIENCE, watch.next()).await.expect("the binding comes");
+        let change = tokio::time::timeout(wait::WAIT_TIMEOUT, watch.next()).await.expect("the binding comes");
         match change.expect("the watch lives").expect("the watch goes on").kind {
             ChangeKind::Modified(pod) | ChangeKind::Deleted(pod) if pod.name() == victim => {
                 phase.clone_from(&pod.status().phase);
@@ -263,7 +263,7 @@ async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     // The room is free when the victim has ended. Its object stays until the agent has removed its files.
     assert_eq!(phase_at_binding(&client, revision, "low", "high").await, "Succeeded");
     cluster.until_gone("low").await;
-    let small = cluster.until_told_why("small", "memory short").await;
+    let small = cluster.until_unschedulable("small", "memory short").await;
     assert_eq!(small.node_name(), None);
     wait::until("the event of the preemption", || async {
         let events = client.list::<Event>(&Query::all()).await.map_err(|error| error.to_string())?.items;

@@ -28,10 +28,10 @@ async fn a_pod_waits_for_a_lost_directory_and_goes_on_with_its_data() {
     let visits = Pod::try_from(visits).expect("a pod");
     cluster.client().create_object(claim, false).await.expect("the claim is created");
     cluster.create(visits.clone()).await;
-    cluster.until_said(&["logs", "visits"], "start 1").await;
+    cluster.until_output_has(&["logs", "visits"], "start 1").await;
     let bound = until_claim(&cluster, "the path", |claim| matches!(claim.directory(), Directory::At(_))).await;
     let Directory::At(path) = bound.directory() else { unreachable!() };
-    cluster.until_said(&["describe", "pvc", "visits"], &format!("Directory:         {path}\n")).await;
+    cluster.until_output_has(&["describe", "pvc", "visits"], &format!("Directory:         {path}\n")).await;
     cluster.delete_completely("visits").await;
 
     // The directory disappears, and the Node object stays. The pod is usually bound before the cluster notices.
@@ -45,21 +45,21 @@ async fn a_pod_waits_for_a_lost_directory_and_goes_on_with_its_data() {
     .await;
     cluster.local.restart("node-a").expect("restarted");
     until_claim(&cluster, "the loss", PersistentVolumeClaim::is_lost).await;
-    let why = cluster.until_said(&["why", "visits"], "can the disk of node-a come back?").await;
+    let why = cluster.until_output_has(&["why", "visits"], "can the disk of node-a come back?").await;
     assert!(why.contains(path) && !why.contains("affinity"), "{why}");
-    cluster.until_said(&["describe", "pvc", "visits"], "ClaimLost").await;
+    cluster.until_output_has(&["describe", "pvc", "visits"], "ClaimLost").await;
     assert!(!std::path::Path::new(path).exists(), "the agent has made an empty directory");
 
     std::fs::rename(&aside, path).expect("moved back");
     until_claim(&cluster, "the return", |claim| !claim.is_lost()).await;
-    cluster.until_said(&["logs", "visits"], "start 2").await;
+    cluster.until_output_has(&["logs", "visits"], "start 2").await;
     cluster.delete_completely("visits").await;
 
     let volume = bound.own_volume_name();
     let retain = "{spec: {persistentVolumeReclaimPolicy: Retain}}";
-    cluster.until_said(&["patch", "pv", &volume, "-p", retain], "patched").await;
-    cluster.until_said(&["delete", "pvc", "visits"], "deleted").await;
-    cluster.until_said(&["get", "pv", &volume], "Released").await;
+    cluster.until_output_has(&["patch", "pv", &volume, "-p", retain], "patched").await;
+    cluster.until_output_has(&["delete", "pvc", "visits"], "deleted").await;
+    cluster.until_output_has(&["get", "pv", &volume], "Released").await;
     assert_ne!(std::fs::read_dir(path).expect("the retained directory").count(), 0);
     cluster.local.stop().expect("taken down");
 }

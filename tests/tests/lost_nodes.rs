@@ -116,7 +116,7 @@ fn pause(cluster: &mut Cluster, daemon: &str, is_paused: bool) {
 async fn without_api_servers_only_movable_pods_end() {
     let mut cluster = start(&["a"], 1).await;
     let stayer = Started::new(&cluster, plain("stayer", "a", "")).await;
-    let mover = Started::new(&cluster, movable("mover", "a", "")).await;
+    let failover_pod = Started::new(&cluster, movable("mover", "a", "")).await;
     // This program exits with 0 when it gets TERM, although its work is not done.
     let mut job = movable("job", "a", "restartPolicy: Never");
     job.spec_mut().containers[0].command =
@@ -129,10 +129,10 @@ async fn without_api_servers_only_movable_pods_end() {
     tokio::time::sleep(Duration::from_secs(50)).await;
     cluster.local.restart("a").expect("started again");
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!([&stayer, &mover, &job].map(|one| process(&one.pod)), [Some(stayer.process), None, None]);
+    assert_eq!([&stayer, &failover_pod, &job].map(|one| process(&one.pod)), [Some(stayer.process), None, None]);
 
     cluster.local.restart("apiserver").expect("started again");
-    mover.runs_again(&cluster, 137).await;
+    failover_pod.runs_again(&cluster, 137).await;
     job.runs_again(&cluster, 0).await;
     stayer.assert_untouched(&cluster).await;
 }
@@ -140,8 +140,8 @@ async fn without_api_servers_only_movable_pods_end() {
 async fn a_pod_leaves_a_node_whose_agent_stands_still() {
     let mut cluster = start(&["a", "b"], 1).await;
     minictl(&cluster, &["apply", "-f", concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples/move.yaml")]);
-    let mover = cluster.until_phase("mover", "Running").await;
-    let (lost, other) = if mover.node_name() == Some("a") { ("a", "b") } else { ("b", "a") };
+    let failover_pod = cluster.until_phase("mover", "Running").await;
+    let (lost, other) = if failover_pod.node_name() == Some("a") { ("a", "b") } else { ("b", "a") };
     let stayer = Started::new(&cluster, plain("stayer", lost, "")).await;
     let toleration = "tolerations: [{operator: Exists, effect: NoExecute, tolerationSeconds: 3600}]";
     let patient = Started::new(&cluster, movable("patient", lost, toleration)).await;
@@ -150,15 +150,15 @@ async fn a_pod_leaves_a_node_whose_agent_stands_still() {
     cluster.local.restart(other).expect("started again");
 
     pause(&mut cluster, lost, true);
-    let moved = cluster.until_moved(&mover).await;
+    let moved = cluster.until_moved(&failover_pod).await;
     until_output_contains(&cluster, &["why", "mover"], &format!("Moved: node {lost} is lost")).await;
     until_output_contains(&cluster, &["why", "stayer"], "the pod waits for its node").await;
     until_output_contains(&cluster, &["why", "patient"], "made anew for another node in about 3").await;
     until_output_contains(&cluster, &["describe", "node", lost], "node.kubernetes.io/unreachable:NoExecute").await;
 
     pause(&mut cluster, lost, false);
-    cluster.until_heard(lost).await;
-    cluster.leaves_nothing(&mover).await;
+    cluster.until_reachable(lost).await;
+    cluster.leaves_nothing(&failover_pod).await;
     patient.runs_again(&cluster, 137).await;
     stayer.assert_untouched(&cluster).await;
     neighbour.assert_untouched(&cluster).await;
@@ -169,34 +169,34 @@ async fn a_pod_leaves_a_node_whose_agent_stands_still() {
 async fn a_pod_leaves_a_node_that_is_cut_off() {
     let cluster = start(&["a", "b"], 3).await;
     let stayer = Started::new(&cluster, plain("stayer", "a", "")).await;
-    let mover = Started::new(&cluster, movable("mover", "a", "")).await;
+    let failover_pod = Started::new(&cluster, movable("mover", "a", "")).await;
     let deleted = Started::new(&cluster, movable("deleted", "a", "")).await;
 
     cluster.cut_link("a", true);
-    tokio::join!(cluster.until_moved(&mover.pod), cluster.delete("deleted"));
+    tokio::join!(cluster.until_moved(&failover_pod.pod), cluster.delete("deleted"));
     assert_eq!([process(&stayer.pod), process(&deleted.pod)], [Some(stayer.process), None]);
 
     cluster.cut_link("a", false);
-    cluster.until_heard("a").await;
-    cluster.leaves_nothing(&mover.pod).await;
+    cluster.until_reachable("a").await;
+    cluster.leaves_nothing(&failover_pod.pod).await;
     cluster.leaves_nothing(&deleted.pod).await;
     stayer.assert_untouched(&cluster).await;
 }
 
 async fn no_pod_moves_while_fewer_than_half_are_heard() {
     let mut cluster = start(&["a", "b", "c"], 1).await;
-    let mover = Started::new(&cluster, movable("mover", "a", "")).await;
+    let failover_pod = Started::new(&cluster, movable("mover", "a", "")).await;
     pause(&mut cluster, "b", true);
     cluster.local.daemon("a").expect("it runs").kill();
     until_output_contains(&cluster, &["why", "mover"], "MoveHeld: only").await;
     until_output_contains(&cluster, &["why", "mover"], "while fewer than half of the nodes are heard (1 of 3)").await;
-    assert_eq!(cluster.pod("mover").await.expect("it is there").uid(), mover.pod.uid());
-    assert_eq!(process(&mover.pod), None);
+    assert_eq!(cluster.pod("mover").await.expect("it is there").uid(), failover_pod.pod.uid());
+    assert_eq!(process(&failover_pod.pod), None);
 
     pause(&mut cluster, "b", false);
-    cluster.until_moved(&mover.pod).await;
+    cluster.until_moved(&failover_pod.pod).await;
     cluster.local.restart("a").expect("started again");
-    cluster.leaves_nothing(&mover.pod).await;
+    cluster.leaves_nothing(&failover_pod.pod).await;
 }
 
 async fn a_node_that_cannot_work_keeps_its_pods() {
@@ -222,7 +222,7 @@ async fn an_operator_taints_a_node_and_deletes_it() {
     let cluster = start(&["a", "b", "c"], 1).await;
     // The API server removes the pods of a deleted node only after 40 s. The test uses this wait to check taints on
     // node a.
-    let mover = Started::new(&cluster, movable("mover", "c", "")).await;
+    let failover_pod = Started::new(&cluster, movable("mover", "c", "")).await;
     cluster.cut_link("c", true);
     minictl(&cluster, &["delete", "node", "c"]);
 
@@ -237,7 +237,7 @@ async fn an_operator_taints_a_node_and_deletes_it() {
         .await;
     until_output_contains(&cluster, &["get", "events"], "TaintManagerEviction").await;
 
-    assert_eq!(cluster.until_moved(&mover.pod).await.node_name(), Some("b"));
+    assert_eq!(cluster.until_moved(&failover_pod.pod).await.node_name(), Some("b"));
     cluster.leaves_nothing(&at_once.pod).await;
     cluster.leaves_nothing(&soon.pod).await;
     late.assert_untouched(&cluster).await;

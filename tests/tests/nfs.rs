@@ -50,18 +50,18 @@ async fn only_the_pods_of_a_share_wait_for_its_server() {
     for name in ["waits", "gives-up"] {
         cluster.create(pod_with_volume(name, node, &source)).await;
     }
-    cluster.until_said(&["why", "waits"], "FailedMount").await;
+    cluster.until_output_has(&["why", "waits"], "FailedMount").await;
     cluster.delete("gives-up").await;
     cluster.local.restart(node).expect("restarted");
     cluster.create(pod_with_volume("other", node, "emptyDir: {}")).await;
     shell(&cluster, "other", "touch /data/file").await;
     cluster.delete("other").await;
-    cluster.until_said(&["top", "pods"], "CPU").await;
+    cluster.until_output_has(&["top", "pods"], "CPU").await;
 
     start_server();
     shell(&cluster, "waits", "grep late /data/guests").await;
     cluster.delete("waits").await;
-    cluster.until_said(&["delete", "statefulset", "guests"], "deleted").await;
+    cluster.until_output_has(&["delete", "statefulset", "guests"], "deleted").await;
     let read = |path: &str| std::fs::read_to_string(path).expect(path);
     wait::until_true("the last unmount", || !read("/proc/mounts").contains("kubernetes.io~nfs")).await;
     // A container that had restarted would have signed again.

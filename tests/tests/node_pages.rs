@@ -83,8 +83,9 @@ async fn the_pages_of_a_node_agree_with_the_kernel() {
         ("metrics/cadvisor", "container_network_receive_bytes_total", "measured", &traffic(2), 1.0),
         ("metrics/cadvisor", "container_network_transmit_bytes_total", "measured", &traffic(10), 1.0),
     ] {
-        let figures = [inside(script).await, (value(page, name, label).await * unit).round(), inside(script).await];
-        assert!(figures.is_sorted() && figures[0] > 0.0, "{name} of {page}: {figures:?}");
+        let measurements =
+            [inside(script).await, (value(page, name, label).await * unit).round(), inside(script).await];
+        assert!(measurements.is_sorted() && measurements[0] > 0.0, "{name} of {page}: {measurements:?}");
     }
     let running = wait::until("the container's id", || async {
         let pod = cluster.pod("measured").await?;

@@ -2,7 +2,7 @@
 //! once and appear at its node, and no node may be overcommitted. The tests do not check the measured times.
 
 use minipod_tests::cluster::store;
-use minipod_tests::e2e::{limits, measure, questions, workload};
+use minipod_tests::e2e::{limits, measure, queries, workload};
 use minipod_tests::plane::Port;
 
 const SMALLER: usize = 100;
@@ -11,25 +11,29 @@ const SMALLER: usize = 100;
 async fn every_workload_binds_every_measured_pod_once_and_its_node_is_told() {
     let dir = tempfile::tempdir().expect("a directory");
     for workload in workload::ALL {
-        let figures = measure::run(&workload.divided(SMALLER), store(), Port::Secure, dir.path()).await;
-        let figures = figures.unwrap_or_else(|error| panic!("{}: {error}", workload.name));
-        assert!(figures.iter().take(3).all(|(_, value)| *value > 0.0), "{figures:?}");
+        let measurements = measure::run(&workload.divided(SMALLER), store(), Port::Secure, dir.path()).await;
+        let measurements = measurements.unwrap_or_else(|error| panic!("{}: {error}", workload.name));
+        assert!(measurements.iter().take(3).all(|(_, value)| *value > 0.0), "{measurements:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_parts_work_by_themselves() {
     let dir = tempfile::tempdir().expect("a directory");
-    let figures =
+    let measurements =
         limits::run(store(), Port::Plain, dir.path(), SMALLER).await.unwrap_or_else(|error| panic!("{error}"));
-    assert!(figures.len() == 4 && figures.iter().all(|(_, value)| *value > 0.0), "{figures:?}");
+    assert!(measurements.len() == 4 && measurements.iter().all(|(_, value)| *value > 0.0), "{measurements:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn questions_are_answered_and_budgets_counted_while_pods_are_bound() {
     let dir = tempfile::tempdir().expect("a directory");
-    let figures =
-        questions::run(store(), Port::Secure, dir.path(), SMALLER).await.unwrap_or_else(|error| panic!("{error}"));
-    let figure = |name: &str| figures.iter().find(|(key, _)| key == &format!("questions_{name}")).expect("measured").1;
-    assert!(figure("explains") > 0.0 && figure("evict_p50_ms") > 0.0 && figure("pods_s") > 0.0, "{figures:?}");
+    let measurements =
+        queries::run(store(), Port::Secure, dir.path(), SMALLER).await.unwrap_or_else(|error| panic!("{error}"));
+    let measurement =
+        |name: &str| measurements.iter().find(|(key, _)| key == &format!("questions_{name}")).expect("measured").1;
+    assert!(
+        measurement("explains") > 0.0 && measurement("evict_p50_ms") > 0.0 && measurement("pods_s") > 0.0,
+        "{measurements:?}"
+    );
 }

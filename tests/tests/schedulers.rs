@@ -10,7 +10,7 @@ use minipod_client::{ChangeKind, Client, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Node, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, minictl, pod, text};
-use minipod_tests::hollow::{HollowNode, Shape};
+use minipod_tests::hollow::{HollowNode, NodeTemplate};
 use minipod_tests::wait;
 use tonic::transport::{Channel, Endpoint};
 
@@ -110,8 +110,8 @@ async fn audit(client: Client, revision: i64) -> usize {
     let mut used = HashMap::<String, i64>::new();
     let mut last = revision;
     loop {
-        let patience = if node_of.len() < FIT { wait::PATIENCE } else { Duration::from_secs(5) };
-        let Ok(change) = tokio::time::timeout(patience, watch.next()).await else { return node_of.len() };
+        let timeout = if node_of.len() < FIT { wait::WAIT_TIMEOUT } else { Duration::from_secs(5) };
+        let Ok(change) = tokio::time::timeout(timeout, watch.next()).await else { return node_of.len() };
         let change = change.expect("the watch lives").expect("the watch goes on");
         assert!(change.revision >= last, "revision {} after {last}", change.revision);
 
@@ -202,7 +202,7 @@ async fn six_schedulers_at_two_servers_break_no_rule_between_pods() {
         let name = format!("hollow-{index}");
         let zone = format!("z{}", index % ZONES);
         let allocatable = [("cpu", "64"), ("memory", "65536Mi"), ("pods", "110")];
-        let shape = Shape { name: &name, allocatable: &allocatable, labels: &[("zone", &zone)] };
+        let shape = NodeTemplate { name: &name, allocatable: &allocatable, labels: &[("zone", &zone)] };
         nodes.push(HollowNode::join_as(channel.clone(), shape, std::sync::Arc::new(|_| {})).await.expect("it joins"));
     }
     let nodes_now = client.list::<Node>(&Query::all()).await.expect("listed").items;
@@ -245,8 +245,8 @@ async fn audit_rules(client: Client, revision: i64, mut world: reference::World)
     };
 
     loop {
-        let patience = if bound.len() < RULED_FIT { wait::PATIENCE } else { Duration::from_secs(5) };
-        let Ok(change) = tokio::time::timeout(patience, watch.next()).await else {
+        let timeout = if bound.len() < RULED_FIT { wait::WAIT_TIMEOUT } else { Duration::from_secs(5) };
+        let Ok(change) = tokio::time::timeout(timeout, watch.next()).await else {
             check_transaction(at, &mut new_bindings);
             return bound.len();
         };
@@ -314,7 +314,7 @@ async fn why_and_fit_are_answered_by_the_scheduler_through_the_api_server() {
     let explanation: serde_json::Value = serde_json::from_str(&ask(&["why", "second", "-o", "json"]).0).expect("JSON");
     assert_eq!(explanation["nodes"][0]["shortfalls"][0]["missing"], "2", "{explanation}");
     // A scheduler can answer before it has written the pod's condition.
-    cluster.until_told_why("second", "cpu short by 2").await;
+    cluster.until_unschedulable("second", "cpu short by 2").await;
 
     // If one scheduler does not answer, another one of the same name must. If none is left, minictl shows the pod's
     // condition.

@@ -103,7 +103,7 @@ async fn pods_end_in_order_and_move_or_wait_for_their_node() {
     let long = "terminationGracePeriodSeconds: 600";
     let patient = "tolerations: [{operator: Exists, effect: NoExecute, tolerationSeconds: 3600}]";
     let slow = start(&cluster, dir, noting(dir, "slow", waits, long)).await;
-    let mover = start(&cluster, dir, movable(noting(dir, "mover", waits, long))).await;
+    let failover_pod = start(&cluster, dir, movable(noting(dir, "mover", waits, long))).await;
     let mut stayers = vec![slow];
     for pod in [
         noting(dir, "critical", "exit 0", "priorityClassName: system-node-critical"),
@@ -127,16 +127,16 @@ async fn pods_end_in_order_and_move_or_wait_for_their_node() {
     // TERM does not interrupt the shutdown. The mover still runs, so it must not have a successor.
     cluster.local.daemon("a").expect("an agent").terminate();
     let ending = cluster.pod("mover").await.expect("the pod");
-    assert_eq!((ending.uid(), ending.condition_true("Ready")), (mover.uid(), false));
+    assert_eq!((ending.uid(), ending.condition_true("Ready")), (failover_pod.uid(), false));
     assert!(cluster.pod("critical").await.expect("the pod").condition_true("Ready"));
 
     std::fs::write(dir.join("go"), "").expect("a file");
-    cluster.until_moved(&mover).await;
+    cluster.until_moved(&failover_pod).await;
     until_agent_ends(&mut cluster, "a").await;
     let mut notes = until_noted(dir, "critical TERM").await;
     notes.retain(|line| !line.ends_with("start"));
     assert_eq!(notes[notes.len() - 2..], ["critical preStop", "critical TERM"], "{notes:?}");
-    for pod in stayers.iter().chain([&once, &mover]) {
+    for pod in stayers.iter().chain([&once, &failover_pod]) {
         let own: Vec<&str> = notes.iter().filter_map(|line| line.strip_prefix(pod.name())).collect();
         assert_eq!(own, [" preStop", " TERM"], "{}", pod.name());
         assert_eq!(kernel::processes_in_cgroup(pod.uid()), [], "{}", pod.name());
@@ -153,7 +153,7 @@ async fn pods_end_in_order_and_move_or_wait_for_their_node() {
     }
     cluster.until_phase(late.name(), "Running").await;
     cluster.until_phase("once", "Failed").await;
-    cluster.leaves_nothing(&mover).await;
+    cluster.leaves_nothing(&failover_pod).await;
     until_says(&cluster, &["describe", "node", "a"], "connected again after the shutdown").await;
 }
 

@@ -4,7 +4,7 @@
 use crate::dist::Profile;
 use crate::docker::Daemon;
 use crate::platform::Platform;
-use crate::{compose, dist, images, judge, programs, run, setup};
+use crate::{compose, dist, images, kubernetes_tools, programs, run, setup};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,7 +15,7 @@ struct Bench {
     binary: &'static str,
     arguments: &'static [&'static str],
     /// The Debian packages of the programs with which the benchmark compares minipod.
-    needs: &'static [setup::Need],
+    needs: &'static [setup::RequiredPackage],
 }
 
 const QUICK_BUILD: &str = "--quick-build";
@@ -124,12 +124,12 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     }
 
     let done = done.map_err(|e| format!("start {}: {e}", run::shown(&command)))?;
-    let mut figures = figures(&String::from_utf8_lossy(&done.stdout))?;
+    let mut measurements = measurements(&String::from_utf8_lossy(&done.stdout))?;
 
     // The figures of a benchmark that has failed in a later part are still valid.
-    if !figures.is_empty() {
-        figures.extend(build.marker().map(|key| (key.to_owned(), "1".to_owned())));
-        report(name, &figures)?;
+    if !measurements.is_empty() {
+        measurements.extend(build.marker().map(|key| (key.to_owned(), "1".to_owned())));
+        report(name, &measurements)?;
     }
     if done.status.success() { Ok(()) } else { Err(format!("{} failed: {}", run::shown(&command), done.status)) }
 }
@@ -140,7 +140,7 @@ fn prepare(bench: &Bench, build: Build) -> Result<Command, String> {
     let mut command = if bench.name == "apiserver" { in_own_network(&program) } else { Command::new(program) };
     command.env("MINIPOD_BIN_DIR", bin_dir).env("MINIPOD_IMAGES", images::dir());
     if matches!(bench.name, "kubernetes-api" | "workloads" | "whole-cluster") {
-        command.env("MINIPOD_JUDGES", judge::install()?);
+        command.env("MINIPOD_JUDGES", kubernetes_tools::install()?);
     }
     if bench.name == "whole-cluster" {
         images::build_pause()?;
@@ -161,13 +161,13 @@ fn unpack_peer_runtime() -> Result<PathBuf, String> {
 }
 
 /// Prints the table, and writes the JSON file.
-fn report(name: &str, figures: &[(String, String)]) -> Result<(), String> {
-    let widest = figures.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
-    for (key, value) in figures {
+fn report(name: &str, measurements: &[(String, String)]) -> Result<(), String> {
+    let widest = measurements.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
+    for (key, value) in measurements {
         println!("{key:widest$}  {value:>14}");
     }
 
-    let lines: Vec<String> = figures.iter().map(|(key, value)| format!("  \"{key}\": {value}")).collect();
+    let lines: Vec<String> = measurements.iter().map(|(key, value)| format!("  \"{key}\": {value}")).collect();
     let file = run::target().join("bench").join(format!("{name}.json"));
     images::make_dir(&run::target().join("bench"))?;
     fs::write(&file, format!("{{\n{}\n}}\n", lines.join(",\n")))
@@ -185,11 +185,11 @@ fn in_own_network(program: &Path) -> Command {
 }
 
 /// Reads the lines `key value`. Any other line is an error, so that no result is lost silently.
-fn figures(output: &str) -> Result<Vec<(String, String)>, String> {
-    let figure = |line: &str| {
+fn measurements(output: &str) -> Result<Vec<(String, String)>, String> {
+    let measurement = |line: &str| {
         let pair = line.split_once(' ').filter(|(_, value)| value.parse::<f64>().is_ok_and(f64::is_finite));
         let (key, value) = pair.ok_or_else(|| format!("the benchmark printed {line:?}, want KEY NUMBER"))?;
         Ok((key.to_owned(), value.to_owned()))
     };
-    output.lines().filter(|line| !line.is_empty()).map(figure).collect()
+    output.lines().filter(|line| !line.is_empty()).map(measurement).collect()
 }

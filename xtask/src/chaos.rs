@@ -1,7 +1,7 @@
 //! `cargo xtask chaos`: runs the chaos tests of `tests/tests/chaos` with seeds. `docs/development/chaos.md` describes
 //! them.
 
-use crate::programs::{self, Program};
+use crate::programs::{self, TestBinary};
 use crate::{images, run, setup, vm};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -88,7 +88,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     run::command(command.envs(minutes.map(|minutes| ("MINIPOD_CHAOS_MINUTES", minutes.to_string()))))
 }
 
-fn command(program: &Program, seed: u64) -> Command {
+fn command(program: &TestBinary, seed: u64) -> Command {
     let mut command = program.command();
     command.env("MINIPOD_CHAOS_SEED", seed.to_string());
     command.env("MINIPOD_CHAOS_ROUNDS", ALL_ROUNDS);
@@ -99,7 +99,7 @@ fn command(program: &Program, seed: u64) -> Command {
 type Results = BTreeMap<(String, u64), bool>;
 
 /// Runs each fault with each of its seeds, but skips the runs that have already passed at this commit.
-fn all(program: &Program) -> Result<(), String> {
+fn all(program: &TestBinary) -> Result<(), String> {
     let commit = run::git(&["rev-parse", "--short", "HEAD"])?;
     let dir = run::target().join("chaos");
     images::make_dir(&dir)?;

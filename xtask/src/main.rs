@@ -12,7 +12,7 @@ mod docker;
 mod fuzz;
 mod images;
 mod install_test;
-mod judge;
+mod kubernetes_tools;
 mod platform;
 mod programs;
 mod run;
@@ -86,7 +86,7 @@ fn main() -> ExitCode {
         ["upgrade-test", version] => upgrade::test(Some(version)),
         ["dist", arguments @ ..] => dist::run(arguments),
         ["install-test"] => install_test::run(),
-        ["judge"] => judge::run(),
+        ["judge"] => kubernetes_tools::run(),
         ["conformance", arguments @ ..] => conformance::run(arguments),
         ["code-order", arguments @ ..] => code_order::run(arguments),
         ["picture"] => picture(),

@@ -38,7 +38,7 @@ const STARTED_BY_TESTS: &[(&str, &str, &[&str])] = &[
 
 /// A compiled test program.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Program {
+pub struct TestBinary {
     /// The folder of its crate. The tests expect to run there.
     pub dir: String,
     pub kind: TargetKind,
@@ -47,7 +47,7 @@ pub struct Program {
     pub executable: PathBuf,
 }
 
-impl Program {
+impl TestBinary {
     /// The command that starts the program, without arguments.
     pub fn command(&self) -> Command {
         let mut command = run::outside_of_xtask(&self.executable);
@@ -64,7 +64,7 @@ impl Program {
         Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
 
-    /// As [`Program::tests`], in two lists: the tests that run with these arguments, and those that are ignored.
+    /// As [`TestBinary::tests`], in two lists: the tests that run with these arguments, and those that are ignored.
     ///
     /// # Errors
     /// When the program cannot list its tests.
@@ -85,8 +85,8 @@ pub struct Built {
 
 impl Built {
     /// The test programs, sorted by folder and name.
-    pub fn programs(&self) -> Vec<Program> {
-        let mut programs: Vec<Program> = self.report.lines().filter_map(program).collect();
+    pub fn programs(&self) -> Vec<TestBinary> {
+        let mut programs: Vec<TestBinary> = self.report.lines().filter_map(program).collect();
         programs.sort_by(|a, b| (&a.dir, &a.name).cmp(&(&b.dir, &b.name)));
         programs.dedup();
         programs
@@ -96,7 +96,7 @@ impl Built {
     ///
     /// # Errors
     /// When the build has no such program.
-    pub fn program(&self, dir: &str, name: &str) -> Result<Program, String> {
+    pub fn program(&self, dir: &str, name: &str) -> Result<TestBinary, String> {
         let found = self.programs().into_iter().find(|program| program.dir == dir && program.name == name);
         found.ok_or_else(|| format!("{dir} has no test program {name}"))
     }
@@ -161,7 +161,7 @@ pub fn build(targets: &BTreeMap<Target, Vec<String>>) -> Result<Built, String> {
 ///
 /// # Errors
 /// When they do not compile.
-pub fn build_one(name: &str) -> Result<Program, String> {
+pub fn build_one(name: &str) -> Result<TestBinary, String> {
     let targets = workspace::crates()?.into_iter().flat_map(|member| member.targets);
     let chosen = targets.filter(|target| target.dir == "tests" && target.name == name);
     build(&chosen.map(|target| (target, Vec::new())).collect())?.program("tests", name)
@@ -193,14 +193,14 @@ pub fn build_node_tests(platform: Platform, needs_programs: bool) -> Result<Path
 
 /// Reads a line of cargo's JSON report. Returns the test program that the line describes, if any.
 /// Format: doc.rust-lang.org/cargo/reference/external-tools.html.
-fn program(line: &str) -> Option<Program> {
+fn program(line: &str) -> Option<TestBinary> {
     let profile = line.split_once(r#""profile":{"#)?.1.split('}').next()?;
     if !line.contains(r#""reason":"compiler-artifact""#) || !profile.contains(r#""test":true"#) {
         return None;
     }
     let (kind, name) = TargetKind::with_name(line.split_once(r#""target":{"kind":[""#)?.1)?;
     let dir = workspace::folder_of(text_after(line, r#""manifest_path":""#)?)?;
-    Some(Program { dir, kind, name: name.to_owned(), executable: text_after(line, r#""executable":""#)?.into() })
+    Some(TestBinary { dir, kind, name: name.to_owned(), executable: text_after(line, r#""executable":""#)?.into() })
 }
 
 #[cfg(test)]

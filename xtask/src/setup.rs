@@ -8,18 +8,18 @@ use std::process::Command;
 /// A Debian package, and how to see whether it is installed: `proof` is a program's name or a file's full path. One `*`
 /// in the file's name stands for any text. If the package's name ends in `-static`, the program must be statically
 /// linked.
-pub struct Need {
+pub struct RequiredPackage {
     package: &'static str,
     proof: &'static str,
     why: &'static str,
 }
 
-const fn need(package: &'static str, proof: &'static str, why: &'static str) -> Need {
-    Need { package, proof, why }
+const fn need(package: &'static str, proof: &'static str, why: &'static str) -> RequiredPackage {
+    RequiredPackage { package, proof, why }
 }
 
 /// Packages that building, testing and the demo need.
-pub const BASE: &[Need] = &[
+pub const BASE: &[RequiredPackage] = &[
     need("protobuf-compiler", "protoc", "compiles proto/"),
     need("libprotobuf-dev", "/usr/include/google/protobuf/descriptor.proto", "the well-known .proto files"),
     need("etcd-server", "etcd", "the store"),
@@ -48,13 +48,13 @@ pub const BASE: &[Need] = &[
 ];
 
 /// Packages that `cargo xtask test` needs to run its jobs.
-pub const QUEUE: &[Need] = &[
+pub const QUEUE: &[RequiredPackage] = &[
     need("tini", "tini", "adopts the orphans of a test, so that their CPU time counts"),
     need("procps", "kill", "ends a test that hangs"),
 ];
 
 /// Packages that are needed to create a clean Debian root directory.
-pub const DEBOOTSTRAP: &[Need] = &[
+pub const DEBOOTSTRAP: &[RequiredPackage] = &[
     need("debootstrap", "debootstrap", "makes the machines that run docs/guides/install.md"),
     need("wget", "wget", "downloads for debootstrap"),
 ];
@@ -74,7 +74,7 @@ const DAEMONS: &[(&str, &str)] = &[
 ];
 
 /// Packages that the images of the example tomcat-war need.
-pub const TOMCAT: &[Need] =
+pub const TOMCAT: &[RequiredPackage] =
     &[need("zip", "zip", "packs the example's war"), need("dpkg", "dpkg-deb", "unpacks the packages of Tomcat")];
 
 /// The packages in the image `minipod.local/tomcat`, apart from the Java runtime. They are unpacked into the image and
@@ -87,7 +87,7 @@ const JAVA: &str = "default-jre-headless";
 const KERNEL: &str = "linux-image-cloud-amd64";
 
 /// Packages that the chaos tests and the tests of claims' data need. The demo does without them.
-pub const CHAOS: &[Need] = &[
+pub const CHAOS: &[RequiredPackage] = &[
     need("btrfs-progs", "mkfs.btrfs", "the disks of claims with a standby copy"),
     need("restic", "restic", "checks and restores the backups"),
     // The package has no file of its own, and the paths of the server's programs contain its version.
@@ -99,31 +99,31 @@ pub const CHAOS: &[Need] = &[
 ];
 
 /// Packages that the tests with a browser need.
-pub const BROWSER: &[Need] = &[
+pub const BROWSER: &[RequiredPackage] = &[
     need("chromium-headless-shell", "chromium-headless-shell", "the browser"),
     need("libnss3-tools", "certutil", "lets it trust the cluster's CA"),
     need("fonts-inter", "/usr/share/fonts/opentype/inter", "the letters in the screenshots of the page"),
 ];
 
 /// Packages that `cargo xtask picture` needs in addition to [`BROWSER`].
-pub const PICTURE: &[Need] = &[need("pngquant", "pngquant", "makes the picture small")];
+pub const PICTURE: &[RequiredPackage] = &[need("pngquant", "pngquant", "makes the picture small")];
 
 /// Packages that `cargo xtask code-order` needs.
-pub const CODE_ORDER: &[Need] = &[need("valgrind", "valgrind", "lists the functions that have run")];
+pub const CODE_ORDER: &[RequiredPackage] = &[need("valgrind", "valgrind", "lists the functions that have run")];
 
 /// Packages that the test of docs/guides/first-hour.md needs.
-pub const FIRST_HOUR: &[Need] = &[
+pub const FIRST_HOUR: &[RequiredPackage] = &[
     need("podman", "podman", "builds the app's image"),
     // This package has the server's program too, and starts no daemon.
     need("redis-tools", "redis-check-rdb", "the image of the database"),
 ];
 
 /// Packages that the comparison of the alarms' format needs.
-pub const ALERTMANAGER: &[Need] =
+pub const ALERTMANAGER: &[RequiredPackage] =
     &[need("prometheus-alertmanager", "prometheus-alertmanager", "its messages are the model for ours")];
 
 /// Packages that the benchmarks against podman need.
-pub const PODMAN: &[Need] = &[
+pub const PODMAN: &[RequiredPackage] = &[
     need("podman", "podman", "the benchmarks compare with it"),
     need("runc", "runc", "the runtime that podman uses here"),
     need("conmon", "conmon", "podman's monitor of a container"),
@@ -132,20 +132,20 @@ pub const PODMAN: &[Need] = &[
 ];
 
 /// Packages that the benchmark `gateway` needs. Debian does not have its third peer, traefik.
-pub const GATEWAY_PEERS: &[Need] = &[
+pub const GATEWAY_PEERS: &[RequiredPackage] = &[
     need("nginx", "nginx", "the benchmark compares with it"),
     need("haproxy", "haproxy", "the benchmark compares with it"),
 ];
 
 /// Packages that the benchmark `volumes` needs in addition to [`CHAOS`].
-pub const VOLUME_PEERS: &[Need] = &[
+pub const VOLUME_PEERS: &[RequiredPackage] = &[
     need("rsync", "rsync", "the benchmark compares a move with it"),
     need("openssh-server", "sshd", "carries rsync's data, as TLS carries minipod's"),
     need("openssh-client", "ssh", "carries rsync's data, as TLS carries minipod's"),
 ];
 
 /// Packages that `cargo xtask vm-test` needs.
-pub const MACHINE: &[Need] = &[
+pub const MACHINE: &[RequiredPackage] = &[
     need("qemu-system-x86", "qemu-system-x86_64", "the machine"),
     need("qemu-utils", "qemu-img", "a disk that loses what was not flushed"),
     need("kmod", "depmod", "lists the modules of its kernel"),
@@ -158,21 +158,21 @@ pub const MACHINE: &[Need] = &[
 ];
 
 /// Packages that a build for arm64 needs on another architecture.
-pub const CROSS_ARM64: &[Need] = &[
+pub const CROSS_ARM64: &[RequiredPackage] = &[
     need("gcc-aarch64-linux-gnu", "aarch64-linux-gnu-gcc", "compiles C and links for arm64"),
     need("libc6-dev-arm64-cross", "/usr/aarch64-linux-gnu/include/stdio.h", "the headers for that"),
     need("qemu-user", "qemu-aarch64", "runs the programs that write the manual pages"),
 ];
 
 /// Packages that a build for arm64 needs too if rustup lacks that target.
-pub const DEBIAN_RUST: &[Need] =
+pub const DEBIAN_RUST: &[RequiredPackage] =
     &[need("rustc-web", "/usr/share/doc/rustc-web", "a compiler whose standard library Debian has for arm64")];
 
 /// Packages that `cargo xtask arm-test` needs in addition to [`MACHINE`].
-pub const ARM_MACHINE: &[Need] = &[need("qemu-system-arm", "qemu-system-aarch64", "the machine")];
+pub const ARM_MACHINE: &[RequiredPackage] = &[need("qemu-system-arm", "qemu-system-aarch64", "the machine")];
 
 /// Packages that the programs of NFS need in the virtual machine.
-pub const NFS_LIBRARIES: &[Need] = &[
+pub const NFS_LIBRARIES: &[RequiredPackage] = &[
     need("libtirpc3", "/lib/x86_64-linux-gnu/libtirpc.so.3", "remote calls"),
     need("libwrap0", "/usr/lib/x86_64-linux-gnu/libwrap.so.0", "a library of rpc.mountd"),
     need("libxml2", "/usr/lib/x86_64-linux-gnu/libxml2.so.2", "a library of rpc.mountd"),
@@ -180,20 +180,20 @@ pub const NFS_LIBRARIES: &[Need] = &[
 ];
 
 /// Packages that `cargo xtask compose` needs.
-pub const DOCKER: &[Need] = &[
+pub const DOCKER: &[RequiredPackage] = &[
     need("docker.io", "dockerd", "runs the containers of deploy/compose.yaml"),
     need("binutils", "strip", "makes the binaries in the images small"),
 ];
 
 /// Packages that `cargo xtask compose` needs too if docker lacks the plugin `compose`.
-pub const COMPOSE: &[Need] = &[need("docker-compose", "docker-compose", "reads deploy/compose.yaml")];
+pub const COMPOSE: &[RequiredPackage] = &[need("docker-compose", "docker-compose", "reads deploy/compose.yaml")];
 
 /// Installs the packages of `needs` that are missing.
 ///
 /// # Errors
 /// When a package is missing and cannot be installed: without root, without apt or without a reachable package archive.
-pub fn install(needs: &[Need]) -> Result<(), String> {
-    let missing: Vec<&Need> = needs.iter().filter(|n| !present(n)).collect();
+pub fn install(needs: &[RequiredPackage]) -> Result<(), String> {
+    let missing: Vec<&RequiredPackage> = needs.iter().filter(|n| !present(n)).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -331,7 +331,7 @@ fn apt(args: &[&str]) -> Result<(), String> {
     run::output(&mut apt).map(|_| ())
 }
 
-fn present(need: &Need) -> bool {
+fn present(need: &RequiredPackage) -> bool {
     let path = Path::new(need.proof);
     match (path.parent(), path.file_name().and_then(|name| name.to_str()).and_then(|name| name.split_once('*'))) {
         _ if !path.is_absolute() => {

@@ -16,7 +16,7 @@ use tokio_rustls::{
     rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer},
 };
 
-use crate::alarm_receiver::{AlarmReceiver, ReceiverMood, URL_SECRET};
+use crate::alarm_receiver::{AlarmReceiver, ReceiverBehavior, URL_SECRET};
 
 pub fn receiver(values: &[(&str, &str)]) -> Result<Receiver, String> {
     Receiver::read(|key| values.iter().find(|pair| pair.0 == key).map_or("", |pair| pair.1).to_owned())
@@ -54,13 +54,13 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
     let elsewhere = AlarmReceiver::start().await;
     let url = format!("{}?key=qu%65ry-key", server.url());
     let receiver = receiver(&[("url", &url), ("token", "tk_token")]).expect("valid");
-    let answering = |head: &str, body: &str| ReceiverMood::Answering(head.to_owned(), body.to_owned());
+    let answering = |head: &str, body: &str| ReceiverBehavior::Answering(head.to_owned(), body.to_owned());
     let echo = format!("<pre>\nCannot POST {url}\u{1b}[2J query-key tk_token{}", "x".repeat(100_000));
     let later = "503 No\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nRetry-After: Sun, 06 Nov 1994 08:50:37 GMT";
 
     for (mood, wanted, pause) in [
         (answering("204 No Content", ""), "", 0),
-        (ReceiverMood::Endless, "", 0),
+        (ReceiverBehavior::Endless, "", 0),
         (answering("404 No", &echo), "the receiver answers with 404 Not Found", 0),
         (answering("410 No", "channel_is_archived"), "the receiver answers with 410 Gone (channel_is_archived)", 0),
         (answering("429 No\r\nRetry-After: 7", "{}"), "the receiver answers with 429 Too Many Requests", 7),
@@ -68,12 +68,12 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
         (answering(&format!("302 No\r\nLocation: {}", elsewhere.url()), ""), "the receiver answers with 302 Found", 0),
         (answering("200 OK", "OK (not found)"), "the receiver does not know this check", 0),
         (
-            ReceiverMood::Closing,
+            ReceiverBehavior::Closing,
             "the API server cannot reach the receiver: connection closed before message completed",
             0,
         ),
     ] {
-        server.set_mood(mood);
+        server.set_behavior(mood);
         let delivery = send(&receiver, AlarmFormat::Slack).await;
         assert_eq!(reason(&delivery), wanted);
         assert_eq!(delivery.failure.as_ref().map_or(0, |failure| failure.retry_after.as_secs()), pause, "{wanted}");
@@ -83,7 +83,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
     }
 
     assert!(elsewhere.requests().is_empty());
-    server.set_mood(ReceiverMood::Hanging);
+    server.set_behavior(ReceiverBehavior::Hanging);
     let delivery = send(&receiver.with_timeout(Duration::from_millis(50)), AlarmFormat::Slack).await;
     assert!(reason(&delivery).starts_with("the receiver gives no answer within"), "{delivery:?}");
 }

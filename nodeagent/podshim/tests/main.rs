@@ -8,6 +8,6 @@ mod attach;
 mod containers;
 mod devices;
 mod exec;
-mod life;
+mod lifecycle;
 mod spare;
 mod users;

@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 /// The bodies for `/` and for `/large`. The large one has a megabyte, so its requests in a second are MB/s.
 const BODY_BYTES: [usize; 2] = [100, 1_000_000];
 /// The time after which a proxy counts as hanging.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The host of a route.
 pub fn host(route: usize) -> String {
@@ -105,7 +105,7 @@ impl Load {
             });
         }
 
-        let times: io::Result<Vec<_>> = timeout(PATIENCE, clients.join_all()).await?.into_iter().collect();
+        let times: io::Result<Vec<_>> = timeout(HANG_TIMEOUT, clients.join_all()).await?.into_iter().collect();
         Ok(times?.concat())
     }
 
@@ -122,7 +122,7 @@ impl Load {
 /// Sends one request for a route over a new connection.
 pub async fn probe(address: SocketAddr, route: usize) -> io::Result<()> {
     let mut stream = TcpStream::connect(address).await?;
-    timeout(PATIENCE, exchange(&mut stream, &request("/", route), &mut [0; 4_096], BODY_BYTES[0])).await?
+    timeout(HANG_TIMEOUT, exchange(&mut stream, &request("/", route), &mut [0; 4_096], BODY_BYTES[0])).await?
 }
 
 fn request(path: &str, route: usize) -> String {

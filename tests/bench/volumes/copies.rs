@@ -7,16 +7,16 @@ use std::time::Duration;
 use minipod_proto::claims;
 
 use super::Failure;
-use super::site::{Files, MB, Site, timed};
+use super::site::{Files, MB, VolumeCluster, timed};
 use super::ssh::Ssh;
-use crate::{figure, percentile};
+use crate::{percentile, print_measurement};
 
 const TURNS: usize = 3;
 
 /// A move counts from the start of `minictl volume move` until the pod runs again.
 pub async fn moves(divisor: u64) -> Result<(), Failure> {
     let files = Files { count: 200 / divisor, file_bytes: 10 * MB };
-    let site = Site::with_claim(claims::CLASS).await?;
+    let site = VolumeCluster::with_claim(claims::CLASS).await?;
     files.create(&site.place().await.dir)?;
     let mut own = Vec::new();
     let mut peer = Vec::new();
@@ -51,7 +51,7 @@ pub async fn small_files(divisor: u64) -> Result<(), Failure> {
 /// Each turn has new repositories, whose creation does not count. minipod's data goes through the API server to the
 /// other node, and restic writes to the same disk directly.
 async fn beside_restic(files: Files, unit: &str, amount: f64) -> Result<(), Failure> {
-    let site = Site::with_claim(claims::CLASS).await?;
+    let site = VolumeCluster::with_claim(claims::CLASS).await?;
     let place = site.place().await;
     let destinations: Vec<String> = (0..TURNS).map(|turn| format!("turn-{turn}")).collect();
     for destination in &destinations {
@@ -86,5 +86,5 @@ async fn beside_restic(files: Files, unit: &str, amount: f64) -> Result<(), Fail
 fn speed(key: &str, amount: f64, times: &[Duration]) {
     let mut speeds: Vec<f64> = times.iter().map(|time| amount / time.as_secs_f64()).collect();
     eprintln!("{key} in each turn: {speeds:.0?}");
-    figure(key, percentile(&mut speeds, 50));
+    print_measurement(key, percentile(&mut speeds, 50));
 }

@@ -8,15 +8,15 @@ use std::time::Duration;
 use minipod_proto::claims;
 
 use super::Failure;
-use super::site::{Files, MB, NODES, Place, Site, sync};
-use crate::figure;
+use super::site::{DataLocation, Files, MB, NODES, VolumeCluster, sync};
+use crate::print_measurement;
 
 const SAMPLE_PERIOD: Duration = Duration::from_millis(20);
 const SIZES_MB: [u64; 2] = [200, 2_000];
 
 pub async fn by_size(divisor: u64) -> Result<(), Failure> {
     for size_mb in SIZES_MB.map(|size_mb| size_mb / divisor) {
-        let site = Site::with_claim(claims::CLASS).await?;
+        let site = VolumeCluster::with_claim(claims::CLASS).await?;
         Files { count: size_mb / 10, file_bytes: 10 * MB }.create(&site.place().await.dir)?;
         measure(site, &format!("{size_mb}_mb")).await?;
     }
@@ -25,7 +25,7 @@ pub async fn by_size(divisor: u64) -> Result<(), Failure> {
 
 /// A thousand directories with a thousand files each. Every file takes a block, so each copy takes 4 GB of the disk.
 pub async fn million_files(divisor: u64) -> Result<(), Failure> {
-    let site = Site::with_claim(claims::CLASS).await?;
+    let site = VolumeCluster::with_claim(claims::CLASS).await?;
     let top = site.place().await.dir;
     let dirs = 1_000 / divisor;
     for index in 0..dirs {
@@ -37,7 +37,7 @@ pub async fn million_files(divisor: u64) -> Result<(), Failure> {
 }
 
 /// The move comes first, because a daemon may keep some memory of the backup, which needs more.
-async fn measure(mut site: Site, case: &str) -> Result<(), Failure> {
+async fn measure(mut site: VolumeCluster, case: &str) -> Result<(), Failure> {
     let place = site.place().await;
     sync(&place.dir)?;
     peaks(&mut site, &place, &format!("move_{case}"), |site| site.move_claim(&place))?;
@@ -51,10 +51,10 @@ async fn measure(mut site: Site, case: &str) -> Result<(), Failure> {
 
 /// Prints the peak of each daemon during `work`, and the time of the work.
 fn peaks(
-    site: &mut Site,
-    place: &Place,
+    site: &mut VolumeCluster,
+    place: &DataLocation,
     prefix: &str,
-    work: impl FnOnce(&Site) -> Result<Duration, Failure>,
+    work: impl FnOnce(&VolumeCluster) -> Result<Duration, Failure>,
 ) -> Result<(), Failure> {
     let daemons = [NODES[place.node], "apiserver", NODES[place.other]];
     let pids = daemons.map(|name| site.cluster.local.daemon(name).expect("the daemon runs").pid());
@@ -76,10 +76,10 @@ fn peaks(
     })?;
 
     for (role, peak_kb) in ["sender", "apiserver", "receiver"].into_iter().zip(peaks_kb) {
-        figure(&format!("{prefix}_{role}_peak_mb"), peak_kb as f64 / 1024.0);
+        print_measurement(&format!("{prefix}_{role}_peak_mb"), peak_kb as f64 / 1024.0);
     }
 
-    figure(&format!("{prefix}_s"), took.as_secs_f64());
+    print_measurement(&format!("{prefix}_s"), took.as_secs_f64());
     Ok(())
 }
 

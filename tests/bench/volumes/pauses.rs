@@ -3,8 +3,8 @@
 use minipod_proto::claims;
 
 use super::Failure;
-use super::site::{Files, MB, NODES, Site};
-use crate::{figure, percentile};
+use super::site::{Files, MB, NODES, VolumeCluster};
+use crate::{percentile, print_measurement};
 
 const MOVES: usize = 3;
 const BACKUPS: usize = 3;
@@ -13,7 +13,7 @@ const LARGE_FILE_MB: [u64; 3] = [100, 1_000, 4_000];
 
 pub async fn many_files(divisor: u64) -> Result<(), Failure> {
     let files = Files { count: 200 / divisor, file_bytes: 10 * MB };
-    let site = Site::with_claim(claims::CLASS).await?;
+    let site = VolumeCluster::with_claim(claims::CLASS).await?;
     files.create(&site.place().await.dir)?;
     site.keep_changing(&["0", "1", "2", "3", "4"])?;
     let mut pauses_ms = Vec::new();
@@ -23,18 +23,18 @@ pub async fn many_files(divisor: u64) -> Result<(), Failure> {
         site.discard(&place).await?;
     }
 
-    figure("move_pause_ms", percentile(&mut pauses_ms, 50));
-    figure("move_pause_max_ms", percentile(&mut pauses_ms, 100));
+    print_measurement("move_pause_ms", percentile(&mut pauses_ms, 50));
+    print_measurement("move_pause_max_ms", percentile(&mut pauses_ms, 100));
     site.stop()
 }
 
 pub async fn large_file(divisor: u64) -> Result<(), Failure> {
     for size_mb in LARGE_FILE_MB.map(|size_mb| size_mb / divisor) {
         let files = Files { count: 1, file_bytes: size_mb * MB };
-        let site = Site::with_claim(claims::CLASS).await?;
+        let site = VolumeCluster::with_claim(claims::CLASS).await?;
         files.create(&site.place().await.dir)?;
         site.keep_changing(&["0"])?;
-        figure(&format!("move_pause_file_{size_mb}_mb_ms"), pause_ms(&site, files).await?);
+        print_measurement(&format!("move_pause_file_{size_mb}_mb_ms"), pause_ms(&site, files).await?);
         site.stop()?;
     }
     Ok(())
@@ -43,7 +43,7 @@ pub async fn large_file(divisor: u64) -> Result<(), Failure> {
 /// The longest time between two beats during a backup. It includes up to 50 ms of the pod's own sleep.
 pub async fn freeze(divisor: u64) -> Result<(), Failure> {
     let files = Files { count: 200_000 / divisor, file_bytes: 64 };
-    let site = Site::with_claim(claims::CLASS).await?;
+    let site = VolumeCluster::with_claim(claims::CLASS).await?;
     let place = site.place().await;
     files.create(&place.dir)?;
     files.prepare(&place.dir)?;
@@ -58,11 +58,11 @@ pub async fn freeze(divisor: u64) -> Result<(), Failure> {
         freezes_ms.push(gaps_ms.reduce(f64::max).ok_or("the pod has written no beat")?);
     }
 
-    figure(&format!("backup_freeze_{}_files_ms", files.count), percentile(&mut freezes_ms, 50));
+    print_measurement(&format!("backup_freeze_{}_files_ms", files.count), percentile(&mut freezes_ms, 50));
     site.stop()
 }
 
-async fn pause_ms(site: &Site, files: Files) -> Result<f64, Failure> {
+async fn pause_ms(site: &VolumeCluster, files: Files) -> Result<f64, Failure> {
     let place = site.place().await;
     files.prepare(&place.dir)?;
     site.move_claim(&place)?;

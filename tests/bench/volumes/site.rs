@@ -44,12 +44,12 @@ pub struct Beat {
     pub node: String,
 }
 
-pub struct Site {
+pub struct VolumeCluster {
     pub cluster: Cluster,
 }
 
-impl Site {
-    pub async fn start() -> Site {
+impl VolumeCluster {
+    pub async fn start() -> VolumeCluster {
         let cluster = Cluster::start(&NODES.map(|name| (name, "8Gi"))).await;
         for (name, failover) in [(STANDBY, "Manual"), (AUTOMATIC, "Automatic")] {
             let class = format!(
@@ -60,12 +60,12 @@ impl Site {
             cluster.create_all(&class).await;
         }
 
-        Site { cluster }
+        VolumeCluster { cluster }
     }
 
-    /// As [`Site::start`], with an empty claim of this class and its pod.
-    pub async fn with_claim(class: &str) -> Result<Site, Failure> {
-        let site = Site::start().await;
+    /// As [`VolumeCluster::start`], with an empty claim of this class and its pod.
+    pub async fn with_claim(class: &str) -> Result<VolumeCluster, Failure> {
+        let site = VolumeCluster::start().await;
         let outside = site.new_dir("outside")?;
         fs::write(outside.join("script"), SCRIPT)?;
         site.keep_changing(&[])?;
@@ -120,12 +120,12 @@ impl Site {
     }
 
     /// The place of the claim's data.
-    pub async fn place(&self) -> Place {
+    pub async fn place(&self) -> DataLocation {
         wait::until("the claim's directory", || async {
             let claim = self.claim(CLAIM).await;
             let node = NODES.iter().position(|node| claim.node() == Some(node));
             match (node, claim.directory()) {
-                (Some(node), Directory::At(dir)) => Ok(Place { node, other: 1 - node, dir: dir.into() }),
+                (Some(node), Directory::At(dir)) => Ok(DataLocation { node, other: 1 - node, dir: dir.into() }),
                 _ => Err(format!("{:?}", claim.meta().annotations)),
             }
         })
@@ -143,12 +143,12 @@ impl Site {
     }
 
     /// Moves the claim to the other node, and returns the time until its pod runs there.
-    pub fn move_claim(&self, place: &Place) -> Result<Duration, Failure> {
+    pub fn move_claim(&self, place: &DataLocation) -> Result<Duration, Failure> {
         self.minictl(&["volume", "move", CLAIM, "--to", NODES[place.other], "--timeout", "20m"])
     }
 
     /// Deletes the copy that a move has left at `former`, so that the next move begins with nothing.
-    pub async fn discard(&self, former: &Place) -> Result<(), Failure> {
+    pub async fn discard(&self, former: &DataLocation) -> Result<(), Failure> {
         self.minictl(&["volume", "discard", CLAIM])?;
         let uid = self.claim(CLAIM).await.uid().to_owned();
         let dir = self.slot().node_data_dir(former.node).join("claims");
@@ -159,7 +159,7 @@ impl Site {
     }
 
     /// Creates a destination in a new directory of the node that does not have the claim.
-    pub fn add_destination(&self, name: &str, place: &Place) -> Result<(), Failure> {
+    pub fn add_destination(&self, name: &str, place: &DataLocation) -> Result<(), Failure> {
         let dir = format!("--directory={}:{}", NODES[place.other], self.new_dir(name)?.display());
         self.minictl(&["backup", "destination", name, &dir]).map(drop)
     }
@@ -174,7 +174,7 @@ impl Site {
 }
 
 /// The place of a claim's data. The nodes are indexes of [`NODES`].
-pub struct Place {
+pub struct DataLocation {
     pub node: usize,
     pub other: usize,
     pub dir: PathBuf,

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use minipod_tests::wait;
 
 use super::Failure;
-use super::site::{Place, Site, timed};
+use super::site::{DataLocation, VolumeCluster, timed};
 
 /// The daemon ends when this value is dropped, and with this process.
 pub struct Ssh {
@@ -19,7 +19,7 @@ pub struct Ssh {
 
 impl Ssh {
     /// Starts the daemon on the node that does not have the claim.
-    pub fn start(site: &Site, place: &Place) -> Result<Ssh, Failure> {
+    pub fn start(site: &VolumeCluster, place: &DataLocation) -> Result<Ssh, Failure> {
         let dir = site.new_dir("ssh")?;
         for key in ["host", "user"] {
             timed(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(dir.join(key)))?;

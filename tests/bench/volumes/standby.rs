@@ -8,8 +8,8 @@ use minipod_tests::standby_disks::{device_writes, disk_file};
 use minipod_tests::wait;
 
 use super::Failure;
-use super::site::{AUTOMATIC, CLAIM, MB, NODES, STANDBY, Site};
-use crate::{figure, millis, percentile};
+use super::site::{AUTOMATIC, CLAIM, MB, NODES, STANDBY, VolumeCluster};
+use crate::{millis, percentile, print_measurement};
 
 const TURNS: u32 = 2;
 /// A turn spans three renewals of the copy.
@@ -26,7 +26,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// The bytes that reach the loop devices of both nodes while nobody writes to the volume, scaled to a day.
 pub async fn idle_writes() -> Result<(), Failure> {
-    let site = Site::with_claim(STANDBY).await?;
+    let site = VolumeCluster::with_claim(STANDBY).await?;
     until_new_copy(&site, CLAIM).await;
     tokio::time::sleep(IDLE_TIME / 4).await;
 
@@ -34,11 +34,11 @@ pub async fn idle_writes() -> Result<(), Failure> {
     tokio::time::sleep(IDLE_TIME).await;
     let megabytes = (written_bytes(&site).await - before) as f64 / MB as f64;
 
-    figure("standby_idle_writes_mb_per_day", megabytes * DAY.div_duration_f64(IDLE_TIME));
+    print_measurement("standby_idle_writes_mb_per_day", megabytes * DAY.div_duration_f64(IDLE_TIME));
     site.stop()
 }
 
-async fn written_bytes(site: &Site) -> u64 {
+async fn written_bytes(site: &VolumeCluster) -> u64 {
     let claim = site.claim(CLAIM).await;
 
     (0..NODES.len()).map(|node| device_writes(&disk_file(&site.slot().node_data_dir(node), &claim)).bytes).sum()
@@ -47,7 +47,7 @@ async fn written_bytes(site: &Site) -> u64 {
 /// pgbench runs at full speed, in turns on a plain directory and on a claim with a standby copy. The age counts only
 /// during the turns of that claim.
 pub async fn pgbench() -> Result<(), Failure> {
-    let site = Site::start().await;
+    let site = VolumeCluster::start().await;
     let start = async |name, class| {
         let options = Options {
             size: "1Gi".to_owned(),
@@ -75,15 +75,15 @@ pub async fn pgbench() -> Result<(), Failure> {
         plain_tps += plain.pgbench(&site.cluster, CLIENTS, TURN_SECONDS).await? / f64::from(TURNS);
     }
 
-    figure("standby_age_p99_s", percentile(&mut ages_s, 99));
-    figure("standby_pgbench_tps", standby_tps);
-    figure("plain_pgbench_tps", plain_tps);
-    figure("standby_pgbench_ratio", standby_tps / plain_tps);
+    print_measurement("standby_age_p99_s", percentile(&mut ages_s, 99));
+    print_measurement("standby_pgbench_tps", standby_tps);
+    print_measurement("plain_pgbench_tps", plain_tps);
+    print_measurement("standby_pgbench_ratio", standby_tps / plain_tps);
     site.stop()
 }
 
 /// Returns only if the claim has lost its copy.
-async fn record_ages(site: &Site, claim: &str, ages_s: &mut Vec<f64>) -> Failure {
+async fn record_ages(site: &VolumeCluster, claim: &str, ages_s: &mut Vec<f64>) -> Failure {
     loop {
         let data = site.claim(claim).await.data();
         let Some(copy) = &data.standby else { return format!("the claim {claim} has no copy: {data:?}").into() };
@@ -94,7 +94,7 @@ async fn record_ages(site: &Site, claim: &str, ages_s: &mut Vec<f64>) -> Failure
     }
 }
 
-async fn until_new_copy(site: &Site, claim: &str) {
+async fn until_new_copy(site: &VolumeCluster, claim: &str) {
     let began_ms = now_ms() as i64;
     wait::until("a new standby copy", || async {
         let data = site.claim(claim).await.data();
@@ -110,7 +110,7 @@ async fn until_new_copy(site: &Site, claim: &str) {
 /// The time from a cut link until the pod runs on the other node. It depends on the time since the last heartbeat, so
 /// each loss comes at another point between two heartbeats, and the figure is the longest.
 pub async fn failover() -> Result<(), Failure> {
-    let site = Site::with_claim(AUTOMATIC).await?;
+    let site = VolumeCluster::with_claim(AUTOMATIC).await?;
     let mut longest_ms: f64 = 0.0;
     for loss in 0..LOSSES {
         let place = site.place().await;
@@ -121,9 +121,9 @@ pub async fn failover() -> Result<(), Failure> {
         site.until_beat_on(NODES[place.other]).await;
         longest_ms = longest_ms.max(millis(began.elapsed()));
         site.cluster.cut_link(NODES[place.node], false);
-        site.cluster.until_heard(NODES[place.node]).await;
+        site.cluster.until_reachable(NODES[place.node]).await;
     }
 
-    figure("failover_ms", longest_ms);
+    print_measurement("failover_ms", longest_ms);
     site.stop()
 }

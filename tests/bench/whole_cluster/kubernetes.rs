@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use minipod_tests::cluster::{image, text};
-use minipod_tests::plane::Plane;
+use minipod_tests::plane::ControlPlane;
 use minipod_tests::wait;
 use serde_json::json;
 
@@ -22,8 +22,8 @@ const NODE_IP: &str = "192.0.2.1";
 const POD_RANGE: &str = "10.244.0.0/24";
 
 /// Starts etcd, the API server, the scheduler and the controller manager.
-pub async fn start_control_plane() -> Result<Plane, String> {
-    let (mut plane, _) = Plane::start_kubernetes_with_all_plugins(Path::new("/var/lib"), &[]).await?;
+pub async fn start_control_plane() -> Result<ControlPlane, String> {
+    let (mut plane, _) = ControlPlane::start_kubernetes_with_all_plugins(Path::new("/var/lib"), &[]).await?;
     let login = plane.admin_kubeconfig();
     let root_ca = format!("--root-ca-file={}", login.with_file_name("certs/cluster/ca.pem").display());
     plane.start_client("kube-scheduler", &[])?;
@@ -33,7 +33,7 @@ pub async fn start_control_plane() -> Result<Plane, String> {
 }
 
 /// Starts the programs of the node, loads the images, and waits until kube-proxy has written its rules.
-pub async fn start_node(plane: &mut Plane) -> Result<(), String> {
+pub async fn start_node(plane: &mut ControlPlane) -> Result<(), String> {
     let runtime = std::env::var_os("MINIPOD_PEER_RUNTIME");
     let runtime = runtime.ok_or("MINIPOD_PEER_RUNTIME is not set: use `cargo xtask bench whole-cluster`")?;
     configure(Path::new(&runtime)).map_err(|error| format!("write the configuration to {CONFIG}: {error}"))?;
@@ -49,10 +49,10 @@ pub async fn start_node(plane: &mut Plane) -> Result<(), String> {
 
     let login = format!("--kubeconfig={}", plane.admin_kubeconfig().display());
     let kubelet = [login.clone(), format!("--config={CONFIG}/kubelet.yaml"), format!("--node-ip={NODE_IP}")];
-    plane.spawn("kubelet", &Plane::judge("kubelet")?, &kubelet)?;
+    plane.spawn("kubelet", &ControlPlane::kubernetes_binary("kubelet")?, &kubelet)?;
     // By default, kube-proxy would change the real machine's limit of tracked connections.
     let proxy = [login, "--conntrack-max-per-core=0".to_owned(), "--oom-score-adj=0".to_owned()];
-    plane.spawn("kube-proxy", &Plane::judge("kube-proxy")?, &proxy)?;
+    plane.spawn("kube-proxy", &ControlPlane::kubernetes_binary("kube-proxy")?, &proxy)?;
     let has_rules =
         || output_of(&mut Command::new("iptables-save")).is_ok_and(|rules| rules.contains("default/kubernetes"));
     wait::until_true("the rules of kube-proxy", has_rules).await;

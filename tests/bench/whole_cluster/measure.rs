@@ -8,7 +8,7 @@ use minipod_tests::wait;
 use serde_json::{Value as Json, json};
 
 use super::{Load, machine};
-use crate::{figure, millis, percentile};
+use crate::{millis, percentile, print_measurement};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// The command of each container. It differs from that of the image `minipod.local/pause`.
@@ -45,11 +45,11 @@ pub async fn run(rest: &Rest, load: &Load, daemons: &[&str]) -> Result<(), Strin
     tokio::time::sleep(rest_time).await;
     let loaded_kb = machine::pss_kb();
     check_processes(daemons, load.pods.into())?;
-    figure("idle_mb", idle_kb / 1024.0);
-    figure("idle_cpu", idle_cores * 100.0);
-    figure("start_p50_ms", percentile(&mut times_ms, 50));
-    figure("start_cpu_ms", starts_cpu_s * 1000.0 / f64::from(pods));
-    figure("pod_kb", (loaded_kb - idle_kb) / f64::from(pods));
+    print_measurement("idle_mb", idle_kb / 1024.0);
+    print_measurement("idle_cpu", idle_cores * 100.0);
+    print_measurement("start_p50_ms", percentile(&mut times_ms, 50));
+    print_measurement("start_cpu_ms", starts_cpu_s * 1000.0 / f64::from(pods));
+    print_measurement("pod_kb", (loaded_kb - idle_kb) / f64::from(pods));
     Ok(())
 }
 
@@ -105,7 +105,7 @@ async fn start_pod(rest: &Rest, name: &str) -> Result<Duration, String> {
 
     let mut unread = Vec::new();
     let mut last = Vec::new();
-    while let Ok(Some(Ok(frame))) = tokio::time::timeout(wait::PATIENCE, events.frame()).await {
+    while let Ok(Some(Ok(frame))) = tokio::time::timeout(wait::WAIT_TIMEOUT, events.frame()).await {
         unread.extend(frame.data_ref().into_iter().flatten());
         while let Some(end) = unread.iter().position(|byte| *byte == b'\n') {
             last = unread.drain(..=end).collect();

@@ -16,7 +16,7 @@ use clap::{Args, ValueEnum};
 use minipod_tests::rest::Rest;
 use minipod_tests::target::Target;
 
-use crate::{figure, one_node, percentile};
+use crate::{one_node, percentile, print_measurement};
 
 const MINIPOD_DAEMONS: &[&str] = &["minipod-apiserver", "minipod-scheduler", "minipod-nodeagent"];
 /// Number of lines that a failed side shows from the end of each log.
@@ -67,7 +67,7 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
     }
 
     for (key, mut values) in samples {
-        figure(&key, percentile(&mut values, 50));
+        print_measurement(&key, percentile(&mut values, 50));
     }
     Ok(())
 }

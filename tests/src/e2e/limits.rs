@@ -13,12 +13,12 @@ use minipod_proto::v1::bind_result::Code;
 use minipod_proto::v1::{BindBatchRequest, Pod};
 use tokio::task::JoinSet;
 
-use super::board::Board;
 use super::load;
-use super::measure::{Figures, PATIENCE};
+use super::measure::{Measurements, PROGRESS_TIMEOUT};
+use super::pod_tracker::PodTracker;
 use super::verify;
-use super::workload::{Shape, Workload};
-use crate::plane::{Plane, Port};
+use super::workload::{PodShape, Workload};
+use crate::plane::{ControlPlane, Port};
 
 /// The name for `--workload`.
 pub const NAME: &str = "limits";
@@ -35,8 +35,8 @@ const WATCHES: usize = 10;
 ///
 /// # Errors
 /// When a process does not start, the API server refuses a request, or the final check fails.
-pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result<Figures, String> {
-    let shape = (Shape::Default, 10_000);
+pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result<Measurements, String> {
+    let shape = (PodShape::Default, 10_000);
     let workload = Workload {
         name: NAME,
         nodes: 5_000,
@@ -47,15 +47,15 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
         churn: false,
     };
     let workload = workload.divided(divisor);
-    let plane = Plane::start(store, port, dir)?;
+    let plane = ControlPlane::start(store, port, dir)?;
     let client = plane.admin().client()?;
-    let board = Arc::new(Board::new("pod", workload.measured.1));
+    let board = Arc::new(PodTracker::new("pod", workload.measured.1));
     let _nodes = load::join(plane.admin(), &workload, &[Arc::clone(&board)]).await?;
     let pods = board.pods() as f64;
 
     let listed = client.list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?;
     let start = Instant::now();
-    load::create(plane.admin(), &board, Shape::Default, NOBODY, 1).await?;
+    load::create(plane.admin(), &board, PodShape::Default, NOBODY, 1).await?;
     let creates = pods / start.elapsed().as_secs_f64();
 
     let start = Instant::now();
@@ -66,15 +66,15 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
     let start = Instant::now();
     bind(&client, items).await?;
     let binds = pods / start.elapsed().as_secs_f64();
-    board.all_seen(PATIENCE).await?;
+    board.all_seen(PROGRESS_TIMEOUT).await?;
     let shown = pods / start.elapsed().as_secs_f64();
     verify::check(&client, &[&board]).await?;
-    let figure = |key: &str, value| (format!("{NAME}_{key}"), value);
+    let measurement = |key: &str, value| (format!("{NAME}_{key}"), value);
     Ok(vec![
-        figure("creates_s", creates),
-        figure("binds_s", binds),
-        figure("binds_seen_by_nodes_s", shown),
-        figure("fanout_events_s", fan_out),
+        measurement("creates_s", creates),
+        measurement("binds_s", binds),
+        measurement("binds_seen_by_nodes_s", shown),
+        measurement("fanout_events_s", fan_out),
     ])
 }
 
@@ -88,7 +88,7 @@ async fn watch_all(client: &Client, revision: i64, pods: usize) -> Result<usize,
             let mut watch = client.watch::<Pod>(&Query::all(), revision).await.map_err(|error| error.to_string())?;
             let mut seen = 0;
             while seen < pods {
-                let next = tokio::time::timeout(PATIENCE, watch.next()).await;
+                let next = tokio::time::timeout(PROGRESS_TIMEOUT, watch.next()).await;
                 let next = next.map_err(|_| format!("a watch stands still after {seen} of {pods} events"))?;
                 let change = next.map_err(|error| error.to_string())?.ok_or("a watch has ended")?;
                 seen += usize::from(!matches!(change.kind, ChangeKind::Bookmark));

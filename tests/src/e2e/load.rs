@@ -1,7 +1,7 @@
 //! Generates the load of the benchmark `schedule-e2e`: simulated nodes and pods, over several connections, as if they
 //! came from several users.
 //!
-//! Each node receives its pods through a *session*, a stream from the API server. A [`Board`] names a set of pods, and
+//! Each node receives its pods through a *session*, a stream from the API server. A [`PodTracker`] names a set of pods, and
 //! records when each of them was created and when it reached its node.
 
 use std::convert::identity;
@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use super::board::Board;
-use super::workload::{Shape, Workload, ZONE};
+use super::pod_tracker::PodTracker;
+use super::workload::{PodShape, Workload, ZONE};
 use crate::cluster::pod;
 use crate::hollow::{self, HollowNode};
 use crate::target::Target;
@@ -31,7 +31,7 @@ const JOINING: usize = 32;
 const CONNECTIONS: usize = 4;
 /// Maximum number of pods on each connection whose create requests are in progress at the same time.
 const STREAMS: usize = 64;
-/// Number of values of the pods' label `color`, see [`Shape`].
+/// Number of values of the pods' label `color`, see [`NodeTemplate`].
 const COLOURS: usize = 4;
 /// How long the node and the pod exist in each round of [`churn`].
 const CHURN: std::time::Duration = std::time::Duration::from_millis(200);
@@ -48,7 +48,7 @@ pub fn node_name(index: usize) -> String {
 ///
 /// # Errors
 /// When the API server refuses a node.
-pub async fn join(server: &Target, workload: &Workload, boards: &[Arc<Board>]) -> Result<Vec<HollowNode>, String> {
+pub async fn join(server: &Target, workload: &Workload, boards: &[Arc<PodTracker>]) -> Result<Vec<HollowNode>, String> {
     let channels = (0..workload.nodes.div_ceil(SESSIONS)).map(|_| server.channel(identity));
     let channels: Vec<Channel> = channels.collect::<Result<_, _>>()?;
     let mut joining = JoinSet::new();
@@ -58,8 +58,8 @@ pub async fn join(server: &Target, workload: &Workload, boards: &[Arc<Board>]) -
         let boards = boards.to_vec();
         joining.spawn(async move {
             let name = node_name(index);
-            let shape = hollow::Shape { name: &name, allocatable: &ALLOCATABLE, labels: &[(ZONE, zone)] };
-            let seen: hollow::Seen = Arc::new(move |pod| boards.iter().for_each(|board| board.seen(pod, index)));
+            let shape = hollow::NodeTemplate { name: &name, allocatable: &ALLOCATABLE, labels: &[(ZONE, zone)] };
+            let seen: hollow::PodCallback = Arc::new(move |pod| boards.iter().for_each(|board| board.seen(pod, index)));
             HollowNode::join_as(channel, shape, seen).await.map_err(|status| format!("{name}: {status}"))
         });
         if joining.len() >= JOINING
@@ -81,8 +81,8 @@ pub async fn join(server: &Target, workload: &Workload, boards: &[Arc<Board>]) -
 /// When the API server refuses a pod.
 pub async fn create(
     server: &Target,
-    board: &Arc<Board>,
-    shape: Shape,
+    board: &Arc<PodTracker>,
+    shape: PodShape,
     scheduler: &'static str,
     together: usize,
 ) -> Result<(), String> {
@@ -125,14 +125,19 @@ pub async fn create(
 
 /// Gives `object` the name of the board's pod `index` and moves it out, which avoids a copy. The caller must put the
 /// object back.
-fn take_with_name(object: &mut Object, board: &Board, index: usize) -> Object {
+fn take_with_name(object: &mut Object, board: &PodTracker, index: usize) -> Object {
     if let Some(meta) = object.meta_mut() {
         meta.name = board.name(index);
     }
     std::mem::take(object)
 }
 
-async fn create_one(channel: &Channel, board: &Board, templates: &mut [Object], index: usize) -> Result<(), Status> {
+async fn create_one(
+    channel: &Channel,
+    board: &PodTracker,
+    templates: &mut [Object],
+    index: usize,
+) -> Result<(), Status> {
     let Some(colour) = templates.get_mut(index % COLOURS) else { return Ok(()) };
     let request = CreateRequest { object: Some(take_with_name(colour, board, index)), dry_run: false };
     let bytes = request.encode_to_vec();
@@ -143,7 +148,7 @@ async fn create_one(channel: &Channel, board: &Board, templates: &mut [Object], 
 
 async fn create_many(
     channel: &Channel,
-    board: &Board,
+    board: &PodTracker,
     templates: &mut [Object],
     pods: Range<usize>,
 ) -> Result<(), Status> {
@@ -192,10 +197,10 @@ pub async fn churn(client: Client, server: Target) -> Result<(), String> {
         let waiting = format!("churn-{round}");
 
         // This node is too small for the measured pods, so none of them is bound to it and lost with it.
-        let shape = hollow::Shape { name: &node, allocatable: &[("cpu", "50m"), ("pods", "1")], labels: &[] };
+        let shape = hollow::NodeTemplate { name: &node, allocatable: &[("cpu", "50m"), ("pods", "1")], labels: &[] };
         let joined = HollowNode::join_as(channel.clone(), shape, Arc::new(|_| {})).await;
         let joined = joined.map_err(|status| format!("{node}: {status}"))?;
-        let created = client.create(pod(&Shape::TooLarge.manifest(&waiting, round, "default-scheduler"))).await;
+        let created = client.create(pod(&PodShape::TooLarge.manifest(&waiting, round, "default-scheduler"))).await;
         created.map_err(|error| format!("create {waiting}: {error}"))?;
         tokio::time::sleep(CHURN).await;
 

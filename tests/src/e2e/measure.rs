@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use minictl::local::Store;
 
-use super::board::{Board, percentile};
+use super::pod_tracker::{PodTracker, percentile};
 use super::workload::Workload;
 use super::{load, verify};
-use crate::plane::{Plane, Port, USER};
+use crate::plane::{ControlPlane, Port, USER};
 
 /// The benchmark fails if no pod reaches a node for this time.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The name of the scheduler that binds the benchmark's pods.
 pub const SCHEDULER: &str = "default-scheduler";
 
@@ -22,17 +22,17 @@ const PRIORITIES: &str = "apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\
                           apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: high}\nvalue: 1000\n";
 
 /// The results: keys and values.
-pub type Figures = Vec<(String, f64)>;
+pub type Measurements = Vec<(String, f64)>;
 
 /// Runs a workload, checks the final state and returns the results.
 ///
 /// # Errors
 /// When a process does not start, the API server refuses a request, or the final check fails.
-pub async fn run(workload: &Workload, store: Store, port: Port, dir: &Path) -> Result<Figures, String> {
-    let plane = Plane::start(store, port, dir)?;
+pub async fn run(workload: &Workload, store: Store, port: Port, dir: &Path) -> Result<Measurements, String> {
+    let plane = ControlPlane::start(store, port, dir)?;
     let client = plane.admin().client()?;
-    let init = Arc::new(Board::new("init", workload.init.1));
-    let measured = Arc::new(Board::new("pod", workload.measured.1));
+    let init = Arc::new(PodTracker::new("init", workload.init.1));
+    let measured = Arc::new(PodTracker::new("pod", workload.measured.1));
     let _nodes = load::join(plane.admin(), workload, &[Arc::clone(&init), Arc::clone(&measured)]).await?;
     load::apply(&client, PRIORITIES).await?;
     if port == Port::Secure {
@@ -40,13 +40,13 @@ pub async fn run(workload: &Workload, store: Store, port: Port, dir: &Path) -> R
     }
     load::create(plane.user(), &init, workload.init.0, SCHEDULER, workload.together).await?;
     if workload.init_fits() {
-        init.all_seen(PATIENCE).await?;
+        init.all_seen(PROGRESS_TIMEOUT).await?;
     }
 
     let before = plane.cpu_seconds();
     let churn = workload.churn.then(|| tokio::spawn(load::churn(client.clone(), plane.admin().clone())));
     load::create(plane.user(), &measured, workload.measured.0, SCHEDULER, workload.together).await?;
-    measured.all_seen(PATIENCE).await?;
+    measured.all_seen(PROGRESS_TIMEOUT).await?;
     let after = plane.cpu_seconds();
     if let Some(churn) = churn {
         if churn.is_finished() {
@@ -57,12 +57,12 @@ pub async fn run(workload: &Workload, store: Store, port: Port, dir: &Path) -> R
     }
 
     // The initial pods may be gone: in the preemption workload, pods of high priority replace them.
-    let preempts = workload.measured.0 == super::workload::Shape::High;
-    let boards: &[&Board] = if preempts || !workload.init_fits() { &[&measured] } else { &[&init, &measured] };
+    let preempts = workload.measured.0 == super::workload::PodShape::High;
+    let boards: &[&PodTracker] = if preempts || !workload.init_fits() { &[&measured] } else { &[&init, &measured] };
     verify::check(&client, boards).await?;
     let seconds: Vec<String> = measured.by_second().iter().map(usize::to_string).collect();
     eprintln!("    {} ({store:?}), pods each second: {}", workload.name, seconds.join(" "));
-    Ok(figures(workload.name, &measured, &before, &after))
+    Ok(measurements(workload.name, &measured, &before, &after))
 }
 
 /// A manifest that gives a user the role `edit`.
@@ -73,17 +73,17 @@ fn editor(user: &str) -> String {
     )
 }
 
-fn figures(name: &str, board: &Board, before: &[(&str, f64)], after: &[(&str, f64)]) -> Figures {
+fn measurements(name: &str, board: &PodTracker, before: &[(&str, f64)], after: &[(&str, f64)]) -> Measurements {
     let latencies = board.latencies_ms();
     let pods = board.pods() as f64;
-    let mut figures = vec![
+    let mut measurements = vec![
         (format!("{name}_pods_s"), pods / board.span_s()),
         (format!("{name}_p50_ms"), percentile(&latencies, 50)),
         (format!("{name}_p99_ms"), percentile(&latencies, 99)),
     ];
     for ((process, after), (_, before)) in after.iter().zip(before) {
-        figures.push((format!("{name}_{process}_cpu_us_per_pod"), (after - before) * 1e6 / pods));
+        measurements.push((format!("{name}_{process}_cpu_us_per_pod"), (after - before) * 1e6 / pods));
     }
 
-    figures
+    measurements
 }

@@ -2,17 +2,17 @@
 //! session, with the real API server, scheduler and store.
 //!
 //! - [`workload`] describes what to run: the workloads of scheduler_perf, kube-scheduler's own benchmark.
-//! - [`board`] records when and where each pod appeared.
+//! - [`pod_tracker`] records when and where each pod appeared.
 //! - [`load`] makes nodes and pods.
 //! - [`measure`] runs one workload on a new cluster and returns the results.
 //! - [`limits`] measures each step separately, to show which one is the slowest.
-//! - [`questions`] measures how long `Explain` requests and evictions take under load.
+//! - [`queries`] measures how long `Explain` requests and evictions take under load.
 //! - [`verify`] checks the final state of the cluster.
 
-pub mod board;
 pub mod limits;
 pub mod load;
 pub mod measure;
-pub mod questions;
+pub mod pod_tracker;
+pub mod queries;
 pub mod verify;
 pub mod workload;

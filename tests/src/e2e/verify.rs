@@ -1,4 +1,4 @@
-//! Checks the cluster after each run of the benchmark `schedule-e2e`. It compares the stored pods with the [`Board`]s,
+//! Checks the cluster after each run of the benchmark `schedule-e2e`. It compares the stored pods with the [`PodTracker`]s,
 //! which have recorded on which simulated node each pod appeared.
 
 use std::collections::HashMap;
@@ -8,15 +8,15 @@ use minipod_proto::Resource;
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{Node, Pod};
 
-use super::board::Board;
 use super::load::node_name;
+use super::pod_tracker::PodTracker;
 
 /// Checks that every pod of the boards is bound to the node on which it appeared and never appeared on another node.
 /// Also checks that no node is overcommitted.
 ///
 /// # Errors
 /// When a check fails, or the pods or nodes cannot be listed.
-pub async fn check(client: &Client, boards: &[&Board]) -> Result<(), String> {
+pub async fn check(client: &Client, boards: &[&PodTracker]) -> Result<(), String> {
     let pods = client.list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?.items;
     let nodes = client.list::<Node>(&Query::all()).await.map_err(|error| error.to_string())?.items;
     overcommit(&pods, &nodes)?;
@@ -67,7 +67,7 @@ pub fn overcommit(pods: &[Pod], nodes: &[Node]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::workload::Shape;
+    use super::super::workload::PodShape;
     use super::*;
     use crate::cluster::pod;
     use minipod_proto::v1::{NodeStatus, ObjectMeta};
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn one_pod_too_many_is_found() {
         let bound = |index: usize| {
-            let mut pod = pod(&Shape::High.manifest(&format!("p{index}"), index, "default-scheduler"));
+            let mut pod = pod(&PodShape::High.manifest(&format!("p{index}"), index, "default-scheduler"));
             pod.spec_mut().node_name = "n".to_owned();
             pod
         };

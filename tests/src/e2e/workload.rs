@@ -14,7 +14,7 @@ pub const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// The kinds of pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
+pub enum PodShape {
     /// Requests 100m CPU and 500Mi memory.
     Default,
     /// As `Default`, with an affinity to the zone of the other pods of this kind.
@@ -44,9 +44,9 @@ pub struct Workload {
     /// The zones. The nodes are distributed evenly over them.
     pub zones: &'static [&'static str],
     /// Kind and number of the pods that are created before the measurement.
-    pub init: (Shape, usize),
+    pub init: (PodShape, usize),
     /// Kind and number of the measured pods.
-    pub measured: (Shape, usize),
+    pub measured: (PodShape, usize),
     /// Number of pods in each create call.
     pub together: usize,
     /// Whether a small node and a pod that fits nowhere are created and deleted repeatedly during the measurement.
@@ -57,8 +57,8 @@ const fn workload(
     name: &'static str,
     nodes: usize,
     zones: &'static [&'static str],
-    init: (Shape, usize),
-    measured: (Shape, usize),
+    init: (PodShape, usize),
+    measured: (PodShape, usize),
 ) -> Workload {
     Workload { name, nodes, zones, init, measured, together: 1, churn: false }
 }
@@ -69,20 +69,29 @@ const fn together(workload: Workload) -> Workload {
 
 /// All workloads.
 pub const ALL: &[Workload] = &[
-    workload("basic_500", 500, ONE_ZONE, (Shape::Default, 500), (Shape::Default, PODS)),
-    workload("basic_5000", 5_000, ONE_ZONE, (Shape::Default, 1_000), (Shape::Default, PODS)),
+    workload("basic_500", 500, ONE_ZONE, (PodShape::Default, 500), (PodShape::Default, PODS)),
+    workload("basic_5000", 5_000, ONE_ZONE, (PodShape::Default, 1_000), (PodShape::Default, PODS)),
     // The same workload with many pods in each create call.
-    together(workload("basic_5000_together", 5_000, ONE_ZONE, (Shape::Default, 1_000), (Shape::Default, PODS))),
-    workload("affinity_5000", 5_000, ONE_ZONE, (Shape::Affinity, 5_000), (Shape::Affinity, PODS)),
-    together(workload("affinity_5000_together", 5_000, ONE_ZONE, (Shape::Affinity, 5_000), (Shape::Affinity, PODS))),
-    workload("anti_affinity_5000", 5_000, ONE_ZONE, (Shape::AntiAffinity, 1_000), (Shape::AntiAffinity, PODS)),
-    workload("node_affinity_5000", 5_000, ONE_ZONE, (Shape::Default, 5_000), (Shape::NodeAffinity, PODS)),
-    workload("spread_5000", 5_000, THREE_ZONES, (Shape::Default, 5_000), (Shape::Spread, PODS)),
+    together(workload("basic_5000_together", 5_000, ONE_ZONE, (PodShape::Default, 1_000), (PodShape::Default, PODS))),
+    workload("affinity_5000", 5_000, ONE_ZONE, (PodShape::Affinity, 5_000), (PodShape::Affinity, PODS)),
+    together(workload(
+        "affinity_5000_together",
+        5_000,
+        ONE_ZONE,
+        (PodShape::Affinity, 5_000),
+        (PodShape::Affinity, PODS),
+    )),
+    workload("anti_affinity_5000", 5_000, ONE_ZONE, (PodShape::AntiAffinity, 1_000), (PodShape::AntiAffinity, PODS)),
+    workload("node_affinity_5000", 5_000, ONE_ZONE, (PodShape::Default, 5_000), (PodShape::NodeAffinity, PODS)),
+    workload("spread_5000", 5_000, THREE_ZONES, (PodShape::Default, 5_000), (PodShape::Spread, PODS)),
     // Four `Low` pods fill a node. There are as many `High` pods as nodes, and each `High` pod preempts three `Low`
     // pods.
-    workload("preemption_500", 500, ONE_ZONE, (Shape::Low, 2_000), (Shape::High, 500)),
-    workload("unschedulable_5000", 5_000, ONE_ZONE, (Shape::TooLarge, 200), (Shape::Default, PODS)),
-    Workload { churn: true, ..workload("churn_5000", 5_000, ONE_ZONE, (Shape::Default, 0), (Shape::Default, PODS)) },
+    workload("preemption_500", 500, ONE_ZONE, (PodShape::Low, 2_000), (PodShape::High, 500)),
+    workload("unschedulable_5000", 5_000, ONE_ZONE, (PodShape::TooLarge, 200), (PodShape::Default, PODS)),
+    Workload {
+        churn: true,
+        ..workload("churn_5000", 5_000, ONE_ZONE, (PodShape::Default, 0), (PodShape::Default, PODS))
+    },
 ];
 
 impl Workload {
@@ -98,30 +107,30 @@ impl Workload {
 
     /// Whether the initial pods fit on the nodes.
     pub fn init_fits(&self) -> bool {
-        self.init.0 != Shape::TooLarge
+        self.init.0 != PodShape::TooLarge
     }
 }
 
-impl Shape {
+impl PodShape {
     /// The manifest of a pod of this kind. `scheduler` is the name of the scheduler that must bind it. `index` chooses
     /// the colour of an `AntiAffinity` pod.
     pub fn manifest(self, name: &str, index: usize, scheduler: &str) -> String {
         let cpu = match self {
-            Shape::Low => "900m",
-            Shape::High => "3000m",
-            Shape::TooLarge => "9",
+            PodShape::Low => "900m",
+            PodShape::High => "3000m",
+            PodShape::TooLarge => "9",
             _ => "100m",
         };
 
         let priority = match self {
-            Shape::Low => "\n  priorityClassName: low",
-            Shape::High => "\n  priorityClassName: high",
+            PodShape::Low => "\n  priorityClassName: low",
+            PodShape::High => "\n  priorityClassName: high",
             _ => "",
         };
 
         let label = match self {
-            Shape::Affinity | Shape::Spread => "blue".to_owned(),
-            Shape::AntiAffinity => format!("green-{}", index % 4),
+            PodShape::Affinity | PodShape::Spread => "blue".to_owned(),
+            PodShape::AntiAffinity => format!("green-{}", index % 4),
             _ => "none".to_owned(),
         };
         let rules = self.rules(&label);
@@ -137,15 +146,15 @@ impl Shape {
         let term = |key: &str| format!("[{{labelSelector: {{matchLabels: {{color: {label}}}}}, topologyKey: {key}}}]");
         let required = "requiredDuringSchedulingIgnoredDuringExecution";
         match self {
-            Shape::Affinity => format!("\n  affinity: {{podAffinity: {{{required}: {}}}}}", term(ZONE)),
-            Shape::AntiAffinity => {
+            PodShape::Affinity => format!("\n  affinity: {{podAffinity: {{{required}: {}}}}}", term(ZONE)),
+            PodShape::AntiAffinity => {
                 format!("\n  affinity: {{podAntiAffinity: {{{required}: {}}}}}", term("kubernetes.io/hostname"))
             }
-            Shape::NodeAffinity => format!(
+            PodShape::NodeAffinity => format!(
                 "\n  affinity: {{nodeAffinity: {{{required}: {{nodeSelectorTerms: [{{matchExpressions: \
                  [{{key: {ZONE}, operator: In, values: [zone1, zone2]}}]}}]}}}}}}"
             ),
-            Shape::Spread => format!(
+            PodShape::Spread => format!(
                 "\n  topologySpreadConstraints: [{{maxSkew: 5, topologyKey: {ZONE}, whenUnsatisfiable: DoNotSchedule, \
                  labelSelector: {{matchLabels: {{color: {label}}}}}}}]"
             ),

@@ -8,13 +8,13 @@ use minictl::local::Logins;
 use minipod_client::Kubeconfig;
 use minipod_identity::{tls::Trust, user::MASTERS};
 
-use super::Plane;
+use super::ControlPlane;
 use crate::{port::free_port, rest::Rest, target::Target};
 
 /// Admission plugins that need controllers or node agents, which this control plane lacks.
 const WITHOUT_PLUGINS: &str = "ServiceAccount,TaintNodesByCondition,DefaultTolerationSeconds";
 
-impl Plane {
+impl ControlPlane {
     /// A flag for kube-controller-manager, so that it does not treat nodes without agents as lost.
     pub const WITHOUT_NODE_CONTROLLER: &str = "--controllers=*,-node-lifecycle-controller";
 
@@ -25,7 +25,7 @@ impl Plane {
     ///
     /// # Errors
     /// When `MINIPOD_JUDGES` does not name their directory.
-    pub fn judge(program: &str) -> Result<PathBuf, String> {
+    pub fn kubernetes_binary(program: &str) -> Result<PathBuf, String> {
         let dir = std::env::var_os("MINIPOD_JUDGES").ok_or("MINIPOD_JUDGES is not set: use `cargo xtask judge`")?;
         Ok(Path::new(&dir).join(program))
     }
@@ -34,20 +34,23 @@ impl Plane {
     ///
     /// # Errors
     /// When a process cannot be started.
-    pub async fn start_kubernetes(parent: &Path, flags: &[&str]) -> Result<(Plane, String), String> {
+    pub async fn start_kubernetes(parent: &Path, flags: &[&str]) -> Result<(ControlPlane, String), String> {
         let without_plugins = format!("--disable-admission-plugins={WITHOUT_PLUGINS}");
-        Plane::start_kubernetes_with_all_plugins(parent, &[&[without_plugins.as_str()], flags].concat()).await
+        ControlPlane::start_kubernetes_with_all_plugins(parent, &[&[without_plugins.as_str()], flags].concat()).await
     }
 
-    /// As [`Plane::start_kubernetes`], with all default admission plugins. Pods then need the controller manager.
+    /// As [`ControlPlane::start_kubernetes`], with all default admission plugins. Pods then need the controller manager.
     ///
     /// # Errors
     /// When a process cannot be started.
-    pub async fn start_kubernetes_with_all_plugins(parent: &Path, flags: &[&str]) -> Result<(Plane, String), String> {
-        let mut plane = Plane::empty(parent)?;
+    pub async fn start_kubernetes_with_all_plugins(
+        parent: &Path,
+        flags: &[&str],
+    ) -> Result<(ControlPlane, String), String> {
+        let mut plane = ControlPlane::empty(parent)?;
         let port = free_port();
         let etcd = plane.start_etcd()?;
-        plane.write_login(port).map_err(|error| format!("write the login: {error}"))?;
+        plane.write_kubeconfig(port).map_err(|error| format!("write the login: {error}"))?;
         let mut arguments = vec![
             format!("--etcd-servers=http://{etcd}"),
             format!("--secure-port={port}"),
@@ -64,7 +67,7 @@ impl Plane {
             --authorization-mode=RBAC --service-account-issuer=https://kubernetes.default.svc \
             --service-cluster-ip-range=10.96.0.0/16 --enable-priority-and-fairness=false";
         arguments.extend(fixed.split(' ').chain(flags.iter().copied()).map(str::to_owned));
-        plane.spawn("apiserver", &Plane::judge("kube-apiserver")?, &arguments)?;
+        plane.spawn("apiserver", &ControlPlane::kubernetes_binary("kube-apiserver")?, &arguments)?;
         plane.admin = Target::read(&plane.admin_kubeconfig())?;
         Rest::to(&plane.admin)?.until_ready().await;
         Ok((plane, etcd))
@@ -72,14 +75,14 @@ impl Plane {
 
     /// Writes a kubeconfig that trusts any server, because kube-apiserver makes its own certificate. Also writes the
     /// file with the administrator's token.
-    fn write_login(&self, port: u16) -> Result<(), Box<dyn std::error::Error>> {
+    fn write_kubeconfig(&self, port: u16) -> Result<(), Box<dyn std::error::Error>> {
         let file = self.admin_kubeconfig();
         Logins::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://127.0.0.1:{port}")])?
             .write(&file, "admin", MASTERS)?;
         let mut login = Kubeconfig::read(&file)?.login(None, &file)?;
         login.trust = Trust::Everybody;
         fs::write(&file, Kubeconfig::of_login(&login).to_yaml())?;
-        Ok(fs::write(self.dir.join("tokens"), format!("{},admin,1,{MASTERS}\n", Plane::TOKEN))?)
+        Ok(fs::write(self.dir.join("tokens"), format!("{},admin,1,{MASTERS}\n", ControlPlane::TOKEN))?)
     }
 
     /// Starts kube-scheduler or kube-controller-manager. Its rate limit for API requests is so high that it has no
@@ -95,7 +98,7 @@ impl Plane {
             .map(|flag| (*flag).to_owned())
             .chain([self.flag("kubeconfig", "admin.conf")])
             .collect();
-        self.spawn(program, &Plane::judge(program)?, &arguments)
+        self.spawn(program, &ControlPlane::kubernetes_binary(program)?, &arguments)
     }
 
     /// Kills the process with this name, if it runs.

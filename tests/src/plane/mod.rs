@@ -28,7 +28,7 @@ const GRACE: &str = "--node-grace=60s";
 /// Clock ticks per second in /proc: sysconf(_SC_CLK_TCK) is 100 on every Linux that we support.
 const TICKS_PER_S: f64 = 100.0;
 
-/// The user name with which [`Plane::user`] logs in when the clients use TLS.
+/// The user name with which [`ControlPlane::user`] logs in when the clients use TLS.
 pub const USER: &str = "developer";
 
 /// The port of the API server that all clients use.
@@ -41,7 +41,7 @@ pub enum Port {
 }
 
 /// The running processes. Dropping this value ends them and removes their data.
-pub struct Plane {
+pub struct ControlPlane {
     processes: Vec<(&'static str, Child)>,
     dir: PathBuf,
     admin: Target,
@@ -54,22 +54,22 @@ pub struct Plane {
     logins: Option<Logins>,
 }
 
-impl Plane {
+impl ControlPlane {
     /// Starts all processes, with a new data directory below `parent`. `parent` should be on a real disk, because the
     /// store flushes its writes.
     ///
     /// # Errors
     /// When a process cannot be started. The error contains the process's log.
-    pub fn start(store: Store, port: Port, parent: &Path) -> Result<Plane, String> {
-        Plane::start_with(store, port, parent, &[GRACE])
+    pub fn start(store: Store, port: Port, parent: &Path) -> Result<ControlPlane, String> {
+        ControlPlane::start_with(store, port, parent, &[GRACE])
     }
 
-    /// As [`Plane::start`], but the API server gets `flags` instead of `GRACE`.
+    /// As [`ControlPlane::start`], but the API server gets `flags` instead of `GRACE`.
     ///
     /// # Errors
-    /// As [`Plane::start`].
-    pub fn start_with(store: Store, port: Port, parent: &Path, flags: &[&str]) -> Result<Plane, String> {
-        let mut plane = Plane::empty(parent)?;
+    /// As [`ControlPlane::start`].
+    pub fn start_with(store: Store, port: Port, parent: &Path, flags: &[&str]) -> Result<ControlPlane, String> {
+        let mut plane = ControlPlane::empty(parent)?;
         let store = match store {
             Store::Etcd => vec![format!("--store=etcd://{}", plane.start_etcd()?), plane.flag("data-dir", "apiserver")],
             Store::Embedded => vec!["--store=embedded".to_owned(), plane.flag("data-dir", "store")],
@@ -89,11 +89,11 @@ impl Plane {
         Ok(plane)
     }
 
-    fn empty(parent: &Path) -> Result<Plane, String> {
+    fn empty(parent: &Path) -> Result<ControlPlane, String> {
         let dir = parent.join(format!("e2e-{}-{}", std::process::id(), free_port()));
         fs::create_dir_all(&dir).map_err(|error| format!("create {}: {error}", dir.display()))?;
         let metrics = format!("127.0.0.1:{}", free_port());
-        Ok(Plane {
+        Ok(ControlPlane {
             processes: Vec::new(),
             dir,
             admin: Target::default(),
@@ -273,7 +273,7 @@ pub fn http_get(address: impl ToSocketAddrs, path: &str) -> io::Result<String> {
     stream.read_to_string(&mut answer).map(|_| answer)
 }
 
-impl Drop for Plane {
+impl Drop for ControlPlane {
     fn drop(&mut self) {
         // Ends the processes in reverse order, so that each one ends before those it depends on. Errors are ignored:
         // they mean that the process or directory is already gone.

@@ -20,8 +20,8 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use super::dialer::Dialer;
 use super::objects;
 use super::rotation::Rotation;
-use crate::e2e::board::Board;
 use crate::e2e::load::node_name;
+use crate::e2e::pod_tracker::PodTracker;
 use crate::target::Target;
 use crate::wire;
 
@@ -127,7 +127,7 @@ struct OwnPod {
 pub struct Agent {
     index: usize,
     target: Target,
-    board: Arc<Board>,
+    board: Arc<PodTracker>,
     totals: Arc<Totals>,
     pods: Vec<OwnPod>,
     /// The number of the newest report.
@@ -151,7 +151,7 @@ fn send_encoded(sender: &Sender, message: &impl prost::Message) {
 
 impl Agent {
     /// The node with this number. It notes its pods on the board.
-    pub fn new(index: usize, target: Target, board: Arc<Board>, totals: Arc<Totals>) -> Agent {
+    pub fn new(index: usize, target: Target, board: Arc<PodTracker>, totals: Arc<Totals>) -> Agent {
         let routes_version = String::new();
         Agent { index, target, board, totals, pods: Vec::new(), sequence: 0, routes_version, next_restart: 0 }
     }

@@ -17,12 +17,12 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::agent::{Agent, Totals};
 use super::watcher::Watcher;
-use crate::e2e::board::{Board, percentile};
 use crate::e2e::load;
-use crate::e2e::measure::{Figures, PATIENCE, SCHEDULER};
-use crate::e2e::workload::{Shape, TOGETHER};
+use crate::e2e::measure::{Measurements, PROGRESS_TIMEOUT, SCHEDULER};
+use crate::e2e::pod_tracker::{PodTracker, percentile};
+use crate::e2e::workload::{PodShape, TOGETHER};
 use crate::kernel;
-use crate::plane::{Plane, Port};
+use crate::plane::{ControlPlane, Port};
 
 /// Number of pods for each node.
 const PODS_PER_NODE: usize = 20;
@@ -34,15 +34,15 @@ const MAX_JOINING: usize = 32;
 /// The time for the store to finish a snapshot, before the rest is measured.
 const SETTLE: Duration = Duration::from_secs(10);
 /// The length of the rest. It contains one run of each task that the API server runs once a minute.
-const REST: Duration = Duration::from_secs(60);
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
 /// The length of the stream of changes, in seconds. Each node reports one change a second.
 const STREAM_S: usize = 10;
 
 /// A running cluster.
 struct Cluster {
-    plane: Plane,
+    plane: ControlPlane,
     totals: Arc<Totals>,
-    board: Arc<Board>,
+    board: Arc<PodTracker>,
     /// For each node, the channel that makes it report a restart.
     restarts: Vec<mpsc::UnboundedSender<i32>>,
     _agents: JoinSet<()>,
@@ -52,10 +52,11 @@ struct Cluster {
 ///
 /// # Errors
 /// When a process does not start, the API server refuses something, or a step makes no progress.
-pub async fn run(nodes: usize, dir: &Path, show: impl Fn(Figures)) -> Result<(), String> {
+pub async fn run(nodes: usize, dir: &Path, show: impl Fn(Measurements)) -> Result<(), String> {
     minipod_component_base::open_file_limit::raise_open_files();
     let mut cluster = Cluster::start(nodes, dir).await?;
-    let named = |figures: Vec<(&str, f64)>| figures.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+    let named =
+        |measurements: Vec<(&str, f64)>| measurements.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
     show(named(cluster.fill().await?));
     show(named(cluster.rest().await?));
     show(named(cluster.stream().await?));
@@ -69,10 +70,10 @@ pub async fn run(nodes: usize, dir: &Path, show: impl Fn(Figures)) -> Result<(),
 impl Cluster {
     /// Starts the control plane and the nodes, and waits for their sessions.
     async fn start(nodes: usize, dir: &Path) -> Result<Cluster, String> {
-        let plane = Plane::start(Store::Embedded, Port::Secure, dir)?;
+        let plane = ControlPlane::start(Store::Embedded, Port::Secure, dir)?;
         let servers = Servers::new([plane.admin().url()]).map_err(|error| error.to_string())?;
         let totals = Arc::new(Totals::default());
-        let board = Arc::new(Board::new("pod", nodes * PODS_PER_NODE));
+        let board = Arc::new(PodTracker::new("pod", nodes * PODS_PER_NODE));
         let login = |index| plane.login(&User::node(&load::node_name(index)).name, NODES);
         let logins: Vec<_> = (0..nodes).map(login).collect::<Result<_, _>>()?;
         let mut agents = JoinSet::new();
@@ -97,7 +98,7 @@ impl Cluster {
         let start = Instant::now();
         let pods = self.board.pods();
         let without_pods_mb = self.megabytes(kernel::rss_kb)?;
-        load::create(self.plane.admin(), &self.board, Shape::Default, SCHEDULER, TOGETHER).await?;
+        load::create(self.plane.admin(), &self.board, PodShape::Default, SCHEDULER, TOGETHER).await?;
         reach("running pods", &self.totals.running, pods).await?;
         Ok(vec![
             ("nodes", self.restarts.len() as f64),
@@ -114,10 +115,10 @@ impl Cluster {
         let cpu_s = self.cpu_seconds();
         let bytes = written()?;
         let sessions = self.totals.sessions.load(Relaxed);
-        sleep(REST).await;
+        sleep(IDLE_PERIOD).await;
         Ok(vec![
-            ("rest_cpu_pct", (self.cpu_seconds() - cpu_s) / REST.as_secs_f64() * 100.0),
-            ("rest_written_kib_s", (written()? - bytes) as f64 / 1024.0 / REST.as_secs_f64()),
+            ("rest_cpu_pct", (self.cpu_seconds() - cpu_s) / IDLE_PERIOD.as_secs_f64() * 100.0),
+            ("rest_written_kib_s", (written()? - bytes) as f64 / 1024.0 / IDLE_PERIOD.as_secs_f64()),
             ("rest_new_sessions", (self.totals.sessions.load(Relaxed) - sessions) as f64),
             ("memory_mb", self.megabytes(kernel::rss_kb)?),
         ])
@@ -153,7 +154,7 @@ impl Cluster {
         let mut delays_ms = Vec::with_capacity(events);
         while delays_ms.len() < events {
             let stuck = |_| format!("the watcher got {} of {events} changes", delays_ms.len());
-            let count = timeout(PATIENCE, watcher.next_restart_count()).await.map_err(stuck)??;
+            let count = timeout(PROGRESS_TIMEOUT, watcher.next_restart_count()).await.map_err(stuck)??;
             delays_ms.push(due(count).elapsed().as_secs_f64() * 1000.0);
         }
 
@@ -206,8 +207,8 @@ async fn reach(what: &str, count: &AtomicUsize, wanted: usize) -> Result<(), Str
 
         if now != last {
             (last, since) = (now, Instant::now());
-        } else if since.elapsed() > PATIENCE {
-            return Err(format!("{now} of {wanted} {what}, and no more for {PATIENCE:?}"));
+        } else if since.elapsed() > PROGRESS_TIMEOUT {
+            return Err(format!("{now} of {wanted} {what}, and no more for {PROGRESS_TIMEOUT:?}"));
         }
         sleep(Duration::from_millis(10)).await;
     }

@@ -12,7 +12,7 @@ pub struct Client {
     /// More lines for the head of each request.
     headers: String,
     /// The time for a connection, and for each part of an answer.
-    patience: Duration,
+    timeout: Duration,
     stream: Option<BufReader<TcpStream>>,
 }
 
@@ -20,7 +20,7 @@ impl Client {
     /// A client without a connection.
     #[must_use]
     pub fn new(node: Ipv4Addr) -> Client {
-        Client { node, headers: String::new(), patience: wait::PATIENCE, stream: None }
+        Client { node, headers: String::new(), timeout: wait::WAIT_TIMEOUT, stream: None }
     }
 
     /// Adds a line to the head of each request.
@@ -31,8 +31,8 @@ impl Client {
 
     /// Sets the time for a connection, and for each part of an answer.
     #[must_use]
-    pub fn with_patience(self, patience: Duration) -> Client {
-        Client { patience, ..self }
+    pub fn with_timeout(self, timeout: Duration) -> Client {
+        Client { timeout, ..self }
     }
 
     /// Returns the status and the body, as in `200 hello`.
@@ -42,9 +42,9 @@ impl Client {
     pub fn get(&mut self, host: &str, path: &str) -> io::Result<String> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
-            None => BufReader::new(TcpStream::connect_timeout(&(self.node, 80).into(), self.patience)?),
+            None => BufReader::new(TcpStream::connect_timeout(&(self.node, 80).into(), self.timeout)?),
         };
-        stream.get_ref().set_read_timeout(Some(self.patience))?;
+        stream.get_ref().set_read_timeout(Some(self.timeout))?;
 
         let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{}\r\n", self.headers);
         stream.get_mut().write_all(request.as_bytes())?;
@@ -67,7 +67,7 @@ impl Client {
 /// Sends requests on new connections until an answer begins with `start`. Returns that answer. A request
 /// that a lost machine has swallowed delays the next one only a little.
 pub fn until_answer(node: Ipv4Addr, host: &str, path: &str, start: &str) -> String {
-    let client = || Client::new(node).with_patience(Duration::from_secs(2));
+    let client = || Client::new(node).with_timeout(Duration::from_secs(2));
     wait::blocking(&format!("{start:?} for {host}{path} at {node}"), || match client().get(host, path) {
         Ok(answer) if answer.starts_with(start) => Ok(answer),
         other => Err(format!("{other:?}")),

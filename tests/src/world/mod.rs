@@ -25,8 +25,8 @@ use internet::{Internet, Site};
 
 /// The first is a relay because it has the API server, and the second by its label.
 pub const RELAYS: [Site; 2] = [Site::Hub, Site::Rented];
-/// Shorter than [`wait::PATIENCE`], because a test goes on after a part has failed.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// Shorter than [`wait::PART_TIMEOUT`], because a test goes on after a part has failed.
+const PART_TIMEOUT: Duration = Duration::from_secs(90);
 /// The name of the API server's daemon.
 const API_SERVER: &str = "apiserver";
 /// Prints a machine's addresses, rules and routes.
@@ -35,7 +35,7 @@ const SHOW_NETWORK: &str = "ip -brief address; ip -4 rule; ip -4 route show tabl
 pub const DEVICE: &str = "\"$(ip -brief link | grep -o '^mpw[0-9a-f]*')\"";
 
 /// The cluster and its network.
-pub struct World {
+pub struct WanCluster {
     /// The cluster. It has a machine for each site, and an agent runs on those of the `members`.
     pub cluster: Cluster,
     /// The sites whose nodes have joined.
@@ -44,13 +44,13 @@ pub struct World {
     failures: Vec<String>,
 }
 
-impl World {
+impl WanCluster {
     /// Starts a cluster with the [`RELAYS`] and the nodes of these sites, and calls `test` when all paths work.
     ///
     /// # Panics
     /// When the cluster does not start, or the test or one of its parts fails.
-    pub fn run(sites: &[Site], test: fn(&mut World)) {
-        let mut world = World::build();
+    pub fn run(sites: &[Site], test: fn(&mut WanCluster)) {
+        let mut world = WanCluster::build();
         let hub = world.internet().machine(Site::Hub);
         hub.within(|| {
             world.part("the start", |world| world.begin(sites));
@@ -63,7 +63,7 @@ impl World {
     }
 
     /// Runs a part of a test. After a failure, it prints the state of the network, and the test goes on.
-    pub fn part(&mut self, name: &str, part: impl FnOnce(&mut World)) {
+    pub fn part(&mut self, name: &str, part: impl FnOnce(&mut WanCluster)) {
         let start = Instant::now();
         let outcome = catch_unwind(AssertUnwindSafe(|| part(self)));
         eprintln!("{name}: {} after {:.1?}", if outcome.is_ok() { "ended" } else { "FAILED" }, start.elapsed());
@@ -75,7 +75,7 @@ impl World {
     }
 
     /// An ordinary cluster lends its namespaces, its command lines and its removal. Nothing of its data stays.
-    fn build() -> World {
+    fn build() -> WanCluster {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
         let nodes = Site::ALL.map(|site| NodeOptions::with_memory(site.name(), "1Gi"));
@@ -91,7 +91,7 @@ impl World {
         }
 
         fs::remove_dir_all(local.names().data().join("store")).expect("the store");
-        let world = World { cluster: Cluster { local }, members: Vec::new(), runtime, failures: Vec::new() };
+        let world = WanCluster { cluster: Cluster { local }, members: Vec::new(), runtime, failures: Vec::new() };
         world.internet().create();
 
         // The runtime's only worker makes the connections of the cluster's client.
@@ -151,7 +151,7 @@ impl World {
         }
     }
 
-    /// Creates a pod with the label `name`. It serves the files of [`World::shared_dir`] at the TCP port 8080, and
+    /// Creates a pod with the label `name`. It serves the files of [`WanCluster::shared_dir`] at the TCP port 8080, and
     /// appends all that comes to the UDP port 9000 to the file `heard` there.
     pub fn start_server(&self, name: &str, site: Site, has_host_network: bool) {
         let node = site.name();
@@ -222,7 +222,7 @@ impl World {
         if output.status.success() { Ok(printed) } else { Err(printed + &errors) }
     }
 
-    /// As [`World::try_minictl`], for a command that must succeed.
+    /// As [`WanCluster::try_minictl`], for a command that must succeed.
     ///
     /// # Panics
     /// When minictl fails.
@@ -256,12 +256,12 @@ impl World {
             let nodes = listed.map_err(|error| error.to_string())?.items;
             self.members.iter().try_for_each(|&site| {
                 let node = nodes.iter().find(|node| node.name() == site.name());
-                self.judge_paths(site, node.ok_or_else(|| format!("node {} is missing", site.name()))?)
+                self.check_paths(site, node.ok_or_else(|| format!("node {} is missing", site.name()))?)
             })
         });
     }
 
-    fn judge_paths(&self, site: Site, node: &Node) -> Result<(), String> {
+    fn check_paths(&self, site: Site, node: &Node) -> Result<(), String> {
         let paths = node.network().map_or(&[][..], |network| &network.paths);
         let mut relayed = Vec::from_iter(paths.iter().filter(|path| !path.relay.is_empty()).map(|path| &*path.node));
         let mut wanted =
@@ -300,5 +300,5 @@ pub fn pod_of(site: Site) -> String {
 
 /// As [`wait::blocking`], with the shorter patience of a part.
 pub fn until<T>(what: &str, attempt: impl FnMut() -> Result<T, String>) -> T {
-    wait::at_most(PATIENCE, what, attempt)
+    wait::at_most(PART_TIMEOUT, what, attempt)
 }

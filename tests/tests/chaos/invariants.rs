@@ -10,9 +10,9 @@ use minipod_proto::v1::{Node, Pod};
 use minipod_proto::{Resource, node_loss};
 use minipod_tests::{kernel, wait};
 
-use crate::helpers::{self, OwnContainers};
+use crate::injected_sidecars::{self, OwnContainers};
 use crate::journal::lock;
-use crate::load::{counter, releases};
+use crate::load::{counter, rollouts};
 use crate::pods::{self, GANG_SIZE, ONE_START};
 use crate::run::Run;
 
@@ -51,7 +51,7 @@ impl Baseline {
     }
 
     /// The mover that was on a node at the beginning of the round.
-    pub fn mover_on(&self, node: &str) -> Pod {
+    pub fn failover_pod_on(&self, node: &str) -> Pod {
         let mut pods = self.pods.iter().map(|(pod, ..)| pod);
         pods.find(|pod| node_loss::is_movable(pod) && pod.node_name() == Some(node)).expect("a mover").clone()
     }
@@ -83,7 +83,7 @@ pub async fn check(run: &mut Run) -> Vec<Pod> {
     }
 
     let pods = until_clean(run).await;
-    let mut broken = lock(&run.load.promises).broken_by(&pods);
+    let mut broken = lock(&run.load.acknowledged_writes).broken_by(&pods);
     broken.extend(untouched(run, &pods));
     broken.extend(in_order(run, &pods));
     broken.extend(single(run));
@@ -116,7 +116,7 @@ async fn until_clean(run: &mut Run) -> Vec<Pod> {
 /// C and H: waits until all nodes are ready, all pods run with the right helpers or have ended, and the watchers have
 /// caught up. Returns the pods.
 pub async fn converged(run: &mut Run) -> Vec<Pod> {
-    let deadline = Instant::now() + wait::PATIENCE;
+    let deadline = Instant::now() + wait::WAIT_TIMEOUT;
     loop {
         run.assert_daemons_run();
         match convergence(run).await {
@@ -152,7 +152,7 @@ async fn convergence(run: &Run) -> Result<Vec<Pod>, String> {
         }
     }
 
-    helpers::converged(&releases::read(run.client()).await?, &pods, &processes)?;
+    injected_sidecars::converged(&rollouts::read(run.client()).await?, &pods, &processes)?;
     if !lock(&run.load.counter).is_watched() {
         return Err("a watcher has not seen the last write".to_owned());
     }
@@ -252,9 +252,9 @@ fn in_order(run: &Run, pods: &[Pod]) -> Vec<String> {
 /// S: no mover has run beside its successor.
 fn single(run: &Run) -> Vec<String> {
     let files = std::fs::read_dir(run.beats_dir()).expect("the directory of the beats").flatten();
-    let judge = |file: std::fs::DirEntry| {
+    let find_overlap = |file: std::fs::DirEntry| {
         let beats = std::fs::read_to_string(file.path()).expect("readable");
         pods::overlapping(&beats).map(|uid| format!("S: the pod {:?} ran twice, once as {uid}", file.file_name()))
     };
-    files.filter_map(judge).collect()
+    files.filter_map(find_overlap).collect()
 }

@@ -20,9 +20,10 @@
 mod alarms;
 mod case;
 mod claims;
+mod disruptions;
 mod faults;
 mod features;
-mod helpers;
+mod injected_sidecars;
 mod invariants;
 mod journal;
 mod load;
@@ -33,6 +34,5 @@ mod pods;
 mod programs;
 mod registry;
 mod run;
-mod strikes;
 mod syncs;
 mod workloads;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 
 use crate::case::{self, number_in};
-use crate::network::Way;
+use crate::disruptions::{Disruption, PodProcess};
+use crate::network::Direction;
 use crate::run::{Run, Setup};
-use crate::strikes::{Part, Strike};
 
 /// No node loses its lease if the strikes of a round last less than this. A lease lasts 22 s from a heartbeat, which
 /// may be 5 s old, and connections need some seconds to come back.
@@ -16,15 +16,15 @@ const SHORT: Duration = Duration::from_secs(4);
 const LONG_MS: u64 = 30_000;
 
 /// The strikes of a round, each with the pause after it.
-fn plan(rng: &mut Rng, nodes: &[String], servers: &[String], schedulers: &[String]) -> Vec<(Strike, Duration)> {
+fn plan(rng: &mut Rng, nodes: &[String], servers: &[String], schedulers: &[String]) -> Vec<(Disruption, Duration)> {
     let mut daemons: Vec<&String> = nodes.iter().chain(servers).chain(schedulers.first()).collect();
     rng.shuffle(&mut daemons);
 
     // Each daemon gets one strike at most.
     let count = rng.usize(1..=3);
-    let mut strikes: Vec<Strike> = daemons.iter().take(count).map(|&name| strike_at(rng, name)).collect();
+    let mut strikes: Vec<Disruption> = daemons.iter().take(count).map(|&name| random_disruption(rng, name)).collect();
     if rng.u32(0..15) == 0 {
-        strikes = daemons.into_iter().map(|name| Strike::Kill(name.clone())).collect();
+        strikes = daemons.into_iter().map(|name| Disruption::Kill(name.clone())).collect();
     }
 
     let last = strikes.len() - 1;
@@ -33,23 +33,34 @@ fn plan(rng: &mut Rng, nodes: &[String], servers: &[String], schedulers: &[Strin
         (true, 0) => rng.u64(LONG_MS / 2..LONG_MS + 5_000),
         (true, _) => rng.u64(0..6_000),
     };
-    strikes.into_iter().enumerate().map(|(index, strike)| (strike, Duration::from_millis(pause_ms(index)))).collect()
+    strikes
+        .into_iter()
+        .enumerate()
+        .map(|(index, disruption)| (disruption, Duration::from_millis(pause_ms(index))))
+        .collect()
 }
 
-fn strike_at(rng: &mut Rng, daemon: &str) -> Strike {
+fn random_disruption(rng: &mut Rng, daemon: &str) -> Disruption {
     let name = || daemon.to_owned();
-    let way = if rng.bool() { Way::Sent } else { Way::Received };
-    let mut choices = vec![Strike::Kill(name()), Strike::Stop(name())];
+    let direction = if rng.bool() { Direction::Sent } else { Direction::Received };
+    let mut choices = vec![Disruption::Kill(name()), Disruption::Stop(name())];
     if !daemon.starts_with("scheduler") {
-        choices.extend([Strike::Kill(name()), Strike::Cut(name()), Strike::CutOneWay(name(), way)]);
-        choices.extend([Strike::Lose(name(), way), Strike::Delay(name()), Strike::HalfOpen(name())]);
+        choices.extend([Disruption::Kill(name()), Disruption::Cut(name()), Disruption::CutOneWay(name(), direction)]);
+        choices.extend([Disruption::Lose(name(), direction), Disruption::Delay(name()), Disruption::HalfOpen(name())]);
     }
 
     if daemon.starts_with("apiserver") {
-        choices.extend([Strike::CutFromStore(name()), Strike::SlowSyncs(name()), Strike::FailSyncs(name())]);
+        choices.extend([
+            Disruption::CutFromStore(name()),
+            Disruption::SlowSyncs(name()),
+            Disruption::FailSyncs(name()),
+        ]);
     } else if daemon.starts_with("node") {
-        choices.push(Strike::PowerOff(name()));
-        choices.extend([Part::Supervisor, Part::Pause, Part::Sidecar].map(|part| Strike::KillInKeeper(name(), part)));
+        choices.push(Disruption::PowerOff(name()));
+        choices.extend(
+            [PodProcess::Supervisor, PodProcess::Pause, PodProcess::Sidecar]
+                .map(|part| Disruption::KillInKeeper(name(), part)),
+        );
     }
 
     rng.choice(choices).expect("a strike")
@@ -76,10 +87,10 @@ impl Rounds {
     }
 
     /// Performs the strikes of a round.
-    pub async fn strike(&mut self, run: &mut Run) {
+    pub async fn inject(&mut self, run: &mut Run) {
         let struck = Instant::now();
-        for (strike, pause) in plan(&mut self.rng, &run.nodes, &run.servers, &run.schedulers) {
-            run.strike(&strike);
+        for (disruption, pause) in plan(&mut self.rng, &run.nodes, &run.servers, &run.schedulers) {
+            run.inject(&disruption);
             tokio::time::sleep(pause).await;
         }
         if struck.elapsed() > SHORT {
@@ -93,7 +104,7 @@ fn mix() {
     case::passes("mix", &Setup::USUAL, async |run: &mut Run| {
         let mut rounds = Rounds::of(run);
         while rounds.next(run).is_some() {
-            rounds.strike(run).await;
+            rounds.inject(run).await;
             run.settle().await;
         }
     });
@@ -112,6 +123,6 @@ fn a_seed_decides_the_rounds_of_the_mix() {
     assert_ne!(rounds(1), rounds(2));
 
     let kinds: std::collections::HashSet<_> =
-        rounds(1).iter().map(|(strike, _)| std::mem::discriminant(strike)).collect();
+        rounds(1).iter().map(|(disruption, _)| std::mem::discriminant(disruption)).collect();
     assert_eq!(kinds.len(), 12, "every kind of strike comes");
 }

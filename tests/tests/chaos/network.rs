@@ -9,23 +9,23 @@ use minipod_tests::wait;
 
 /// The packets of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum Direction {
     Sent,
     Received,
 }
 
 /// A process that ends when this value is dropped.
-pub struct Helper(Child);
+pub struct ChildGuard(Child);
 
-impl Helper {
+impl ChildGuard {
     /// Starts a program of this Debian package. Its standard input stays open, because wirefilter ends without it.
-    pub fn start(command: &mut Command, package: &str) -> Helper {
+    pub fn start(command: &mut Command, package: &str) -> ChildGuard {
         let started = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        Helper(started.unwrap_or_else(|error| panic!("start {command:?}: {error}: apt-get install {package}")))
+        ChildGuard(started.unwrap_or_else(|error| panic!("start {command:?}: {error}: apt-get install {package}")))
     }
 }
 
-impl Drop for Helper {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // An error means that the process has ended already.
         let _ = self.0.kill();
@@ -52,8 +52,8 @@ fn at_switch(slot: &Slot, line: &str) -> String {
 }
 
 /// Drops those packets of a machine that match `condition`, which is in the language of nftables.
-pub fn drop_packets(slot: &Slot, machine: usize, way: Way, condition: &str) {
-    let port = if way == Way::Sent { "iifname" } else { "oifname" };
+pub fn drop_packets(slot: &Slot, machine: usize, direction: Direction, condition: &str) {
+    let port = if direction == Direction::Sent { "iifname" } else { "oifname" };
     at_switch(
         slot,
         &format!(
@@ -79,8 +79,8 @@ pub fn forget_connections(slot: &Slot, machine: usize) {
             line.split_whitespace().skip(2).filter_map(|address| address.rsplit(':').next()).collect();
         let local = ports[0];
         let peer = ports[1];
-        drop_packets(slot, machine, Way::Sent, &format!("tcp sport {local} tcp dport {peer}"));
-        drop_packets(slot, machine, Way::Received, &format!("tcp sport {peer} tcp dport {local}"));
+        drop_packets(slot, machine, Direction::Sent, &format!("tcp sport {local} tcp dport {peer}"));
+        drop_packets(slot, machine, Direction::Received, &format!("tcp sport {peer} tcp dport {local}"));
     }
 }
 
@@ -97,7 +97,7 @@ pub fn pod_links(slot: &Slot, node: usize) -> usize {
 /// back through a second one.
 pub struct SlowLink {
     machine: usize,
-    helpers: Vec<Helper>,
+    helpers: Vec<ChildGuard>,
 }
 
 impl SlowLink {
@@ -114,10 +114,10 @@ impl SlowLink {
 
         let _ = std::fs::remove_dir_all(&socket);
         let hub = format!("vde_switch --hub --tap near{machine} --sock {}", socket.display());
-        let hub = Helper::start(&mut inside(&netns, &hub), "vde-switch");
+        let hub = ChildGuard::start(&mut inside(&netns, &hub), "vde-switch");
         until("vde_switch to listen: apt-get install vde-switch", || socket.join("ctl").exists());
         let wire = format!("wirefilter --nofifo --delay 250+50 --vde-plug {}:tap://far{machine}", socket.display());
-        let wire = Helper::start(&mut inside(&netns, &wire), "vde-wirefilter");
+        let wire = ChildGuard::start(&mut inside(&netns, &wire), "vde-wirefilter");
         let is_open = || at_switch(slot, &format!("ip link show far{machine}")).contains("LOWER_UP");
         until("wirefilter to open its tap: apt-get install vde-wirefilter", is_open);
         at_switch(slot, &format!("ip link set {} master slow{machine}", slot.switch_port(machine)));

@@ -76,7 +76,7 @@ fn a_move_that_skips_its_last_copy() {
         letter: 'F',
         words: "older copy",
     };
-    finds(bug, claims::ONE_SERVER, moves::without_strike);
+    finds(bug, claims::ONE_SERVER, moves::without_disruption);
 }
 
 #[test]
@@ -87,5 +87,5 @@ fn a_move_that_deletes_the_old_copy_early() {
         letter: 'K',
         words: "no complete copy",
     };
-    finds(bug, claims::ONE_SERVER, moves::without_strike);
+    finds(bug, claims::ONE_SERVER, moves::without_disruption);
 }

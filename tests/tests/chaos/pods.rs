@@ -18,9 +18,9 @@ pub const GANG: &str = "minipod.dev/pod-group";
 /// The number of pods in a gang.
 pub const GANG_SIZE: usize = 3;
 /// The label that says whether a pod is a resident.
-pub const RESIDENT: &str = "resident";
+pub const LONG_LIVED_LABEL: &str = "resident";
 /// The name of the load's Sidecar, and of its container.
-pub const HELPER: &str = "helper";
+pub const INJECTED_SIDECAR: &str = "helper";
 /// The marks of the init containers of a pod that has started once.
 pub const ONE_START: [&str; 2] = ["first", "second"];
 
@@ -34,7 +34,7 @@ pub struct Template {
     /// The script of `second`, before it writes its mark.
     pub second: String,
     pub has_sidecar: bool,
-    pub is_resident: bool,
+    pub is_long_lived: bool,
     pub image: String,
     /// The script of `app`, after it has written its mark.
     pub app: String,
@@ -54,7 +54,7 @@ impl Template {
             spec: Vec::new(),
             second: "true".to_owned(),
             has_sidecar: false,
-            is_resident: false,
+            is_long_lived: false,
             image: "minipod.local/busybox".to_owned(),
             app: "exec sleep infinity".to_owned(),
             app_field: String::new(),
@@ -80,7 +80,7 @@ impl Template {
     }
 
     pub fn manifest(&self) -> String {
-        let Template { name, annotations, second, image, app, app_field, resources, grace_s, is_resident, .. } = self;
+        let Template { name, annotations, second, image, app, app_field, resources, grace_s, is_long_lived, .. } = self;
         let spec: String = self.spec.iter().map(|line| format!("  {line}\n")).collect();
         let busybox = "image: minipod.local/busybox, imagePullPolicy: Never";
         let policy = if image.starts_with("minipod.local/") { "Never" } else { "IfNotPresent" };
@@ -93,7 +93,7 @@ impl Template {
         format!(
             "apiVersion: v1
 kind: Pod
-metadata: {{name: {name}, labels: {{{RESIDENT}: '{is_resident}'}}, annotations: {{{annotations}}}}}
+metadata: {{name: {name}, labels: {{{LONG_LIVED_LABEL}: '{is_long_lived}'}}, annotations: {{{annotations}}}}}
 spec:
   terminationGracePeriodSeconds: {grace_s}
 {spec}  volumes: [{{name: marks, emptyDir: {{}}}}{volume}]
@@ -119,21 +119,21 @@ spec:
     }
 }
 
-pub fn keeper_of(node: &str) -> String {
+pub fn pinned_pod_of(node: &str) -> String {
     format!("keeper-{node}")
 }
 
-pub fn keeper(node: &str) -> Template {
-    Template { has_sidecar: true, is_resident: true, ..Template::new(&keeper_of(node)) }.on(node)
+pub fn pinned_pod(node: &str) -> Template {
+    Template { has_sidecar: true, is_long_lived: true, ..Template::new(&pinned_pod_of(node)) }.on(node)
 }
 
 /// A mover that begins on `node`. Its program ignores SIGTERM, so it runs until its deadline.
-pub fn mover(name: &str, node: &str, beats: &Path) -> Template {
+pub fn failover_pod(name: &str, node: &str, beats: &Path) -> Template {
     Template {
         annotations: format!("{}: {}", node_loss::ANNOTATION, node_loss::MOVE),
         app: format!("while :; do echo $POD_UID >> /beats/{name}; sleep 0.2; done"),
         beats: Some(beats.display().to_string()),
-        is_resident: true,
+        is_long_lived: true,
         ..Template::new(name)
     }
     .bound_to(node)
@@ -174,7 +174,7 @@ pub fn overlapping(beats: &str) -> Option<&str> {
 }
 
 #[test]
-fn evidence_of_pods_is_judged() {
+fn pod_records_are_checked() {
     for (marks, want) in [
         ("first second app", true),
         ("first first second second app app first second app", true),

@@ -24,7 +24,7 @@ const MIN_LAYER_BYTES: usize = 10_000;
 
 pub struct BadRegistry {
     address: SocketAddr,
-    is_mended: watch::Sender<bool>,
+    is_repaired: watch::Sender<bool>,
     spoiled: Arc<AtomicUsize>,
     _real: Registry,
 }
@@ -37,15 +37,16 @@ impl BadRegistry {
         let port = run.cluster.local.options().registry_port.expect("a port");
         let address = SocketAddr::from((run.slot().gateway(), port));
         let listener = TcpListener::bind(address).await.expect("the port is free");
-        let is_mended = watch::Sender::new(false);
+        let is_repaired = watch::Sender::new(false);
         let spoiled = Arc::new(AtomicUsize::new(0));
-        let proxy = Proxy { real: real.host.clone(), is_mended: is_mended.subscribe(), spoiled: Arc::clone(&spoiled) };
+        let proxy =
+            Proxy { real: real.host.clone(), is_repaired: is_repaired.subscribe(), spoiled: Arc::clone(&spoiled) };
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(proxy.clone().answer(client));
             }
         });
-        BadRegistry { address, is_mended, spoiled, _real: real }
+        BadRegistry { address, is_repaired, spoiled, _real: real }
     }
 
     pub fn image(&self, repository: &str) -> String {
@@ -58,15 +59,15 @@ impl BadRegistry {
     }
 
     /// From now on the proxy passes all answers on unchanged.
-    pub fn mend(&self) {
-        self.is_mended.send_replace(true);
+    pub fn repair(&self) {
+        self.is_repaired.send_replace(true);
     }
 }
 
 #[derive(Clone)]
 struct Proxy {
     real: String,
-    is_mended: watch::Receiver<bool>,
+    is_repaired: watch::Receiver<bool>,
     spoiled: Arc<AtomicUsize>,
 }
 
@@ -82,7 +83,7 @@ impl Proxy {
         let mut answer = Vec::new();
         real.read_to_end(&mut answer).await?;
         let asks = |repository: &&str| request.starts_with(&format!("GET /v2/{repository}/blobs/"));
-        let is_spoiled = answer.len() > MIN_LAYER_BYTES && !*self.is_mended.borrow();
+        let is_spoiled = answer.len() > MIN_LAYER_BYTES && !*self.is_repaired.borrow();
         let Some(fault) = [HANGS, TRUNCATES, LIES].into_iter().find(asks).filter(|_| is_spoiled) else {
             return client.write_all(&answer).await;
         };
@@ -98,7 +99,7 @@ impl Proxy {
 
         client.write_all(&answer).await?;
         if fault == HANGS {
-            let _ = self.is_mended.wait_for(|is_mended| *is_mended).await;
+            let _ = self.is_repaired.wait_for(|is_repaired| *is_repaired).await;
         }
         Ok(())
     }

@@ -16,12 +16,12 @@ use minipod_tests::port::free_port;
 use minipod_tests::wait;
 use tempfile::TempDir;
 
+use crate::disruptions::Damage;
 use crate::invariants::{self, Baseline};
 use crate::journal::{Journal, lock};
 use crate::load::Load;
 use crate::pods::{self, Template};
 use crate::programs;
-use crate::strikes::Damage;
 
 /// The CPU that each node has for pods.
 pub const NODE_MILLICORES: i64 = 4_000;
@@ -86,7 +86,7 @@ pub struct Run {
     pub steps_dir: TempDir,
     /// The disk space that the test's claims may reserve.
     pub reserved_kb: u64,
-    has_residents: bool,
+    has_long_lived_pods: bool,
     last_number: usize,
 }
 
@@ -143,7 +143,7 @@ impl Run {
             baseline: Baseline::default(),
             steps_dir,
             reserved_kb: 0,
-            has_residents: !setup.is_for_claims,
+            has_long_lived_pods: !setup.is_for_claims,
             last_number: 0,
         };
         std::fs::create_dir(run.beats_dir()).expect("created");
@@ -157,7 +157,7 @@ impl Run {
         self.heal();
         let paused = Arc::clone(&self.load.writers).write_owned().await;
         let mut pods = invariants::check(self).await;
-        if self.has_residents && self.add_residents(&pods).await {
+        if self.has_long_lived_pods && self.add_long_lived_pods(&pods).await {
             pods = invariants::converged(self).await;
         }
         self.baseline = Baseline::of(self, &pods);
@@ -167,7 +167,7 @@ impl Run {
     /// Ends the load and deletes all pods. Nothing of them may stay.
     pub async fn empty(&mut self) {
         let _paused = Arc::clone(&self.load.writers).write_owned().await;
-        *lock(&self.load.promises) = Default::default();
+        *lock(&self.load.acknowledged_writes) = Default::default();
         self.baseline = Baseline::default();
         for pod in self.pods().await {
             self.delete(pod.name(), None).await;
@@ -177,22 +177,22 @@ impl Run {
 
     /// Gives each node its keeper, and a mover if it has none: at the start, and after evictions and moves. Returns
     /// whether a pod was missing.
-    async fn add_residents(&mut self, pods: &[Pod]) -> bool {
+    async fn add_long_lived_pods(&mut self, pods: &[Pod]) -> bool {
         let mut missing = Vec::new();
-        let (movers, others): (Vec<&Pod>, Vec<&Pod>) =
+        let (failover_pods, others): (Vec<&Pod>, Vec<&Pod>) =
             pods.iter().filter(|pod| pods::has_marks(pod)).partition(|pod| node_loss::wish(pod).is_some());
-        let mut surplus: Vec<&Pod> = movers.clone();
+        let mut surplus: Vec<&Pod> = failover_pods.clone();
         for node in &self.nodes.clone() {
-            let keeper = others.iter().find(|pod| pod.name() == pods::keeper_of(node));
-            if keeper.is_none_or(|keeper| keeper.is_terminal()) {
-                surplus.extend(keeper);
-                missing.push(pods::keeper(node));
+            let pinned_pod = others.iter().find(|pod| pod.name() == pods::pinned_pod_of(node));
+            if pinned_pod.is_none_or(|pinned_pod| pinned_pod.is_terminal()) {
+                surplus.extend(pinned_pod);
+                missing.push(pods::pinned_pod(node));
             }
 
-            if let Some(own) = movers.iter().find(|pod| pod.node_name() == Some(node) && !pod.is_terminal()) {
+            if let Some(own) = failover_pods.iter().find(|pod| pod.node_name() == Some(node) && !pod.is_terminal()) {
                 surplus.retain(|pod| pod.uid() != own.uid());
             } else {
-                missing.push(pods::mover(&format!("mover-{}", self.next_number()), node, &self.beats_dir()));
+                missing.push(pods::failover_pod(&format!("mover-{}", self.next_number()), node, &self.beats_dir()));
             }
         }
 

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::network::{Helper, until};
+use crate::network::{ChildGuard, until};
 
 /// Each sync takes two seconds more.
 pub const SLOW: &str = "delay_enter=2s";
@@ -12,10 +12,10 @@ pub const SLOW: &str = "delay_enter=2s";
 pub const FAILING: &str = "error=EIO";
 
 /// Applies [`SLOW`] or [`FAILING`] to a process until the returned value is dropped. `log` gets a line for each sync.
-pub fn disturb(pid: u32, how: &str, log: &Path) -> Helper {
+pub fn disturb(pid: u32, how: &str, log: &Path) -> ChildGuard {
     let mut strace = Command::new("strace");
     strace.args(["-f", "-e", "trace=fsync,fdatasync", "-e", &format!("inject=fsync,fdatasync:{how}")]);
-    let strace = Helper::start(strace.arg("-o").arg(log).args(["-p", &pid.to_string()]), "strace");
+    let strace = ChildGuard::start(strace.arg("-o").arg(log).args(["-p", &pid.to_string()]), "strace");
     let status = || std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     // A process whose syncs fail may have ended already.
     until("strace to attach", || !status().contains("TracerPid:\t0\n") || status().contains("(zombie)"));

@@ -119,7 +119,7 @@ fn mix_with_workloads() {
         while let Some(round) = rounds.next(run) {
             std::fs::write(&file, manifests(run, round)).expect("written");
             run.minictl(&["apply", "-f", &file.to_string_lossy()]).await;
-            rounds.strike(run).await;
+            rounds.inject(run).await;
             run.heal();
             wait::until("W: the workloads to converge", || converged(run, round)).await;
 

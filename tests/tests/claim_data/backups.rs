@@ -13,7 +13,7 @@ use minipod_tests::plane::http_get;
 use minipod_tests::port::free_port;
 use minipod_tests::wait;
 
-use super::claims::{Keeper, other_node, two_nodes};
+use super::claims::{VolumePod, other_node, two_nodes};
 use super::namespace_password::restore_with_saved_password;
 use super::repository::Destination;
 use super::user::{User, assert_has, both};
@@ -32,7 +32,7 @@ spec:
 struct Shop {
     cluster: Cluster,
     user: User,
-    web: Keeper,
+    web: VolumePod,
     destination: Destination,
 }
 
@@ -41,7 +41,7 @@ impl Shop {
         let cluster = two_nodes(apiserver_flags).await;
         let user = User::admin(&cluster).in_namespace("shop");
         user.ok("create namespace shop");
-        let web = Keeper::deployment(&cluster, &user, "web").await;
+        let web = VolumePod::deployment(&cluster, &user, "web").await;
         web.write(&cluster, "first").await;
         let other = other_node(web.running(&cluster).await.node_name().expect("a node"));
         let destination = Destination::create(&user, other);
@@ -87,7 +87,7 @@ async fn a_namespace_is_saved_and_restored() {
     assert_eq!((web.read(cluster).await.as_str(), user.ok(COLOR).trim()), ("second", "blue"));
 
     user.ok(&format!("backup restore {backup} --claim web --into copy"));
-    assert_eq!(Keeper::pod(cluster, user, "copy").await.read(cluster).await, "first");
+    assert_eq!(VolumePod::pod(cluster, user, "copy").await.read(cluster).await, "first");
     assert_eq!(web.read(cluster).await, "second");
 
     user.ok(&format!("backup restore {backup} --claim web --overwrite"));

@@ -46,23 +46,23 @@ pub fn claim_manifest(name: &str, class: &str) -> String {
 }
 
 /// A pod that has the claim of the same name at `/data`, and does nothing.
-pub struct Keeper {
+pub struct VolumePod {
     user: User,
     name: String,
 }
 
-impl Keeper {
+impl VolumePod {
     /// Starts a pod without a controller, on a claim that exists.
-    pub async fn pod(cluster: &Cluster, user: &User, name: &str) -> Keeper {
+    pub async fn pod(cluster: &Cluster, user: &User, name: &str) -> VolumePod {
         let spec = pod_spec(name);
         user.apply(&format!(
             "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {{app: {name}}}}}, spec: {spec}}}"
         ));
-        Keeper::of(cluster, user, name).await
+        VolumePod::of(cluster, user, name).await
     }
 
     /// Creates a claim of the built-in class, and a Deployment.
-    pub async fn deployment(cluster: &Cluster, user: &User, name: &str) -> Keeper {
+    pub async fn deployment(cluster: &Cluster, user: &User, name: &str) -> VolumePod {
         let claim = claim_manifest(name, "local-path");
         let spec = pod_spec(name);
         user.apply(&format!(
@@ -75,14 +75,14 @@ spec:
   selector: {{matchLabels: {{app: {name}}}}}
   template: {{metadata: {{labels: {{app: {name}}}}}, spec: {spec}}}"
         ));
-        Keeper::of(cluster, user, name).await
+        VolumePod::of(cluster, user, name).await
     }
 
     /// Waits for a pod that somebody else starts.
-    pub async fn of(cluster: &Cluster, user: &User, name: &str) -> Keeper {
-        let keeper = Keeper { user: user.clone(), name: name.to_owned() };
-        keeper.running(cluster).await;
-        keeper
+    pub async fn of(cluster: &Cluster, user: &User, name: &str) -> VolumePod {
+        let volume_pod = VolumePod { user: user.clone(), name: name.to_owned() };
+        volume_pod.running(cluster).await;
+        volume_pod
     }
 
     /// Waits until exactly one pod exists and is ready.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use minipod_proto::sleep::{Depth, State};
 use minipod_tests::cluster::Cluster;
-use minipod_tests::sleeper::{Sleeper, get};
+use minipod_tests::sleeper::{SleepingApp, get};
 use minipod_tests::wait;
 use tokio::net::TcpStream;
 
-use super::claims::{Keeper, claim, claim_manifest};
+use super::claims::{VolumePod, claim, claim_manifest};
 use super::repository::Destination;
 use super::user::User;
 
@@ -16,12 +16,12 @@ use super::user::User;
 async fn a_backup_leaves_a_sleeping_pod_frozen_and_a_waking_pod_running() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let user = User::admin(&cluster);
-    let web = Sleeper {
+    let web = SleepingApp {
         after: "3s",
         command: "cd /data; echo up >index.html; httpd -p 8080; while echo >>ticks; do sleep 0.2; done".into(),
         of_pod: "volumes: [{name: data, persistentVolumeClaim: {claimName: web}}],".into(),
         of_container: "volumeMounts: [{name: data, mountPath: /data}],".into(),
-        ..Sleeper::new("web", Depth::Freeze, 30_080)
+        ..SleepingApp::new("web", Depth::Freeze, 30_080)
     };
     cluster.create_all(&claim_manifest("web", "local-path")).await;
     cluster.create_all(&web.manifest().replace("minipod.local/nginx", "minipod.local/busybox")).await;
@@ -45,7 +45,7 @@ async fn a_backup_leaves_a_sleeping_pod_frozen_and_a_waking_pod_running() {
     assert_eq!(get(address).await.expect("an answer"), "up");
 
     user.ok(&format!("backup restore {} --claim web --into copy", backup.trim()));
-    let copy = Keeper::pod(&cluster, &user, "copy").await;
+    let copy = VolumePod::pod(&cluster, &user, "copy").await;
     assert_eq!(copy.shell(&cluster, "wc -c </data/ticks").await, asleep.to_string());
     cluster.local.stop().expect("taken down");
 }

@@ -15,7 +15,7 @@ use minipod_tests::standby_disks::{damage, device_writes, disk_file};
 use minipod_tests::wait;
 
 use super::claims::{
-    Keeper, claim, claim_manifest, node_of, other_node, standby_class, two_nodes, until_claim, until_standby_has,
+    VolumePod, claim, claim_manifest, node_of, other_node, standby_class, two_nodes, until_claim, until_standby_has,
 };
 use super::user::{User, assert_has};
 
@@ -37,7 +37,7 @@ async fn an_idle_volume_writes_nothing_and_its_lost_or_damaged_copy_is_sent_agai
     let admin = User::admin(&cluster);
     admin.apply(&standby_class("Manual"));
     admin.apply(&[&claim_manifest("files", "standby"), &claim_manifest("busy", "standby"), READER].join("\n---\n"));
-    let app = Keeper::of(&cluster, &admin, "app").await;
+    let app = VolumePod::of(&cluster, &admin, "app").await;
     let checksum = app.shell(&cluster, "yes PRECIOUS | head -c 200000 >/data/file; md5sum /data/file").await;
     until_idle(&cluster, "files").await;
 
@@ -91,7 +91,7 @@ async fn a_damaged_copy_stays_if_the_original_is_damaged_too() {
     let admin = User::admin(&cluster);
     admin.apply(&standby_class("Manual"));
     admin.apply(&claim_manifest("files", "standby"));
-    let app = Keeper::pod(&cluster, &admin, "files").await;
+    let app = VolumePod::pod(&cluster, &admin, "files").await;
     app.shell(&cluster, "for name in FIRST SECOND; do yes $name-DATA | head -c 200000 >/data/$name; done").await;
     until_standby_has(&cluster, "files", now_ms()).await;
 
@@ -117,7 +117,7 @@ async fn a_long_idle_volume_fails_over_although_a_daemon_forgets_the_last_check(
     let admin = User::admin(&cluster);
     admin.apply(&standby_class(&format!("Automatic, maxLossSeconds: '{}'", MAX_LOSS.as_secs())));
     admin.apply(&claim_manifest("files", "standby"));
-    let app = Keeper::pod(&cluster, &admin, "files").await;
+    let app = VolumePod::pod(&cluster, &admin, "files").await;
     app.write(&cluster, "saved").await;
 
     for server_restarts in [true, false] {
@@ -142,7 +142,7 @@ async fn a_long_idle_volume_fails_over_although_a_daemon_forgets_the_last_check(
 
         admin.ok(&format!("delete volumemove {}", failover.metadata.name));
         cluster.local.restart(&lost).expect("switched on");
-        cluster.until_heard(&lost).await;
+        cluster.until_reachable(&lost).await;
     }
 
     cluster.local.stop().expect("taken down");

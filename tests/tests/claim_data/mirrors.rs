@@ -5,13 +5,13 @@ use minipod_tests::cluster::Cluster;
 use minipod_tests::storage::{pod_with_volume, shell, volume_reader};
 use minipod_tests::{kernel, wait};
 
-use super::claims::{Keeper, claim, claim_manifest, node_of, other_node, standby_class, two_nodes};
+use super::claims::{VolumePod, claim, claim_manifest, node_of, other_node, standby_class, two_nodes};
 use super::repository::Destination;
 use super::user::User;
 
 /// The file `note` of a claim, as the reader on its node finds it.
-async fn note_for_reader(cluster: &Cluster, keeper: &Keeper, name: &str) -> String {
-    let pod = keeper.running(cluster).await;
+async fn note_for_reader(cluster: &Cluster, volume_pod: &VolumePod, name: &str) -> String {
+    let pod = volume_pod.running(cluster).await;
     let file = format!("/data/{}/volumes/*/{}/note", pod.uid(), claim(cluster, name).await.own_volume_name());
     shell(cluster, &format!("reader-{}", pod.node_name().expect("a node")), &format!("cat {file}")).await
 }
@@ -26,8 +26,8 @@ async fn a_reader_finds_all_volumes_and_holds_up_no_move_and_no_restore() {
     let mut cluster = two_nodes(&[]).await;
     let user = User::admin(&cluster);
     user.apply(&format!("{}---\n{}", standby_class("Manual"), claim_manifest("db", "standby")));
-    let db = Keeper::pod(&cluster, &user, "db").await;
-    let web = Keeper::deployment(&cluster, &user, "web").await;
+    let db = VolumePod::pod(&cluster, &user, "db").await;
+    let web = VolumePod::deployment(&cluster, &user, "web").await;
     let first = db.running(&cluster).await;
     let node = node_of(&cluster, "db").await;
     assert!(!has_mirror("self", first.uid()), "the node has no reader yet");
@@ -53,20 +53,20 @@ async fn a_reader_finds_all_volumes_and_holds_up_no_move_and_no_restore() {
     shell(&cluster, reader.name(), &format!("test ! -e {job}")).await;
 
     let _destination = Destination::create(&user, &node);
-    for (name, keeper) in [("web", &web), ("db", &db)] {
-        keeper.write(&cluster, "saved").await;
-        assert_eq!(note_for_reader(&cluster, keeper, name).await, "saved");
+    for (name, volume_pod) in [("web", &web), ("db", &db)] {
+        volume_pod.write(&cluster, "saved").await;
+        assert_eq!(note_for_reader(&cluster, volume_pod, name).await, "saved");
         user.ok(&format!("backup create {name} --claim {name}"));
-        keeper.write(&cluster, "moved").await;
+        volume_pod.write(&cluster, "moved").await;
         user.ok(&format!("volume move {name}"));
-        assert_eq!(note_for_reader(&cluster, keeper, name).await, "moved");
+        assert_eq!(note_for_reader(&cluster, volume_pod, name).await, "moved");
         user.ok(&format!("backup restore latest --claim {name} --overwrite"));
-        assert_eq!(note_for_reader(&cluster, keeper, name).await, "saved");
+        assert_eq!(note_for_reader(&cluster, volume_pod, name).await, "saved");
     }
     wait::until_true("the mirror to go", || !has_mirror("self", first.uid()) && !has_mirror(&private, first.uid()))
         .await;
 
     cluster.delete_completely("db").await;
-    assert_eq!(Keeper::pod(&cluster, &user, "db").await.read(&cluster).await, "saved");
+    assert_eq!(VolumePod::pod(&cluster, &user, "db").await.read(&cluster).await, "saved");
     cluster.local.stop().expect("taken down");
 }

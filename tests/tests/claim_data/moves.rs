@@ -12,7 +12,7 @@ use minipod_tests::databases::now_ms;
 use minipod_tests::wait;
 
 use super::claims::{
-    Keeper, claim, claim_manifest, node_of, options, other_node, standby_class, two_nodes, until_standby_has,
+    VolumePod, claim, claim_manifest, node_of, options, other_node, standby_class, two_nodes, until_standby_has,
 };
 use super::repository::Destination;
 use super::user::{User, assert_has, both};
@@ -27,17 +27,17 @@ async fn claims_follow_their_pods() {
     let mut cluster = two_nodes(&[]).await;
     let admin = User::admin(&cluster);
     admin.ok("cordon node-b");
-    let web = Keeper::deployment(&cluster, &admin, "web").await;
+    let web = VolumePod::deployment(&cluster, &admin, "web").await;
     admin.apply(&claim_manifest("bare", "local-path"));
-    let bare = Keeper::pod(&cluster, &admin, "bare").await;
+    let bare = VolumePod::pod(&cluster, &admin, "bare").await;
     admin.ok("uncordon node-b");
     web.write(&cluster, "of the Deployment").await;
     bare.write(&cluster, "of the bare pod").await;
 
     admin.ok("drain node-a");
-    for (keeper, note) in [(&web, "of the Deployment"), (&bare, "of the bare pod")] {
-        assert_eq!(keeper.running(&cluster).await.node_name(), Some("node-b"));
-        assert_eq!(keeper.read(&cluster).await, note);
+    for (volume_pod, note) in [(&web, "of the Deployment"), (&bare, "of the bare pod")] {
+        assert_eq!(volume_pod.running(&cluster).await.node_name(), Some("node-b"));
+        assert_eq!(volume_pod.read(&cluster).await, note);
     }
     admin.ok("uncordon node-a");
     assert_has(&admin.ok("volume list"), &["web", "bare", "node-b"]);
@@ -63,7 +63,7 @@ async fn a_move_tries_each_node_for_an_image() {
     let cluster = Cluster::start_with(options(&["node-a", "node-b", "node-c"])).await;
     let admin = User::admin(&cluster);
     admin.ok("cordon node-c");
-    let web = Keeper::deployment(&cluster, &admin, "web").await;
+    let web = VolumePod::deployment(&cluster, &admin, "web").await;
     admin.ok("uncordon node-c");
 
     let others = [other_node(&node_of(&cluster, "web").await), "node-c"];
@@ -80,7 +80,7 @@ async fn a_move_tries_each_node_for_an_image() {
     cluster.local.stop().expect("taken down");
 }
 
-async fn a_target_that_does_not_fit_stops_no_pod(cluster: &Cluster, bare: &Keeper) {
+async fn a_target_that_does_not_fit_stops_no_pod(cluster: &Cluster, bare: &VolumePod) {
     let admin = User::admin(cluster);
     let before = bare.running(cluster).await;
     admin.ok("taint node node-a repair:NoSchedule");
@@ -92,7 +92,7 @@ async fn a_target_that_does_not_fit_stops_no_pod(cluster: &Cluster, bare: &Keepe
     assert_eq!(node_of(cluster, "bare").await, "node-b");
 }
 
-async fn a_node_without_the_image_gets_no_claim(cluster: &Cluster, bare: &Keeper) {
+async fn a_node_without_the_image_gets_no_claim(cluster: &Cluster, bare: &VolumePod) {
     let admin = User::admin(cluster);
     let before = bare.running(cluster).await;
     admin.until_says("image rm minipod.local/busybox --node node-a", &["busybox"]).await;
@@ -102,7 +102,7 @@ async fn a_node_without_the_image_gets_no_claim(cluster: &Cluster, bare: &Keeper
 }
 
 /// `node-a` lacks the image, so each refusal shows how far the choice has come.
-async fn a_template_stands_for_the_pods_that_admission_allows(cluster: &Cluster, web: &Keeper) {
+async fn a_template_stands_for_the_pods_that_admission_allows(cluster: &Cluster, web: &VolumePod) {
     let admin = User::admin(cluster);
     admin.ok("taint node node-a repair:NoSchedule");
     admin.ok("scale deployment web --replicas 0");
@@ -145,7 +145,7 @@ async fn clients_cannot_write_the_record(cluster: &Cluster) {
     assert_eq!((epoch, spares), (0, Vec::new()));
 }
 
-async fn a_move_waits_for_a_budget_and_outlives_minictl(cluster: &Cluster, web: &Keeper) {
+async fn a_move_waits_for_a_budget_and_outlives_minictl(cluster: &Cluster, web: &VolumePod) {
     let admin = User::admin(cluster);
     let before = web.running(cluster).await;
     admin.apply(BUDGET);
@@ -167,7 +167,7 @@ async fn a_move_waits_for_a_budget_and_outlives_minictl(cluster: &Cluster, web: 
 }
 
 /// `kubectl drain` does only this.
-async fn an_eviction_from_a_cordoned_node_moves_the_claim(cluster: &Cluster, web: &Keeper) {
+async fn an_eviction_from_a_cordoned_node_moves_the_claim(cluster: &Cluster, web: &VolumePod) {
     let admin = User::admin(cluster);
     web.write(cluster, "before the eviction").await;
     admin.ok("cordon node-a");
@@ -185,7 +185,7 @@ async fn an_eviction_from_a_cordoned_node_moves_the_claim(cluster: &Cluster, web
 /// The time in which a move that must not happen would begin. The API server looks once a second.
 const TIME_FOR_A_MOVE: Duration = Duration::from_secs(2);
 
-async fn a_cancelled_move_stops_no_pod(cluster: &Cluster, web: &Keeper) {
+async fn a_cancelled_move_stops_no_pod(cluster: &Cluster, web: &VolumePod) {
     let admin = User::admin(cluster);
     let before = web.running(cluster).await;
     admin.ok("uncordon node-a");
@@ -269,7 +269,7 @@ async fn host_paths_hold_a_removal_and_a_failover_but_no_recovery(cluster: &mut 
 }
 
 /// The claim's class has `moveOnDrain`, and the other node fits.
-async fn a_drain_can_leave_the_claims(cluster: &Cluster, web: &Keeper) {
+async fn a_drain_can_leave_the_claims(cluster: &Cluster, web: &VolumePod) {
     let admin = User::admin(cluster);
     let before = web.running(cluster).await;
     let moves_before = moves(cluster, "").await.len();
@@ -299,7 +299,7 @@ async fn waiting_requests_stop_neither_a_standby_copy_nor_its_promotion() {
     let cluster = two_nodes(&["--node-grace=5s"]).await;
     let admin = User::admin(&cluster);
     admin.apply(&format!("{}---\n{}", standby_class("Automatic"), claim_manifest("web", "standby")));
-    let web = Keeper::pod(&cluster, &admin, "web").await;
+    let web = VolumePod::pod(&cluster, &admin, "web").await;
     let lost = node_of(&cluster, "web").await;
     let _destination = Destination::create(&admin, &lost);
     let backup = admin.ok("backup create -o name").trim().to_owned();

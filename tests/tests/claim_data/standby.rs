@@ -12,7 +12,7 @@ use minipod_tests::target::Target;
 use minipod_tests::{standby_disks, wait};
 
 use super::claims::{
-    Keeper, claim, claim_manifest, node_of, other_node, standby_class, two_nodes, until_claim, until_standby_has,
+    VolumePod, claim, claim_manifest, node_of, other_node, standby_class, two_nodes, until_claim, until_standby_has,
 };
 use super::repository::Destination;
 use super::user::{User, assert_has};
@@ -30,7 +30,7 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
     let admin = User::admin(&cluster);
     admin.apply(&standby_class("Manual"));
     admin.apply(&claim_manifest("files", "standby"));
-    let files = Keeper::pod(&cluster, &admin, "files").await;
+    let files = VolumePod::pod(&cluster, &admin, "files").await;
     let pod = files.running(&cluster).await;
 
     admin.refused(FILL, "quota exceeded");
@@ -109,7 +109,7 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
     let admin = User::admin(&cluster);
     admin.apply(&standby_class("Manual"));
     admin.apply(&claim_manifest("files", "standby"));
-    Keeper::pod(&cluster, &admin, "files").await.write(&cluster, "saved").await;
+    VolumePod::pod(&cluster, &admin, "files").await.write(&cluster, "saved").await;
     until_standby_has(&cluster, "files", now_ms()).await;
     admin.ok(&resize("128Ti"));
     admin.until_says("events --for pvc/files", &["VolumeResizeFailed"]).await;
@@ -136,7 +136,7 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
     cluster.local.restart(other_node(&lost)).expect("started again");
     promotion.succeeds();
     assert!(newer.is_dir() && !newer.is_symlink(), "the promotion has replaced the newer copy");
-    assert_eq!(Keeper::pod(&cluster, &admin, "files").await.read(&cluster).await, "saved");
+    assert_eq!(VolumePod::pod(&cluster, &admin, "files").await.read(&cluster).await, "saved");
     cluster.local.stop().expect("taken down");
 }
 
@@ -163,7 +163,7 @@ async fn a_database_fails_over_when_its_node_is_cut_off() {
     admin.until_says("get volumemoves -l minipod.dev/cause=failover", &["Succeeded"]).await;
 
     cluster.cut_link(&lost, false);
-    cluster.until_heard(&lost).await;
+    cluster.until_reachable(&lost).await;
     let set_aside = |claim: &PersistentVolumeClaim| {
         claim.data().spares.into_iter().find(|spare| spare.role == Role::SetAside && !spare.path.is_empty())
     };

@@ -4,7 +4,7 @@ use minipod_proto::Kind;
 use minipod_proto::sleep::{Depth, State};
 use minipod_tests::cluster::{Cluster, image};
 use minipod_tests::databases::now_ms;
-use minipod_tests::sleeper::{Sleeper, get};
+use minipod_tests::sleeper::{SleepingApp, get};
 use minipod_tests::web::ingress;
 
 use super::claims::{claim_manifest, node_of, other_node, standby_class, two_nodes, until_claim, until_standby_has};
@@ -24,16 +24,16 @@ const CLOSED: &str = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, me
                       spec: {podSelector: {matchLabels: {app: web}}, policyTypes: [Ingress]}}";
 
 /// Creates a workload with the claims `NAME-data` and `NAME-log`.
-fn start(admin: &User, kind: Kind, name: &str, class: &str, node_port: u16) -> Sleeper {
+fn start(admin: &User, kind: Kind, name: &str, class: &str, node_port: u16) -> SleepingApp {
     let [data, log] = ["data", "log"].map(|volume| {
         admin.apply(&claim_manifest(&format!("{name}-{volume}"), class));
         format!("{{name: {volume}, persistentVolumeClaim: {{claimName: {name}-{volume}}}}}")
     });
-    let sleeper = Sleeper {
+    let sleeper = SleepingApp {
         kind,
         of_pod: format!("volumes: [{data}, {log}],"),
         of_container: "volumeMounts: [{name: data, mountPath: /data}, {name: log, mountPath: /log}],".to_owned(),
-        ..Sleeper::new(name, Depth::Stop, node_port)
+        ..SleepingApp::new(name, Depth::Stop, node_port)
     };
     admin.apply(&sleeper.manifest());
     sleeper
@@ -86,7 +86,7 @@ async fn policies_see_it(admin: &User) {
     admin.ok("delete ingress/web networkpolicy/closed");
 }
 
-async fn its_claims_move_together(cluster: &Cluster, admin: &User, web: &Sleeper) {
+async fn its_claims_move_together(cluster: &Cluster, admin: &User, web: &SleepingApp) {
     let home = node_of(cluster, "web-data").await;
     admin.ok(&format!("cordon {home}"));
     until_both_on(cluster, "web", other_node(&home)).await;

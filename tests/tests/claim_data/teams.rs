@@ -6,7 +6,7 @@ use minipod_proto::v1::PersistentVolumeClaim;
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
 
-use super::claims::{Keeper, claim_manifest, options};
+use super::claims::{VolumePod, claim_manifest, options};
 use super::moves::requests;
 use super::repository::Destination;
 use super::user::{User, assert_has, both};
@@ -42,12 +42,12 @@ const DENIED: &str = "cannot";
 /// Makes an account with a role in the namespace `shop`, as docs/guides/access.md does.
 fn member(cluster: &Cluster, destination: &Destination, role: &str) -> User {
     let login = cluster.local.admin_kubeconfig();
-    let admin = User::admin(cluster).in_namespace("shop").with_login(&login);
+    let admin = User::admin(cluster).in_namespace("shop").with_kubeconfig(&login);
     admin.ok(&format!("create serviceaccount {role}"));
     admin.ok(&format!("create rolebinding {role} --clusterrole={role} --serviceaccount=shop:{role}"));
     let file = destination.beside(&format!("{role}.conf"));
     fs::write(&file, admin.ok(&format!("create kubeconfig {role}"))).expect("written");
-    admin.with_login(&file)
+    admin.with_kubeconfig(&file)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,7 +59,7 @@ async fn a_team_reaches_only_its_own_backups() {
     root.ok("create namespace bank");
     root.apply(&format!("{GUARDED}\n---\n{PLANNER}"));
     let [editor, admin, planner] = ["edit", "admin", "planner"].map(|role| member(&cluster, &destination, role));
-    let web = Keeper::deployment(&cluster, &editor, "web").await;
+    let web = VolumePod::deployment(&cluster, &editor, "web").await;
     web.write(&cluster, "first").await;
     editor.ok("create configmap settings --from-literal=color=red");
     let of_bank = root.in_namespace("bank").ok("backup create -o name").trim().to_owned();
@@ -88,7 +88,7 @@ async fn a_team_reaches_only_its_own_backups() {
     planner.apply(HOOKED);
     planner.until_says("get backupplan hooked -o yaml", &["Failed", "pods/exec"]).await;
     assert_eq!(web.shell(&cluster, "ls /data").await, "note");
-    a_rehearsal_does_without_the_quota(&root, &editor, &of_editor, &of_root);
+    a_test_restore_omits_the_quota(&root, &editor, &of_editor, &of_root);
 
     editor.refused("volume undo web", "nothing to undo");
     web.write(&cluster, "second").await;
@@ -110,7 +110,7 @@ async fn a_team_reaches_only_its_own_backups() {
     cluster.local.stop().expect("taken down");
 }
 
-fn a_rehearsal_does_without_the_quota(root: &User, editor: &User, backup: &str, fuller: &str) {
+fn a_test_restore_omits_the_quota(root: &User, editor: &User, backup: &str, fuller: &str) {
     root.ok("create namespace trial");
     root.in_namespace("trial").ok("create rolebinding edit --clusterrole=edit --serviceaccount=shop:edit");
     let output = editor.run(&format!("backup restore {backup} --into-namespace trial"));
@@ -146,7 +146,7 @@ async fn restores_leave_two_copies_and_name_a_missing_image(cluster: &Cluster, r
 
 async fn a_pod_that_does_not_end_stops_no_backup(cluster: &Cluster, editor: &User, backup: &str) {
     editor.apply(&slow_pod("web", "busybox"));
-    Keeper::of(cluster, editor, "slow").await;
+    VolumePod::of(cluster, editor, "slow").await;
     editor.apply(&restores(1, backup, "claims: [{name: web}]"));
     editor.until_says("why pvc/web", &["volumerestore/r0: Switching: it waits for the end of pod slow"]).await;
     editor.ok("backup create");

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use minipod_tests::cluster::{Cluster, bin_dir, text};
-use minipod_tests::wait::{self, PATIENCE};
+use minipod_tests::wait::{self, WAIT_TIMEOUT};
 use tempfile::NamedTempFile;
 
 /// Each attempt starts a process, so attempts are rarer than usual.
@@ -43,7 +43,7 @@ impl User {
         User { namespace: namespace.to_owned(), ..self.clone() }
     }
 
-    pub fn with_login(&self, kubeconfig: &Path) -> User {
+    pub fn with_kubeconfig(&self, kubeconfig: &Path) -> User {
         User { kubeconfig: Some(kubeconfig.to_owned()), ..self.clone() }
     }
 
@@ -59,7 +59,7 @@ impl User {
     }
 
     pub fn run(&self, line: &str) -> Output {
-        self.command(&format!("timeout {}", PATIENCE.as_secs()), line).output().expect("the shell starts")
+        self.command(&format!("timeout {}", WAIT_TIMEOUT.as_secs()), line).output().expect("the shell starts")
     }
 
     /// The standard output of a command that must succeed.

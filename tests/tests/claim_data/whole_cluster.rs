@@ -9,7 +9,7 @@ use minictl::local::{Launch, Store};
 use minipod_tests::cluster::{Cluster, image};
 use minipod_tests::databases::now_ms;
 
-use super::claims::{Keeper, claim_manifest, options, standby_class, until_standby_has};
+use super::claims::{VolumePod, claim_manifest, options, standby_class, until_standby_has};
 use super::repository::Destination;
 use super::user::{User, both};
 
@@ -24,14 +24,14 @@ async fn a_whole_cluster_comes_back_on_other_machines() {
     let shop = admin.in_namespace("shop");
     admin.ok("create namespace shop");
     shop.ok("create secret generic login --from-literal=word=sesame");
-    Keeper::deployment(&old, &shop, "web").await.write(&old, "of the shop").await;
+    VolumePod::deployment(&old, &shop, "web").await.write(&old, "of the shop").await;
     admin.apply(&claim_manifest("bare", "local-path"));
-    Keeper::pod(&old, &admin, "bare").await.write(&old, "of the bare pod").await;
+    VolumePod::pod(&old, &admin, "bare").await.write(&old, "of the bare pod").await;
     admin.ok("delete pod bare");
     // All pods of the new cluster run this image, which it has only from the backup.
     admin.ok(&format!("image load {}", image("busybox").display()));
     admin.ok("backup create --cluster");
-    Keeper::of(&old, &shop, "web").await.write(&old, "of the later backup").await;
+    VolumePod::of(&old, &shop, "web").await.write(&old, "of the later backup").await;
     shop.ok("backup create");
     let password_file = destination.beside("password.txt");
     fs::write(&password_file, admin.ok("backup password --cluster")).expect("written");
@@ -64,9 +64,9 @@ async fn a_whole_cluster_comes_back_on_other_machines() {
 
     // The only node has the backups too.
     shop.until_says("events --for pvc/web", &["OnBackupNode"]).await;
-    assert_eq!(Keeper::of(&new, &shop, "web").await.read(&new).await, "of the later backup");
-    assert_eq!(Keeper::pod(&new, &admin, "bare").await.read(&new).await, "of the bare pod");
-    assert_eq!(Keeper::pod(&new, &admin, "copied").await.read(&new).await, "of the standby copy");
+    assert_eq!(VolumePod::of(&new, &shop, "web").await.read(&new).await, "of the later backup");
+    assert_eq!(VolumePod::pod(&new, &admin, "bare").await.read(&new).await, "of the bare pod");
+    assert_eq!(VolumePod::pod(&new, &admin, "copied").await.read(&new).await, "of the standby copy");
     assert_eq!(shop.ok("get secret login -o jsonpath={.data.word}").trim(), "c2VzYW1l");
     let password = fs::read_to_string(&password_file).expect("the password");
     destination.repository("cluster", &password).ok(&["check", "--read-data"]);
@@ -86,10 +86,10 @@ async fn a_newer_standby_copy_wins(cluster: &mut Cluster) {
     let admin = User::admin(cluster);
     admin.apply(&format!("{}---\n{}", standby_class("Manual"), claim_manifest("copied", "standby")));
     admin.ok("cordon old");
-    let keeper = Keeper::pod(cluster, &admin, "copied").await;
+    let volume_pod = VolumePod::pod(cluster, &admin, "copied").await;
     admin.ok("uncordon old");
     admin.ok("backup create");
-    keeper.write(cluster, "of the standby copy").await;
+    volume_pod.write(cluster, "of the standby copy").await;
     until_standby_has(cluster, "copied", now_ms()).await;
     admin.ok("delete pod copied");
     cluster.local.power_off("doomed").expect("switched off");
@@ -136,7 +136,7 @@ async fn join(cluster: &mut Cluster, store: &Path) {
         cluster.local.restart(daemon).expect("started again");
     }
 
-    cluster.until_heard("new").await;
+    cluster.until_reachable("new").await;
 }
 
 fn launch<'a>(cluster: &'a mut Cluster, daemon: &str) -> &'a mut Launch {

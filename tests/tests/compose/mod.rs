@@ -1,4 +1,4 @@
 //! `minictl compose` on real clusters.
 
 mod first_hour;
-mod life;
+mod lifecycle;

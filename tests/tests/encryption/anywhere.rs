@@ -7,12 +7,12 @@ use std::net::Ipv4Addr;
 use minipod_proto::sleep::Depth;
 use minipod_tests::cluster::{bin_dir, image};
 use minipod_tests::netns::Netns;
-use minipod_tests::sleeper::Sleeper;
+use minipod_tests::sleeper::SleepingApp;
 use minipod_tests::world::internet::{NARROW_BYTES, Site};
-use minipod_tests::world::{DEVICE, World, pod_of, until};
+use minipod_tests::world::{DEVICE, WanCluster, pod_of, until};
 
 use super::markers::{self, SERVICES, Talkers, host, stay_hidden, until_all_arrive};
-use crate::claim_data::claims::Keeper;
+use crate::claim_data::claims::VolumePod;
 use crate::claim_data::user::{User, assert_has};
 
 /// The files that the servers have, with their sizes in bytes. The page fills many packets too.
@@ -23,7 +23,7 @@ const WITH_IPV4: [Site; 5] = [Site::Hub, Site::Rented, Site::Cloud, Site::Home, 
 
 #[test]
 fn machines_anywhere_make_one_encrypted_cluster() {
-    World::run(&[Site::Cloud, Site::Home, Site::Mobile, Site::Six], |world| {
+    WanCluster::run(&[Site::Cloud, Site::Home, Site::Mobile, Site::Six], |world| {
         start_backends(world);
         world.part("10 MB between all pods", all_pairs_carry_10_mb);
         world.part("pods to machines", pods_reach_all_machines);
@@ -54,7 +54,7 @@ fn machine_of(site: Site) -> String {
     format!("machine-{}", site as u8)
 }
 
-fn start_backends(world: &World) {
+fn start_backends(world: &WanCluster) {
     for (name, bytes) in [LARGE, PAGE] {
         let mut content = vec![0; bytes];
         fastrand::fill(&mut content);
@@ -83,7 +83,7 @@ fn start_backends(world: &World) {
 }
 
 /// Fetches a file, and compares it with the original. `server` has the last arguments of wget, up to the URL's path.
-fn fetch(world: &World, client: &Netns, server: &str, file: &str, limit_s: u32) -> Result<(), String> {
+fn fetch(world: &WanCluster, client: &Netns, server: &str, file: &str, limit_s: u32) -> Result<(), String> {
     let original = world.shared_dir().join(file);
     // The option -T crashes Debian's static busybox.
     let script = format!("timeout {limit_s} busybox wget -qO- {server}/{file} | cmp - {}", original.display());
@@ -91,12 +91,12 @@ fn fetch(world: &World, client: &Netns, server: &str, file: &str, limit_s: u32) 
 }
 
 /// The URL of a pod's server.
-fn url(world: &World, pod: &str) -> String {
+fn url(world: &WanCluster, pod: &str) -> String {
     format!("http://{}:8080", world.pod(pod).0)
 }
 
 /// Calls `check` for all members at the same time, and reports all of its errors.
-fn for_all_members(world: &World, check: impl Fn(Site) -> Vec<Result<(), String>> + Sync) {
+fn for_all_members(world: &WanCluster, check: impl Fn(Site) -> Vec<Result<(), String>> + Sync) {
     let check = &check;
     let errors: Vec<String> = std::thread::scope(|scope| {
         let threads = Vec::from_iter(world.members.iter().map(|&site| (site, scope.spawn(move || check(site)))));
@@ -111,7 +111,7 @@ fn for_all_members(world: &World, check: impl Fn(Site) -> Vec<Result<(), String>
 }
 
 /// Lets the pod of each member fetch a file from each of these pods, at the first try.
-fn all_fetch(world: &World, servers: &[String], file: &str) {
+fn all_fetch(world: &WanCluster, servers: &[String], file: &str) {
     let urls = Vec::from_iter(servers.iter().map(|name| url(world, name)));
     for_all_members(world, |site| {
         let (_, client) = world.pod(&pod_of(site));
@@ -119,15 +119,15 @@ fn all_fetch(world: &World, servers: &[String], file: &str) {
     });
 }
 
-fn all_pairs_carry_10_mb(world: &mut World) {
+fn all_pairs_carry_10_mb(world: &mut WanCluster) {
     all_fetch(world, &Vec::from_iter(world.members.iter().copied().map(pod_of)), LARGE.0);
 }
 
-fn pods_reach_all_machines(world: &mut World) {
+fn pods_reach_all_machines(world: &mut WanCluster) {
     all_fetch(world, &WITH_IPV4.map(machine_of), PAGE.0);
 }
 
-fn services_answer_everywhere(world: &mut World) {
+fn services_answer_everywhere(world: &mut WanCluster) {
     for_all_members(world, |site| {
         let pod = pod_of(site);
         let call = |(name, _)| {
@@ -138,7 +138,7 @@ fn services_answer_everywhere(world: &mut World) {
 }
 
 /// Each Service answers at nodes that do not have its pod. `Cloud` and `Rented` use their narrow path for that.
-fn visitors_get_in(world: &mut World) {
+fn visitors_get_in(world: &mut WanCluster) {
     let internet = world.internet();
     let mut entrances: Vec<(Netns, Ipv4Addr)> =
         [Site::Hub, Site::Rented, Site::Cloud].map(|site| (internet.backbone(), site.public_address())).into();
@@ -154,7 +154,7 @@ fn visitors_get_in(world: &mut World) {
     }
 }
 
-fn pods_call_the_api(world: &mut World) {
+fn pods_call_the_api(world: &mut WanCluster) {
     let address = world.minictl("get service kubernetes -o jsonpath={.spec.clusterIP}");
     let call = format!(
         "timeout 30 {} --kubeconfig {} --server https://{}:443 get nodes -o yaml",
@@ -166,7 +166,7 @@ fn pods_call_the_api(world: &mut World) {
 }
 
 /// A relay must keep the sender's address. Its own pods get no rights from the packets that it passes on.
-fn a_policy_knows_relayed_senders(world: &mut World) {
+fn a_policy_knows_relayed_senders(world: &mut WanCluster) {
     world.create(&format!(
         "{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: guard}}, spec: {{
           podSelector: {{matchLabels: {{name: guarded}}}},
@@ -190,11 +190,12 @@ fn a_policy_knows_relayed_senders(world: &mut World) {
     world.minictl("delete pod guarded");
 }
 
-fn relayed_clients_wake_apps(world: &mut World) {
+fn relayed_clients_wake_apps(world: &mut WanCluster) {
     let node = Site::Mobile.name();
     world.minictl(&format!("image load {} --node {node}", image("nginx").display()));
-    let apps = [("frozen", Depth::Freeze, 30_090), ("stopped", Depth::Stop, 30_091)]
-        .map(|(name, depth, port)| Sleeper { of_pod: format!("nodeName: {node},"), ..Sleeper::new(name, depth, port) });
+    let apps = [("frozen", Depth::Freeze, 30_090), ("stopped", Depth::Stop, 30_091)].map(|(name, depth, port)| {
+        SleepingApp { of_pod: format!("nodeName: {node},"), ..SleepingApp::new(name, depth, port) }
+    });
     apps.iter().for_each(|app| world.create(&app.manifest()));
 
     for (app, client) in apps.iter().zip([Site::Home, Site::Six]) {
@@ -205,11 +206,11 @@ fn relayed_clients_wake_apps(world: &mut World) {
     }
 }
 
-fn a_volume_moves_between_homes(world: &mut World) {
+fn a_volume_moves_between_homes(world: &mut WanCluster) {
     let cluster = &world.cluster;
     let admin = User::admin(&world.cluster);
     world.block_on(async {
-        let keeper = Keeper::deployment(cluster, &admin, "notes").await;
+        let keeper = VolumePod::deployment(cluster, &admin, "notes").await;
         keeper.write(cluster, "on the move").await;
         for site in [Site::Home, Site::Mobile, Site::Six] {
             admin.ok(&format!("volume move notes --to {}", site.name()));
@@ -221,7 +222,7 @@ fn a_volume_moves_between_homes(world: &mut World) {
 }
 
 /// Repeats minictl until it succeeds, and one line of its output has all `parts`.
-fn until_line(world: &World, command: &str, parts: &[&str]) {
+fn until_line(world: &WanCluster, command: &str, parts: &[&str]) {
     until(&format!("another output of `minictl {command}`"), || find_line(&world.try_minictl(command)?, parts));
 }
 
@@ -230,7 +231,7 @@ fn find_line(said: &str, parts: &[&str]) -> Result<(), String> {
     if is_said { Ok(()) } else { Err(format!("no line has {parts:?}:\n{said}")) }
 }
 
-fn commands_name_relayed_paths(world: &mut World) {
+fn commands_name_relayed_paths(world: &mut WanCluster) {
     until_line(world, "get nodes -o wide", &["hub ", " encrypted"]);
     until_line(world, "get nodes -o wide", &["home ", " relayed"]);
     until_line(world, "why node/home", &["mobile", "through the relay"]);
@@ -246,7 +247,7 @@ fn commands_name_relayed_paths(world: &mut World) {
 }
 
 /// The router of `Mobile` begins to drop UDP. The node still reaches the API server.
-fn commands_name_a_broken_path(world: &mut World) {
+fn commands_name_a_broken_path(world: &mut WanCluster) {
     let router = world.internet().router(Site::Mobile);
     router
         .run("nft 'table ip strict { chain passing { type filter hook forward priority 0; ip protocol udp drop; }; }'");
@@ -272,7 +273,7 @@ fn commands_name_a_broken_path(world: &mut World) {
 }
 
 /// The kernel or wireguard-go goes on while the agents are away.
-fn restart_agents(world: &mut World) {
+fn restart_agents(world: &mut WanCluster) {
     let members = world.members.clone();
     for site in &members {
         world.cluster.local.daemon(site.name()).expect("an agent").kill();
@@ -285,13 +286,13 @@ fn restart_agents(world: &mut World) {
 }
 
 /// The cabin and the home both keep ports, so they must find a direct path.
-fn join_the_cabin(world: &mut World) {
+fn join_the_cabin(world: &mut WanCluster) {
     world.join(&[Site::Cabin]);
     world.until_paths_work();
 }
 
 /// The cabin's machine runs on, but no node has its key any more.
-fn remove_the_cabin(world: &mut World) {
+fn remove_the_cabin(world: &mut WanCluster) {
     let key = world.node(Site::Cabin).expect("the node").network().expect("its network").public_key.clone();
     let peers = |site| world.internet().machine(site).run(&format!("wg show {DEVICE} peers"));
     assert_has(&peers(Site::Hub), &[&key]);
@@ -302,13 +303,13 @@ fn remove_the_cabin(world: &mut World) {
     world.members.retain(|&site| site != Site::Cabin);
 }
 
-fn on_all_machines(world: &World, script: &str) {
+fn on_all_machines(world: &WanCluster, script: &str) {
     for &site in &world.members {
         world.internet().machine(site).run(script);
     }
 }
 
 /// The device also goes when wireguard-go dies, and it takes its routes along.
-fn delete_devices(world: &mut World) {
+fn delete_devices(world: &mut WanCluster) {
     on_all_machines(world, &format!("ip link delete {DEVICE}"));
 }

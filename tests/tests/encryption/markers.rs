@@ -10,7 +10,7 @@ use std::time::Duration;
 use minipod_tests::capture::Capture;
 use minipod_tests::web::client::Client;
 use minipod_tests::world::internet::Site;
-use minipod_tests::world::{World, pod_of, until};
+use minipod_tests::world::{WanCluster, pod_of, until};
 
 use super::{MARKER, plain_packets};
 
@@ -42,7 +42,7 @@ pub struct Talkers {
 
 impl Talkers {
     /// Starts a talker on each node, also on those that join later, and a visitor in the network of `Home`.
-    pub fn start(world: &World) -> Talkers {
+    pub fn start(world: &WanCluster) -> Talkers {
         let dir = world.shared_dir();
         fs::write(dir.join(MARKER), MARKER).expect("written");
         fs::write(dir.join("talk"), TALK).expect("written");
@@ -88,7 +88,7 @@ fn visit(heard: &mut File) {
     for (name, port) in SERVICES {
         let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
         let _ = socket.send_to(format!("{MARKER} node-port {name}\n").as_bytes(), (home, port));
-        let answer = Client::new(home).with_patience(Duration::from_secs(1)).get(&host(name), &format!("/{MARKER}"));
+        let answer = Client::new(home).with_timeout(Duration::from_secs(1)).get(&host(name), &format!("/{MARKER}"));
         if answer.is_ok_and(|answer| answer.ends_with(MARKER)) {
             heard.write_all(format!("{MARKER} gateway {name}\n").as_bytes()).expect("written");
         }
@@ -101,7 +101,7 @@ pub fn host(service: &str) -> String {
 }
 
 /// Waits until a new marker has arrived from each sender on each way.
-pub fn until_all_arrive(world: &World) {
+pub fn until_all_arrive(world: &WanCluster) {
     let file = world.shared_dir().join("heard");
     let start = fs::read(&file).expect("the file").len();
     let of_pods = world.members.iter().flat_map(|site| OF_PODS.map(|way| (way, site.name())));
@@ -115,7 +115,7 @@ pub fn until_all_arrive(world: &World) {
 }
 
 /// Runs `event` as a part of the test. Afterwards all markers must arrive again, and the internet must have seen none.
-pub fn stay_hidden(world: &mut World, name: &str, event: impl FnOnce(&mut World)) {
+pub fn stay_hidden(world: &mut WanCluster, name: &str, event: impl FnOnce(&mut WanCluster)) {
     let backbone = world.internet().backbone();
     world.part(&format!("no plain text during {name}"), |world| {
         let capture = Capture::during(&backbone, "", || {
@@ -130,7 +130,7 @@ pub fn stay_hidden(world: &mut World, name: &str, event: impl FnOnce(&mut World)
 
 /// The capture must see a marker that a machine sends plain, with both versions of IP, and also one that the internet
 /// drops.
-pub fn the_capture_sees_plain_text(world: &mut World) {
+pub fn the_capture_sees_plain_text(world: &mut WanCluster) {
     let internet = world.internet();
     let controls = [(Site::Mobile, "192.168.0.1", "control-of-ipv4"), (Site::Six, "2001:db8:5::1", "control-of-ipv6")];
     let capture = Capture::during(&internet.backbone(), "", || {

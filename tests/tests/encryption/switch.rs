@@ -29,7 +29,7 @@ const MARKERS: usize = 1_000;
 /// The pause of a client between two requests.
 const PAUSE: Duration = Duration::from_millis(10);
 /// A connection that is silent for this time counts as lost.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn encryption_goes_on_and_off_under_requests() {
@@ -39,7 +39,7 @@ async fn encryption_goes_on_and_off_under_requests() {
     let node_b = Netns::named(&names.netns(1));
     let ways = start_servers(&cluster, &node_b).await;
     let load = Load::start(&ways);
-    let mut open: Vec<Connection> = ways.iter().map(Way::open).collect();
+    let mut open: Vec<Connection> = ways.iter().map(TrafficPath::open).collect();
 
     node_b.run(CLOSE_PORT);
     let refusal = admin.run("network encrypt --timeout 6s");
@@ -55,7 +55,7 @@ async fn encryption_goes_on_and_off_under_requests() {
     assert_eq!(admin.ok("get nodes -o wide").matches(" encrypted").count(), 2);
     load.goes_on();
     listen(&cluster, &load).assert_hides(MARKER, &plain_packets(&cluster));
-    open.extend(ways.iter().map(Way::open));
+    open.extend(ways.iter().map(TrafficPath::open));
     open.iter_mut().for_each(|connection| connection.assert_alive("`network encrypt`"));
 
     let cluster_ip = admin.ok("get service server -o 'jsonpath={.spec.clusterIP}'");
@@ -76,17 +76,17 @@ async fn encryption_goes_on_and_off_under_requests() {
 }
 
 /// Starts echo servers in a pod of `node-b` and on that machine. Returns all ways to them through `node-a`.
-async fn start_servers(cluster: &Cluster, node_b: &Netns) -> Vec<Way> {
+async fn start_servers(cluster: &Cluster, node_b: &Netns) -> Vec<TrafficPath> {
     cluster.create_all(SERVICE).await;
     let (_, client) = start_pod(cluster, "client", "node-a").await;
     let (pod_ip, server) = start_pod(cluster, "server", "node-b").await;
     [&server, node_b].into_iter().for_each(serve_echoes);
     let cluster_ip = User::admin(cluster).ok("get service server -o 'jsonpath={.spec.clusterIP}'");
     let names = cluster.local.names();
-    let mut ways = vec![Way { from: None, to: (names.node_ip(0), NODE_PORT).into() }];
+    let mut ways = vec![TrafficPath { from: None, to: (names.node_ip(0), NODE_PORT).into() }];
     for address in [pod_ip, cluster_ip, names.node_ip(1).to_string()] {
         let to = SocketAddr::new(address.trim().parse().expect("an address"), PORT);
-        ways.push(Way { from: Some(client.clone()), to });
+        ways.push(TrafficPath { from: Some(client.clone()), to });
     }
     for way in &ways {
         wait::blocking("a first connection", || way.connect(Duration::from_secs(1)).map_err(|error| error.to_string()));
@@ -122,21 +122,21 @@ fn listen(cluster: &Cluster, load: &Load) -> Capture {
 }
 
 #[derive(Debug, Clone)]
-struct Way {
+struct TrafficPath {
     /// `None`: this machine, which is outside of the cluster.
     from: Option<Netns>,
     to: SocketAddr,
 }
 
-impl Way {
-    fn connect(&self, patience: Duration) -> io::Result<TcpStream> {
-        let connect = || TcpStream::connect_timeout(&self.to, patience);
+impl TrafficPath {
+    fn connect(&self, timeout: Duration) -> io::Result<TcpStream> {
+        let connect = || TcpStream::connect_timeout(&self.to, timeout);
         self.from.as_ref().map_or_else(connect, |netns| netns.within(connect))
     }
 
     fn open(&self) -> Connection {
-        let stream = self.connect(PATIENCE).unwrap_or_else(|error| panic!("connect to {}: {error}", self.to));
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time limit");
+        let stream = self.connect(CONNECTION_TIMEOUT).unwrap_or_else(|error| panic!("connect to {}: {error}", self.to));
+        stream.set_read_timeout(Some(CONNECTION_TIMEOUT)).expect("a time limit");
         let mut connection = Connection { stream, to: self.to, requests: 0 };
         connection.assert_alive("its start");
         connection
@@ -168,7 +168,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(ways: &[Way]) -> Load {
+    fn start(ways: &[TrafficPath]) -> Load {
         let rounds = Arc::new(AtomicUsize::new(0));
         let ways = ways.to_vec();
         let counter = Arc::clone(&rounds);

@@ -48,7 +48,7 @@ type Outcomes = Mutex<BTreeMap<String, usize>>;
 fn request(proxy: SocketAddr) -> io::Result<String> {
     let mut stream = TcpStream::connect(proxy)?;
     let mut answer = String::with_capacity(512);
-    stream.set_read_timeout(Some(wait::PATIENCE))?;
+    stream.set_read_timeout(Some(wait::WAIT_TIMEOUT))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     stream.read_to_string(&mut answer)?;
     let parts = answer.strip_prefix("HTTP/1.1 200 ").and_then(|rest| rest.rsplit_once('\n'));

@@ -152,7 +152,7 @@ async fn pebble_issues_and_renews_certificates_through_three_nodes() {
         }
     }
     let failure = "lost.example.org: the CA could not check the host";
-    cluster.until_said(&["describe", "ingress", "lost"], failure).await;
+    cluster.until_output_has(&["describe", "ingress", "lost"], failure).await;
     assert!(serial(&shell, nodes[0], "lost.example.org", "").is_ok(), "the self-signed certificate serves");
 
     shell.output_of("minictl gateway set acme-challenge=tls-alpn-01");
@@ -258,7 +258,7 @@ async fn the_cluster_keeps_its_own_certificates_and_writes_no_other_secret() {
     assert!(ca().await.is_err(), "a cluster without routes has no CA");
     cluster.create_all(&ingress("shop", host)).await;
     secret("self-signed").await;
-    cluster.until_said(&["describe", "ingress", "shop"], "Issued").await;
+    cluster.until_output_has(&["describe", "ingress", "shop"], "Issued").await;
     shell.save("first.crt", &ca().await.expect("the CA").data["ca.crt"]);
 
     shell.output_of(
@@ -266,7 +266,7 @@ async fn the_cluster_keeps_its_own_certificates_and_writes_no_other_secret() {
          --from-literal=private-domains=corp.example.org --from-literal=acme-email=nobody",
     );
     let signed = secret("the cluster's CA").await;
-    cluster.until_said(&["get", "events", "-n", "kube-system"], "acme-email: found \"nobody\"").await;
+    cluster.until_output_has(&["get", "events", "-n", "kube-system"], "acme-email: found \"nobody\"").await;
     shell.output_of(
         r#"minictl patch configmap minipod-gateway-ca -n kube-system --type=merge -p '{"data": {"ca.crt": "other"}}'"#,
     );
@@ -292,7 +292,7 @@ async fn the_cluster_keeps_its_own_certificates_and_writes_no_other_secret() {
     let name = signed.name();
     let patch = r#"{"metadata": {"annotations": {"minipod.dev/host": null}}, "data": {"tls.crt": "eA=="}}"#;
     shell.output_of(&format!("minictl patch secret {name} -n kube-system --type=merge -p '{patch}'"));
-    cluster.until_said(&["describe", "ingress", "shop"], "somebody else has made it").await;
+    cluster.until_output_has(&["describe", "ingress", "shop"], "somebody else has made it").await;
     assert_eq!(&secret("").await.data["tls.crt"][..], b"x");
 
     let spec = format!("{{ingressClassName: other, tls: [{{secretName: {name}}}], rules: [{{host: other.example}}]}}");
@@ -300,7 +300,7 @@ async fn the_cluster_keeps_its_own_certificates_and_writes_no_other_secret() {
     cluster
         .create_all(&format!("{{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {meta}, spec: {spec}}}"))
         .await;
-    cluster.until_said(&["describe", "ingress", "shop"], "an Ingress names it").await;
+    cluster.until_output_has(&["describe", "ingress", "shop"], "an Ingress names it").await;
     shell.output_of(&format!("minictl delete secret {name} -n kube-system"));
     // A plan that gives this host its certificate has also seen the deletion.
     cluster.create_all(&ingress("later", "later.internal")).await;

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use minipod_tests::cluster::{bin_dir, image, text};
-use minipod_tests::wait::{PATIENCE, blocking as until};
+use minipod_tests::wait::{WAIT_TIMEOUT, blocking as until};
 use tempfile::TempDir;
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/install");
@@ -207,7 +207,7 @@ impl<'a> Machine<'a> {
         let start = Instant::now();
         for (_, dir) in self.cgroups() {
             // The kernel needs a moment to end the processes.
-            while !remove_cgroup(&dir) && start.elapsed() < PATIENCE {
+            while !remove_cgroup(&dir) && start.elapsed() < WAIT_TIMEOUT {
                 std::thread::sleep(Duration::from_millis(50));
             }
         }

@@ -39,10 +39,10 @@ fn the_commands_of_the_installation_work() {
 
     let network = Network::new(downloads.path());
     std::thread::scope(|scope| {
-        for story in [cluster::run, servers::run, alone::with_the_package] {
+        for scenario in [cluster::run, servers::run, alone::with_the_package] {
             let page = &page;
             let network = &network;
-            scope.spawn(move || story(page, network));
+            scope.spawn(move || scenario(page, network));
         }
     });
 

@@ -13,7 +13,7 @@ use std::process::Command;
 use minictl::local::Store;
 use minipod_proto::api_level::MINOR;
 use minipod_proto::manifest::parse_value;
-use minipod_tests::plane::{Plane, Port};
+use minipod_tests::plane::{ControlPlane, Port};
 use minipod_tests::rest::{JSON, Rest};
 use serde_json::{Value as Json, json};
 
@@ -135,8 +135,8 @@ fn compare(path: &str, ours: &Json, theirs: &Json, found: &mut Vec<(String, Stri
 async fn minipod_answers_as_kubernetes_does() {
     let dir = tempfile::tempdir().expect("a directory");
     let minipod =
-        Plane::start_with(Store::Embedded, Port::Secure, dir.path(), &["--controllers=none"]).expect("minipod");
-    let (kubernetes, _) = Plane::start_kubernetes(dir.path(), &[]).await.expect("Kubernetes");
+        ControlPlane::start_with(Store::Embedded, Port::Secure, dir.path(), &["--controllers=none"]).expect("minipod");
+    let (kubernetes, _) = ControlPlane::start_kubernetes(dir.path(), &[]).await.expect("Kubernetes");
     let mut servers =
         [&minipod, &kubernetes].map(|plane| Server(Rest::to(plane.admin()).expect("a login"), HashMap::new()));
     servers[0].0.until_ready().await;
@@ -189,13 +189,14 @@ async fn minipod_answers_as_kubernetes_does() {
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
 async fn the_facts_of_the_schema_are_those_of_kubernetes() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (kubernetes, etcd) = Plane::start_kubernetes(dir.path(), &["--watch-cache=false"]).await.expect("Kubernetes");
+    let (kubernetes, etcd) =
+        ControlPlane::start_kubernetes(dir.path(), &["--watch-cache=false"]).await.expect("Kubernetes");
     let folder = repository().join("libs/kube-schema");
     let etcd = format!("http://{etcd}");
     let mut script = Command::new("/usr/bin/python3");
     let output = script
         .arg(folder.join("facts.py"))
-        .args([kubernetes.admin().url(), Plane::TOKEN, &etcd])
+        .args([kubernetes.admin().url(), ControlPlane::TOKEN, &etcd])
         .output()
         .expect("run Python");
     let real = String::from_utf8_lossy(&output.stdout);

@@ -88,8 +88,8 @@ impl Shell {
     /// follow must be in its output, in their order. A line that begins with `#` is a comment.
     ///
     /// The commands can use the functions of `functions.sh`.
-    fn play(self, story: &str) {
-        let lines: Vec<&str> = story.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    fn play(self, scenario: &str) {
+        let lines: Vec<&str> = scenario.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
         let mut wrong = Vec::new();
         for step in lines.chunk_by(|_, next| !next.starts_with(['$', '!'])) {
             let (sign, script) = step[0].split_at(1);
@@ -131,9 +131,9 @@ async fn the_commands_of_the_pages_work() {
         .flat_map(|page| page.lines())
         .filter(|line| line.starts_with("kubectl ") || line.starts_with("minictl "))
         .map(|line| format!("$ {}\n", with_checkout_paths(line)));
-    let story: String = commands.collect();
-    assert!(story.lines().count() > 5, "{story}");
-    Shell::start().await.play(&story);
+    let scenario: String = commands.collect();
+    assert!(scenario.lines().count() > 5, "{scenario}");
+    Shell::start().await.play(&scenario);
 }
 
 #[tokio::test]
@@ -173,7 +173,7 @@ async fn a_request_through_the_proxy_ends_with_its_right() {
 }
 
 #[tokio::test]
-async fn the_pages_of_a_node_need_a_login_and_a_role() {
+async fn kubelet_endpoints_need_credentials_and_a_role() {
     Shell::start_with_kubelet_port().await.play(include_str!("kubelet-port.txt"));
 }
 
@@ -211,7 +211,7 @@ async fn helm_traefik_and_prometheus_work() {
 }
 
 #[tokio::test]
-async fn no_write_of_a_pod_changes_the_helper_of_a_sidecar() {
+async fn no_pod_update_changes_an_injected_sidecar() {
     Shell::start().await.play(include_str!("sidecars.txt"));
 }
 

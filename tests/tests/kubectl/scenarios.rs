@@ -12,7 +12,7 @@ use minictl::local::Store;
 use minipod_proto::Kind;
 use minipod_proto::manifest::parse_value;
 use minipod_proto::v1::Time;
-use minipod_tests::plane::{Plane, Port};
+use minipod_tests::plane::{ControlPlane, Port};
 use minipod_tests::rest::{JSON, Rest};
 use serde_json::{Value as Json, json};
 
@@ -20,7 +20,7 @@ const STEPS: &str = include_str!("scenarios.txt");
 const STATES: &str = include_str!("scenario-states.txt");
 const MERGE: &str = "application/merge-patch+json";
 /// Kubernetes has come to rest when nothing has changed for this long. Its Jobs collect changes for a second.
-const REST: Duration = Duration::from_secs(5);
+const IDLE_PERIOD: Duration = Duration::from_secs(5);
 /// The fields of an object that are compared, beside its status.
 const FIELDS: &str = "/spec/replicas /revision /spec/template/spec/containers/0/image /spec/containers/0/image \
     /spec/containers/0/resources /spec/hostname /spec/subdomain /spec/volumes/0/persistentVolumeClaim/claimName \
@@ -33,7 +33,7 @@ const VARYING: &str =
     "startTime completionTime observedGeneration currentRevision updateRevision conditions terminatingReplicas";
 
 /// The namespace of one scenario at one server.
-struct Scene<'a> {
+struct ScenarioNamespace<'a> {
     rest: &'a Rest,
     name: &'a str,
     kinds: Vec<Kind>,
@@ -75,7 +75,7 @@ fn base(kind: Kind, name: &str) -> Json {
     object
 }
 
-impl Scene<'_> {
+impl ScenarioNamespace<'_> {
     fn path(&self, kind: Kind) -> String {
         let root = if kind.group().is_empty() { "api" } else { "apis" };
         format!("/{root}/{}/namespaces/{}/{}", kind.api_version(), self.name, kind.plural())
@@ -240,7 +240,7 @@ fn describe(kind: Kind, object: &Json) -> String {
 }
 
 /// Plays all scenarios. Returns each with its steps and their states.
-async fn play(plane: &Plane, at_once: usize, expected: &[&str], rest_time: Duration) -> Vec<String> {
+async fn play(plane: &ControlPlane, at_once: usize, expected: &[&str], rest_time: Duration) -> Vec<String> {
     let rest = Rest::to(plane.admin()).expect("a login");
     rest.until_ready().await;
     for (name, zone, taints) in
@@ -265,9 +265,16 @@ async fn play(plane: &Plane, at_once: usize, expected: &[&str], rest_time: Durat
         let mut lines = scenario.lines().filter(|line| !line.starts_with('#'));
         let title = lines.next().expect("a title");
         let (name, kinds) = title.split_once(": ").expect(title);
-        let scene =
-            Scene { rest: &rest, name, kinds: kinds.split(' ').map(|kind| Kind::parse(kind).expect(kind)).collect() };
-        assert_eq!(scene.send("POST", "/api/v1/namespaces", &base(Kind::Namespace, name)).await.0, 201, "{name}");
+        let scenario_namespace = ScenarioNamespace {
+            rest: &rest,
+            name,
+            kinds: kinds.split(' ').map(|kind| Kind::parse(kind).expect(kind)).collect(),
+        };
+        assert_eq!(
+            scenario_namespace.send("POST", "/api/v1/namespaces", &base(Kind::Namespace, name)).await.0,
+            201,
+            "{name}"
+        );
 
         let mut known = expected
             .iter()
@@ -278,9 +285,10 @@ async fn play(plane: &Plane, at_once: usize, expected: &[&str], rest_time: Durat
         let mut played = format!("{title}\n");
         for line in lines {
             let (step, more) = line.strip_prefix("slowly ").map_or((line, 0), |step| (step, 12));
-            played += &format!("  > {line}{}\n", if scene.perform(step).await { "" } else { " (refused)" });
+            played +=
+                &format!("  > {line}{}\n", if scenario_namespace.perform(step).await { "" } else { " (refused)" });
             let state = known.next().map(|known| known.split_once('\n').map_or("", |(_, state)| state));
-            played += &scene.settle(state, rest_time + Duration::from_secs(more)).await;
+            played += &scenario_namespace.settle(state, rest_time + Duration::from_secs(more)).await;
         }
         played
     };
@@ -307,18 +315,18 @@ fn check(played: &[String], name: &str) {
 async fn the_controllers_reach_the_states_of_kubernetes() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut plane =
-        Plane::start_with(Store::Embedded, Port::Secure, dir.path(), &["--node-grace=1h"]).expect("minipod");
+        ControlPlane::start_with(Store::Embedded, Port::Secure, dir.path(), &["--node-grace=1h"]).expect("minipod");
     plane.end("scheduler");
-    check(&play(&plane, 8, &STATES.split("--\n").collect::<Vec<_>>(), 4 * REST).await, "states-of-minipod.txt");
+    check(&play(&plane, 8, &STATES.split("--\n").collect::<Vec<_>>(), 4 * IDLE_PERIOD).await, "states-of-minipod.txt");
 }
 
 #[tokio::test]
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
 async fn the_recorded_states_are_those_of_kubernetes() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (mut plane, _) = Plane::start_kubernetes(dir.path(), &[]).await.expect("Kubernetes");
-    plane.start_client("kube-controller-manager", &[Plane::WITHOUT_NODE_CONTROLLER]).expect("its controllers");
+    let (mut plane, _) = ControlPlane::start_kubernetes(dir.path(), &[]).await.expect("Kubernetes");
+    plane.start_client("kube-controller-manager", &[ControlPlane::WITHOUT_NODE_CONTROLLER]).expect("its controllers");
     // Its garbage collector begins only when it has listed all kinds.
-    tokio::time::sleep(3 * REST).await;
-    check(&play(&plane, 16, &[], REST).await, "states-of-kubernetes.txt");
+    tokio::time::sleep(3 * IDLE_PERIOD).await;
+    check(&play(&plane, 16, &[], IDLE_PERIOD).await, "states-of-kubernetes.txt");
 }

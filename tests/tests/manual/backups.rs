@@ -15,7 +15,7 @@ fn commands(page: &str) -> Vec<&str> {
     blocks.flat_map(str::lines).collect()
 }
 
-fn the_rehearsal_is_apart(shell: &Shell) {
+fn the_test_restore_is_isolated(shell: &Shell) {
     assert_eq!(shell.output_of("minictl exec db-0 -n trial -- ls /data"), "goods\n");
     assert!(shell.output_of("minictl get sa default -n trial -o yaml").contains("automountServiceAccountToken: false"));
     let ask =
@@ -54,7 +54,7 @@ async fn the_commands_of_the_page_work() {
         } else if command.contains("volume undo") {
             assert_eq!(shell.output_of("minictl exec db-0 -- ls /data"), "goods\nlater\n");
         } else if command.contains("--into-namespace") {
-            the_rehearsal_is_apart(&shell);
+            the_test_restore_is_isolated(&shell);
         }
     }
 

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
 
 use minipod_tests::netns::Netns;
-use minipod_tests::wait::{self, PATIENCE};
+use minipod_tests::wait::{self, WAIT_TIMEOUT};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
@@ -68,7 +68,7 @@ impl Browser {
         pipe.calls.write_all(format!("{call}\0").as_bytes()).await.expect("Chromium reads");
         loop {
             let mut bytes = Vec::new();
-            let read = tokio::time::timeout(PATIENCE, pipe.messages.read_until(0, &mut bytes)).await;
+            let read = tokio::time::timeout(WAIT_TIMEOUT, pipe.messages.read_until(0, &mut bytes)).await;
             assert!(matches!(read, Ok(Ok(1..))), "Chromium has not answered {method}: {read:?}");
 
             let message: Value = serde_json::from_slice(&bytes[..bytes.len() - 1]).expect("JSON");

@@ -68,7 +68,7 @@ async fn next_address(addresses: &mut Lines<BufReader<ChildStdout>>) -> (SocketA
 }
 
 /// A cluster in which a bad state becomes a problem after a twentieth of the usual time.
-async fn hasty_cluster(nodes: &[(&str, &str)]) -> Cluster {
+async fn fast_alerting_cluster(nodes: &[(&str, &str)]) -> Cluster {
     let nodes = nodes.iter().map(|(name, memory)| NodeOptions::with_memory(name, memory)).collect();
     let apiserver_flags = vec!["--problem-haste=20".to_owned()];
     Cluster::start_with(Options { apiserver_flags, ..Options::new(bin_dir(), nodes) }).await
@@ -113,7 +113,7 @@ async fn save_all_looks(tab: &BrowserTab<'_>, name: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn chromium_shows_a_cluster_from_empty_to_broken_and_lets_no_stranger_in() {
-    let mut cluster = hasty_cluster(&[("node-a", "2Gi"), ("node-b", "2Gi")]).await;
+    let mut cluster = fast_alerting_cluster(&[("node-a", "2Gi"), ("node-b", "2Gi")]).await;
     let browser = Browser::start().await;
     let mut page = ServedPage::start(&browser, (SERVER_VARIABLE, cluster.local.server())).await;
     let tab = browser.open(&page.url_with_key()).await;
@@ -217,7 +217,7 @@ async fn looking_wakes_no_app(cluster: &Cluster, page: &ServedPage, tab: &Browse
 
     for app in ["notes", "wiki"] {
         let condition = format!("get deployment/{app} -o jsonpath={{.status.conditions[?(@.type==\"Sleeping\")]}}");
-        cluster.until_said(&["why", &format!("deployment/{app}")], "sleeping since").await;
+        cluster.until_output_has(&["why", &format!("deployment/{app}")], "sleeping since").await;
         let before = run(cluster, &condition);
         tab.go(&page.url(&format!("/app?namespace=default&kind=deployment&name={app}"))).await;
         tab.until_text("main h1", &[app]).await;

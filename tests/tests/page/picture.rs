@@ -4,11 +4,11 @@ use minipod_client::SERVER_VARIABLE;
 use minipod_tests::cluster::example;
 
 use super::browser::Browser;
-use super::{ARE_BOTH_ASLEEP, ServedPage, create_in, hasty_cluster, run, save};
+use super::{ARE_BOTH_ASLEEP, ServedPage, create_in, fast_alerting_cluster, run, save};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_with_one_problem_make_a_picture() {
-    let cluster = hasty_cluster(&[("node-a", "4Gi"), ("node-b", "2Gi"), ("node-c", "2Gi")]).await;
+    let cluster = fast_alerting_cluster(&[("node-a", "4Gi"), ("node-b", "2Gi"), ("node-c", "2Gi")]).await;
     for (namespace, files) in [("shop", "shop co-scheduling"), ("home", "sleep guarded-release")] {
         run(&cluster, &format!("create namespace {namespace}"));
         for file in files.split(' ') {

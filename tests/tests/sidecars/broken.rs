@@ -8,7 +8,7 @@ use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, text};
 use minipod_tests::registry::Registry;
 
-use super::team::Team;
+use super::team::TestNamespace;
 
 struct Fault {
     name: &'static str,
@@ -61,7 +61,7 @@ const POLICY: &str = "spec: {
 
 async fn goes_back(cluster: &Cluster, registry: &Registry, fault: &Fault, handover: Handover) {
     let name = format!("{}-{handover:?}", fault.name).to_lowercase();
-    let team = Team::new(cluster, &name).await;
+    let team = TestNamespace::new(cluster, &name).await;
     team.patch(Kind::Namespace, &name, "metadata: {labels: {pod-security.kubernetes.io/enforce: baseline}}").await;
     let sidecar = team.add_sidecar(&format!("handover: {handover:?}, rollout: {{steps: [1, 100%]}}")).await;
     join_all(["a", "b"].map(|pod| team.add_pod(pod, "", ""))).await;
@@ -93,7 +93,7 @@ async fn goes_back(cluster: &Cluster, registry: &Registry, fault: &Fault, handov
 }
 
 async fn waits_for_a_repair_without_auto_rollback(cluster: &Cluster) {
-    let team = Team::new(cluster, "manual").await;
+    let team = TestNamespace::new(cluster, "manual").await;
     let sidecar = team.add_sidecar("rollout: {steps: [1, 100%], autoRollback: false}").await;
     join_all(["a", "b"].map(|pod| team.add_pod(pod, "", ""))).await;
     let before = team.until_ready().await;
@@ -110,7 +110,7 @@ async fn waits_for_a_repair_without_auto_rollback(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_release_stops_goes_back_and_says_why() {
     let (cluster, registry) = super::start_with_registry(Registry::at).await;
-    let admin = Team::new(&cluster, "admin").await;
+    let admin = TestNamespace::new(&cluster, "admin").await;
     admin.add(Kind::ValidatingAdmissionPolicy, "a", POLICY).await;
     admin.add(Kind::ValidatingAdmissionPolicyBinding, "a", "spec: {policyName: a, validationActions: [Deny]}").await;
     let all = |handover| join_all(FAULTS.each_ref().map(|fault| goes_back(&cluster, &registry, fault, handover)));

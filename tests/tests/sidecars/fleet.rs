@@ -8,7 +8,7 @@ use minipod_tests::cluster::{Cluster, bin_dir, text};
 use minipod_tests::wait;
 
 use super::processes::Processes;
-use super::team::{APP, SidecarRef, Team};
+use super::team::{APP, SidecarRef, TestNamespace};
 
 const PODS: usize = 200;
 const NODES: [&str; 2] = ["a", "b"];
@@ -16,7 +16,7 @@ const STEPS: &str = "rollout: {steps: [1, 10%, 100%], maxUnavailable: 100%}";
 /// The number of new helpers before the first step and after each step.
 const UPDATED: [usize; 4] = [0, 1, 20, PODS];
 
-async fn add_workloads(team: &Team) {
+async fn add_workloads(team: &TestNamespace) {
     for (kind, name, fields) in [
         (Kind::Deployment, "shop", "replicas: 100"),
         (Kind::Deployment, "blog", "replicas: 78"),
@@ -34,7 +34,7 @@ async fn add_workloads(team: &Team) {
 }
 
 /// The name and the generation of each workload and of each of its revisions.
-async fn workloads(team: &Team) -> Vec<(String, i64)> {
+async fn workloads(team: &TestNamespace) -> Vec<(String, i64)> {
     let mut all = Vec::new();
     for kind in [Kind::Deployment, Kind::ReplicaSet, Kind::StatefulSet, Kind::ControllerRevision, Kind::Job] {
         let objects = team.client.list_objects(kind, &Query::namespace(&team.namespace)).await.expect("a list");
@@ -43,7 +43,7 @@ async fn workloads(team: &Team) -> Vec<(String, i64)> {
     all
 }
 
-async fn assert_released(team: &Team, before: &Processes, version: &str) {
+async fn assert_released(team: &TestNamespace, before: &Processes, version: &str) {
     team.assert_runs(before, &[version; PODS]).await;
     for pod in team.pods().await {
         let helpers = pod.status().init_container_statuses.iter();
@@ -59,7 +59,7 @@ fn freeze_agents(cluster: &mut Cluster, is_frozen: bool) {
 }
 
 /// Kills the agents and the API server, which runs the controller, when the first new helper of each step runs.
-async fn release_with_crashes(cluster: &mut Cluster, team: &Team, sidecar: &SidecarRef, version: &str) {
+async fn release_with_crashes(cluster: &mut Cluster, team: &TestNamespace, sidecar: &SidecarRef, version: &str) {
     let pods = team.pods().await;
     // The hand-over is no part of the revision, so one release can have both kinds.
     for (step, handover) in [(1, "Overlap"), (2, "Restart"), (3, "Overlap")] {
@@ -83,12 +83,12 @@ async fn release_with_crashes(cluster: &mut Cluster, team: &Team, sidecar: &Side
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_changes_every_helper_and_no_app() {
+async fn a_rollout_changes_every_sidecar_and_no_app() {
     let nodes = NODES.map(|name| NodeOptions::with_memory(name, "4Gi")).into();
     // A release waits for silent nodes, and the frozen agents must not count as such.
     let apiserver_flags = vec!["--node-grace=1h".to_owned()];
     let mut cluster = Cluster::start_with(Options { apiserver_flags, ..Options::new(bin_dir(), nodes) }).await;
-    let team = Team::new(&cluster, "fleet").await;
+    let team = TestNamespace::new(&cluster, "fleet").await;
     let sidecar = team.add_sidecar(STEPS).await;
     add_workloads(&team).await;
     sidecar.until("all helpers", |status| status.ready_pods == PODS).await;

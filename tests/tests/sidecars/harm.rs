@@ -7,7 +7,7 @@ use minipod_proto::Resource;
 use minipod_proto::sidecars::Phase;
 use minipod_tests::cluster::Cluster;
 
-use super::team::{PROXY, SERVER, Team, script};
+use super::team::{PROXY, SERVER, TestNamespace, script};
 
 const MOUNTS: &str = "volumeMounts: [{name: memory, mountPath: /memory}, {name: disk, mountPath: /disk}]";
 const POD: &str = "resources: {limits: {memory: 48Mi}}, volumes: [
@@ -38,7 +38,7 @@ const WAYS: [[&str; 4]; 10] = [
 ];
 
 async fn goes_back(cluster: &Cluster, [name, probe, harm, cause]: [&str; 4]) {
-    let team = Team::new(cluster, name).await;
+    let team = TestNamespace::new(cluster, name).await;
     let sidecar = team.add_sidecar(&format!("container: {{{}, {MOUNTS}}}", script(PROXY))).await;
     let app = script(&format!("{SERVER} & mkfifo /memory/pipe; cat /memory/pipe & wait $!; exit 75; true"));
     team.add_deployment(4, POD, &format!("{app}, {MOUNTS}, {probe}")).await;
@@ -65,7 +65,7 @@ async fn goes_back(cluster: &Cluster, [name, probe, harm, cause]: [&str; 4]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_harmful_helpers_go_back_and_three_of_four_pods_stay_ready() {
+async fn ten_harmful_sidecars_roll_back_and_three_of_four_pods_stay_ready() {
     let cluster = Cluster::start(&[("a", "4Gi")]).await;
     join_all(WAYS.map(|way| goes_back(&cluster, way))).await;
     super::check_and_stop(cluster).await;

@@ -5,24 +5,24 @@ use minipod_proto::v1::Pod;
 use minipod_tests::cluster::image;
 use minipod_tests::registry::Registry;
 
-use super::team::Team;
+use super::team::TestNamespace;
 
-async fn image_ids(team: &Team) -> Vec<String> {
+async fn image_ids(team: &TestNamespace) -> Vec<String> {
     team.pods().await.iter().map(|pod| pod.status().init_container_statuses[0].image_id.clone()).collect()
 }
 
-fn app_lacks_a_login(pod: &Pod) -> bool {
+fn app_lacks_credentials(pod: &Pod) -> bool {
     let waiting = pod.status().container_statuses.first().and_then(|app| app.state.clone()?.waiting);
     waiting.is_some_and(|waiting| waiting.message.contains("wants credentials"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_pods_get_one_image_with_the_login_of_another_namespace() {
+async fn all_pods_get_one_image_with_the_pull_secret_of_another_namespace() {
     let (cluster, registry) = super::start_with_registry(Registry::closed_at).await;
     let push = |archive: &str| registry.push_as(&image(archive), "tool:stable", &["--dest-creds=user:word"]);
     let pulled = format!("image: '{}/tool:stable', imagePullPolicy: Always", registry.host);
-    let platform = Team::new(&cluster, "platform").await;
-    let shop = Team::new(&cluster, "shop").await;
+    let platform = TestNamespace::new(&cluster, "platform").await;
+    let shop = TestNamespace::new(&cluster, "shop").await;
     let login = format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "word"}}}}}}"#, registry.host);
     let secret = format!("type: kubernetes.io/dockerconfigjson, stringData: {{.dockerconfigjson: '{login}'}}");
     platform.add(Kind::Secret, "login", &secret).await;
@@ -52,8 +52,8 @@ async fn all_pods_get_one_image_with_the_login_of_another_namespace() {
     assert_ne!(moved, pinned, "a new revision looks the tag up again");
 
     // The login serves only the helper.
-    let blog = Team::new(&cluster, "blog").await;
+    let blog = TestNamespace::new(&cluster, "blog").await;
     blog.add(Kind::Pod, "a", &format!("spec: {{containers: [{{name: app, {pulled}}}]}}")).await;
-    assert_eq!(blog.until_pods("without their app's image", app_lacks_a_login).await.versions(), ["v2"]);
+    assert_eq!(blog.until_pods("without their app's image", app_lacks_credentials).await.versions(), ["v2"]);
     super::check_and_stop(cluster).await;
 }

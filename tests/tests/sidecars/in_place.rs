@@ -12,19 +12,19 @@ use minipod_tests::plane::http_get;
 use minipod_tests::{kernel, wait};
 
 use super::serving;
-use super::team::Team;
+use super::team::TestNamespace;
 
 /// Appends to `seen` until it has the line.
 async fn read_until(logs: &mut Logs, seen: &mut String, line: &str) {
     while !seen.contains(line) {
-        let data = tokio::time::timeout(wait::PATIENCE, logs.next()).await;
+        let data = tokio::time::timeout(wait::WAIT_TIMEOUT, logs.next()).await;
         let Ok(Ok(Some(data))) = data else { panic!("want {line:?} after {seen:?}: {data:?}") };
         seen.push_str(&text(&data));
     }
 }
 
 async fn logs_go_on(cluster: &Cluster, handover: &str) {
-    let team = Team::new(cluster, &handover.to_lowercase()).await;
+    let team = TestNamespace::new(cluster, &handover.to_lowercase()).await;
     let sidecar = team.add_sidecar(&format!("handover: {handover}")).await;
     team.add_pod("a", "", "").await;
     team.until_ready().await;
@@ -50,7 +50,7 @@ async fn logs_go_on(cluster: &Cluster, handover: &str) {
 
 async fn files_and_the_token_follow_the_revision(cluster: &Cluster) {
     const SHOW: &str = "cat /etc/tool.conf; [ -s /var/run/secrets/kubernetes.io/serviceaccount/token ] && echo +token";
-    let team = Team::new(cluster, "files").await;
+    let team = TestNamespace::new(cluster, "files").await;
     let sidecar = team.add_sidecar("files: {/etc/tool.conf: one}").await;
     team.add_pod("a", "", "").await;
     team.until_ready().await;
@@ -63,9 +63,9 @@ async fn files_and_the_token_follow_the_revision(cluster: &Cluster) {
     assert_eq!(team.exec("a", "helper", SHOW).await, "two");
 }
 
-async fn a_volume_lives_as_long_as_the_helper(cluster: &Cluster) {
+async fn a_volume_lives_as_long_as_the_sidecar(cluster: &Cluster) {
     const FILE: &str = "position-of-the-helper";
-    let team = Team::new(cluster, "volume").await;
+    let team = TestNamespace::new(cluster, "volume").await;
     let fields = "volumes: [{name: own, emptyDir: {}}], container: {volumeMounts: [{name: own, mountPath: /own}]}";
     let sidecar = team.add_sidecar(fields).await;
     team.add_pod("a", "", "").await;
@@ -78,7 +78,7 @@ async fn a_volume_lives_as_long_as_the_helper(cluster: &Cluster) {
     let is_on_node = || !kernel::remains(FILE, &[&pods]).is_empty();
     assert!(is_on_node());
     sidecar.delete().await;
-    team.until_without_helpers().await;
+    team.until_without_sidecars().await;
     wait::until_true("the volume to leave the node", || !is_on_node()).await;
     team.assert_runs(&before, &[]).await;
 }
@@ -86,7 +86,7 @@ async fn a_volume_lives_as_long_as_the_helper(cluster: &Cluster) {
 /// httpd does not share its port, so this release works only because it falls back to `Restart`.
 async fn a_host_port_moves(cluster: &Cluster) {
     const SERVE: &str = "command: [sh, -c, 'trap exit TERM; echo $0 >/tmp/index.html; httpd -f -h /tmp & wait']";
-    let team = Team::new(cluster, "port").await;
+    let team = TestNamespace::new(cluster, "port").await;
     let port = |number: u16| format!("ports: [{{containerPort: 80, hostPort: {number}}}]");
     let node = cluster.local.names().node_ip(0);
     let get = async |port: u16| http_get(SocketAddr::from((node, port)), "/");
@@ -101,7 +101,7 @@ async fn a_host_port_moves(cluster: &Cluster) {
     team.assert_runs(&before, &["v2"]).await;
 
     // The scheduler and the ledger give the old port to another pod.
-    let other = Team::new(cluster, "old-port").await;
+    let other = TestNamespace::new(cluster, "old-port").await;
     other.add_pod("a", "", &port(8001)).await;
     other.until_ready().await;
 }
@@ -119,8 +119,8 @@ async fn until_limit(pod: &Pod, wanted_mib: u64) {
     .await;
 }
 
-async fn the_cgroup_of_the_pod_follows_the_helper(cluster: &Cluster) {
-    let team = Team::new(cluster, "limits").await;
+async fn the_pod_cgroup_follows_the_sidecar(cluster: &Cluster) {
+    let team = TestNamespace::new(cluster, "limits").await;
     team.add_pod("a", "", "resources: {limits: {cpu: 1, memory: 64Mi}}").await;
     let before = team.until_ready().await;
     let pod = team.pods().await.remove(0);
@@ -141,25 +141,25 @@ async fn the_cgroup_of_the_pod_follows_the_helper(cluster: &Cluster) {
     until_limit(&pod, 64 + 32).await;
 
     sidecar.delete().await;
-    team.until_without_helpers().await;
+    team.until_without_sidecars().await;
     until_limit(&pod, 64).await;
     team.assert_runs(&before, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_node_changes_all_that_belongs_to_the_helper() {
+async fn the_node_changes_all_that_belongs_to_the_sidecar() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let visitor = serving::visitor(&cluster).await;
     tokio::join!(
         serving::a_named_port_gets_another_number_and_no_request_fails(&cluster, &visitor),
-        serving::a_frozen_pod_stays_thawed_for_a_slow_helper(&cluster),
+        serving::a_frozen_pod_stays_thawed_for_a_slow_sidecar(&cluster),
         serving::a_client_waits_for_the_app_behind_the_proxy(&cluster, &visitor),
         logs_go_on(&cluster, "Restart"),
         logs_go_on(&cluster, "Overlap"),
         files_and_the_token_follow_the_revision(&cluster),
-        a_volume_lives_as_long_as_the_helper(&cluster),
+        a_volume_lives_as_long_as_the_sidecar(&cluster),
         a_host_port_moves(&cluster),
-        the_cgroup_of_the_pod_follows_the_helper(&cluster),
+        the_pod_cgroup_follows_the_sidecar(&cluster),
     );
     super::check_and_stop(cluster).await;
 }

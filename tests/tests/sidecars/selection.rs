@@ -7,9 +7,9 @@ use minipod_proto::v1::Pod;
 use minipod_tests::cluster::Cluster;
 
 use super::processes::Processes;
-use super::team::Team;
+use super::team::TestNamespace;
 
-async fn a_running_pod_gets_and_loses_the_helper(team: Team) {
+async fn a_running_pod_gets_and_loses_the_sidecar(team: TestNamespace) {
     team.add_pod("a", "", "").await;
     let before = team.until_ready().await;
     let sidecar = team.add_sidecar("selector: {matchExpressions: [{key: alone, operator: DoesNotExist}]}").await;
@@ -21,7 +21,7 @@ async fn a_running_pod_gets_and_loses_the_helper(team: Team) {
     team.assert_runs(&before, &["v1"]).await;
 
     team.patch(Kind::Pod, "a", "metadata: {labels: {alone: please}}").await;
-    team.until_without_helpers().await;
+    team.until_without_sidecars().await;
     team.assert_runs(&before, &[]).await;
 
     team.patch(Kind::Pod, "a", "metadata: {labels: null}").await;
@@ -29,11 +29,11 @@ async fn a_running_pod_gets_and_loses_the_helper(team: Team) {
     team.assert_runs(&before, &["v1"]).await;
 
     sidecar.delete().await;
-    team.until_without_helpers().await;
+    team.until_without_sidecars().await;
     team.assert_runs(&before, &[]).await;
 }
 
-async fn the_second_sidecar_waits_for_the_name(team: Team) {
+async fn the_second_sidecar_waits_for_the_name(team: TestNamespace) {
     let first = team.add_sidecar_as(Kind::Sidecar, "first", "").await;
     team.add_pod("a", "", "").await;
     let before = team.until_ready().await;
@@ -49,7 +49,7 @@ async fn the_second_sidecar_waits_for_the_name(team: Team) {
     team.assert_runs(&before, &["other"]).await;
 }
 
-async fn a_pod_without_the_volume_is_skipped(team: Team) {
+async fn a_pod_without_the_volume_is_skipped(team: TestNamespace) {
     const MOUNT: &str = "volumeMounts: [{name: journal, mountPath: /journal}]";
     team.add_pod("with", "volumes: [{name: journal, emptyDir: {}}]", MOUNT).await;
     team.add_pod("without", "", "").await;
@@ -64,12 +64,12 @@ async fn a_pod_without_the_volume_is_skipped(team: Team) {
     assert_eq!(team.exec("with", "helper", "cat /journal/a").await, "entry");
 
     sidecar.delete().await;
-    team.until_without_helpers().await;
+    team.until_without_sidecars().await;
     assert_eq!(team.exec("with", "app", "cat /journal/a").await, "entry");
 }
 
 /// The node has room for two of the three requests. No other case requests memory.
-async fn an_overlap_waits_for_room(team: Team) {
+async fn an_overlap_waits_for_room(team: TestNamespace) {
     const REQUEST: &str = "resources: {requests: {memory: 400Mi}}";
     team.add_pod("filler", "", REQUEST).await;
     let sidecar = team.add_sidecar(&format!("handover: Overlap, container: {{{REQUEST}}}")).await;
@@ -86,7 +86,7 @@ async fn an_overlap_waits_for_room(team: Team) {
     team.assert_runs(&before, &["v2"]).await;
 }
 
-async fn a_larger_helper_waits_for_quota(team: Team) {
+async fn a_larger_sidecar_waits_for_quota(team: TestNamespace) {
     team.add(Kind::ResourceQuota, "a", "spec: {hard: {pods: 1, requests.cpu: 20m}}").await;
     let sidecar = team.add_sidecar("container: {resources: {requests: {cpu: 10m}}}").await;
     team.add_pod("a", "", "resources: {requests: {cpu: 10m}}").await;
@@ -104,14 +104,14 @@ async fn a_larger_helper_waits_for_quota(team: Team) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pods_get_the_helper_or_the_status_says_why_not() {
+async fn pods_get_the_sidecar_or_the_status_says_why_not() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
     tokio::join!(
-        a_running_pod_gets_and_loses_the_helper(Team::new(&cluster, "attach").await),
-        the_second_sidecar_waits_for_the_name(Team::new(&cluster, "conflict").await),
-        a_pod_without_the_volume_is_skipped(Team::new(&cluster, "volume").await),
-        an_overlap_waits_for_room(Team::new(&cluster, "room").await),
-        a_larger_helper_waits_for_quota(Team::new(&cluster, "quota").await),
+        a_running_pod_gets_and_loses_the_sidecar(TestNamespace::new(&cluster, "attach").await),
+        the_second_sidecar_waits_for_the_name(TestNamespace::new(&cluster, "conflict").await),
+        a_pod_without_the_volume_is_skipped(TestNamespace::new(&cluster, "volume").await),
+        an_overlap_waits_for_room(TestNamespace::new(&cluster, "room").await),
+        a_larger_sidecar_waits_for_quota(TestNamespace::new(&cluster, "quota").await),
     );
     super::check_and_stop(cluster).await;
 }

@@ -5,18 +5,18 @@ use minipod_proto::sleep::POD_CONDITION;
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
 
-use super::team::{PROXY, SERVER, Team, script};
+use super::team::{PROXY, SERVER, TestNamespace, script};
 
 const SERVICE: &str = "spec: {selector: {app: web}, ports: [{port: 80, targetPort: proxy}]}";
 
 /// A namespace with the pod `client`, which has no helper.
-pub async fn visitor(cluster: &Cluster) -> Team {
-    let team = Team::new(cluster, "visitor").await;
+pub async fn visitor(cluster: &Cluster) -> TestNamespace {
+    let team = TestNamespace::new(cluster, "visitor").await;
     team.add_pod("client", "", "").await;
     team
 }
 
-async fn until_answer(visitor: &Team, request: &str, wanted: &str) {
+async fn until_answer(visitor: &TestNamespace, request: &str, wanted: &str) {
     visitor.until_ready().await;
     wait::until(request, async || {
         let answer = visitor.exec("client", "app", &format!("timeout 3 {request}")).await;
@@ -25,9 +25,9 @@ async fn until_answer(visitor: &Team, request: &str, wanted: &str) {
     .await;
 }
 
-pub async fn a_named_port_gets_another_number_and_no_request_fails(cluster: &Cluster, visitor: &Team) {
+pub async fn a_named_port_gets_another_number_and_no_request_fails(cluster: &Cluster, visitor: &TestNamespace) {
     const REQUEST: &str = "wget -qO- http://web.number/";
-    let team = Team::new(cluster, "number").await;
+    let team = TestNamespace::new(cluster, "number").await;
     let version = |port: u16, first: &str| {
         let command = script(&format!("{first} echo {port} >/tmp/index.html; httpd -f -p {port} -h /tmp"));
         format!("handover: Overlap, container: {{{command}, ports: [{{name: proxy, containerPort: {port}}}]}}")
@@ -44,8 +44,8 @@ pub async fn a_named_port_gets_another_number_and_no_request_fails(cluster: &Clu
     assert_eq!(answer, "8001", "the first answer that is not the old version's");
 }
 
-pub async fn a_frozen_pod_stays_thawed_for_a_slow_helper(cluster: &Cluster) {
-    let team = Team::new(cluster, "frozen").await;
+pub async fn a_frozen_pod_stays_thawed_for_a_slow_sidecar(cluster: &Cluster) {
+    let team = TestNamespace::new(cluster, "frozen").await;
     let sidecar = team.add_sidecar("required: false").await;
     team.add_deployment(1, "", &script(SERVER)).await;
     team.patch(Kind::Deployment, "web", "metadata: {annotations: {minipod.dev/sleep-after: 1s}}").await;
@@ -58,8 +58,8 @@ pub async fn a_frozen_pod_stays_thawed_for_a_slow_helper(cluster: &Cluster) {
     team.until_pods("frozen again", |pod| pod.condition_true(POD_CONDITION)).await;
 }
 
-pub async fn a_client_waits_for_the_app_behind_the_proxy(cluster: &Cluster, visitor: &Team) {
-    let team = Team::new(cluster, "behind").await;
+pub async fn a_client_waits_for_the_app_behind_the_proxy(cluster: &Cluster, visitor: &TestNamespace) {
+    let team = TestNamespace::new(cluster, "behind").await;
     team.add_sidecar(&format!("container: {{{}, ports: [{{name: proxy, containerPort: 8000}}]}}", script(PROXY))).await;
     team.add(Kind::Service, "web", SERVICE).await;
     let slow = script(&format!("sleep 2; {SERVER}"));

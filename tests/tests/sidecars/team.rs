@@ -35,7 +35,7 @@ container:
 rollout: {steps: [100%], pauseSeconds: 0, deadlineSeconds: 3600}";
 
 /// One namespace. Parameters with the name `fields` are YAML in flow style, without the outer braces.
-pub struct Team {
+pub struct TestNamespace {
     pub client: Client,
     pub namespace: String,
 }
@@ -61,9 +61,9 @@ fn merge(target: &mut Json, patch: Json) {
     }
 }
 
-impl Team {
-    pub async fn new(cluster: &Cluster, namespace: &str) -> Team {
-        let team = Team { client: cluster.client().clone(), namespace: namespace.to_owned() };
+impl TestNamespace {
+    pub async fn new(cluster: &Cluster, namespace: &str) -> TestNamespace {
+        let team = TestNamespace { client: cluster.client().clone(), namespace: namespace.to_owned() };
         team.add(Kind::Namespace, namespace, "").await;
         team
     }
@@ -153,7 +153,7 @@ impl Team {
         self.until_pods("ready", |pod| pod.condition_true("Ready")).await
     }
 
-    pub async fn until_without_helpers(&self) {
+    pub async fn until_without_sidecars(&self) {
         self.until_pods("without helpers", |pod| {
             let spec = pod.spec();
             spec.helpers.is_empty()

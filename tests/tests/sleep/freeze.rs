@@ -6,24 +6,24 @@ use std::time::Duration;
 use minipod_proto::Resource;
 use minipod_proto::sleep::{Depth, State};
 use minipod_tests::cluster::Cluster;
-use minipod_tests::sleeper::{NGINX, Sleeper, ask, get};
+use minipod_tests::sleeper::{NGINX, SleepingApp, ask, get};
 use minipod_tests::wait;
 use minipod_tests::web::{client::Client, ingress, node_ip};
 use tokio::net::TcpStream;
 
 use super::{assert_only_friends_wake, assert_stays, cluster_with_clients, until_woken_by};
 
-fn ticking(dir: &Path) -> Sleeper {
+fn ticking(dir: &Path) -> SleepingApp {
     let nginx = NGINX.replace("exec nginx", "nginx & wait");
     let probe = "{httpGet: {port: http}, periodSeconds: 1, timeoutSeconds: 30}";
-    Sleeper {
+    SleepingApp {
         after: "2s",
         command: format!(r#"trap "touch /v/ended; exit" TERM; while sleep 0.05; do echo >>/v/ticks; done & {nginx}"#),
         of_pod: format!("nodeName: a, volumes: [{{name: v, hostPath: {{path: {}}}}}],", dir.display()),
         of_container: format!(
             "volumeMounts: [{{name: v, mountPath: /v}}], readinessProbe: {probe}, livenessProbe: {probe},"
         ),
-        ..Sleeper::new("web", Depth::Freeze, 30_080)
+        ..SleepingApp::new("web", Depth::Freeze, 30_080)
     }
 }
 
@@ -46,7 +46,7 @@ async fn until_frozen(dir: &Path) {
 }
 
 /// A controller that is late sees only the next freeze, and records no event. So a connection keeps the pod awake.
-async fn assert_woken_by(cluster: &Cluster, web: &Sleeper, waker: &str) {
+async fn assert_woken_by(cluster: &Cluster, web: &SleepingApp, waker: &str) {
     let _open = TcpStream::connect(web.address(cluster, 0)).await.expect("connected");
     assert_eq!(web.until(cluster, State::Woken).await, format!("woken by {waker}"));
     until_woken_by(cluster, waker).await;
@@ -62,7 +62,7 @@ async fn a_frozen_pod_wakes_for_all_who_may_use_it() {
 
     // This app has no probe, and starts for longer than its time without use.
     let command = format!("for step in 1 2 3 4; do sleep 1; done; {NGINX}");
-    let slow = Sleeper { command, ..Sleeper::new("slow", Depth::Freeze, 30_081) };
+    let slow = SleepingApp { command, ..SleepingApp::new("slow", Depth::Freeze, 30_081) };
     cluster.create_all(&slow.manifest()).await;
     slow.until_asleep(&cluster).await;
     assert!(get(slow.address(&cluster, 0)).await.expect("an answer").starts_with("slow-"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minipod_proto::sleep::{Depth, State};
 use minipod_tests::cluster::Cluster;
-use minipod_tests::sleeper::{Sleeper, ask, get};
+use minipod_tests::sleeper::{SleepingApp, ask, get};
 use minipod_tests::wait;
 use minipod_tests::web::client::{Client, until_answer};
 use minipod_tests::web::{ingress, node_ip};
@@ -17,14 +17,14 @@ pub(super) fn checks_and_scrapes_let_apps_sleep(cluster: &Cluster, shell: &Shell
     let runtime = tokio::runtime::Handle::current();
     tokio::task::block_in_place(|| {
         std::thread::scope(|scope| {
-            scope.spawn(|| runtime.block_on(watched(cluster, shell, Sleeper::new("cold", Depth::Freeze, 30_090))));
-            scope.spawn(|| runtime.block_on(watched(cluster, shell, Sleeper::new("gone", Depth::Stop, 30_091))));
+            scope.spawn(|| runtime.block_on(watched(cluster, shell, SleepingApp::new("cold", Depth::Freeze, 30_090))));
+            scope.spawn(|| runtime.block_on(watched(cluster, shell, SleepingApp::new("gone", Depth::Stop, 30_091))));
         });
     });
 }
 
-async fn watched(cluster: &Cluster, shell: &Shell, app: Sleeper) {
-    let app = Sleeper { after: "1h", of_pod: "nodeName: a,".to_owned(), ..app };
+async fn watched(cluster: &Cluster, shell: &Shell, app: SleepingApp) {
+    let app = SleepingApp { after: "1h", of_pod: "nodeName: a,".to_owned(), ..app };
     let name = &app.name;
     let gateway = node_ip(cluster, 1);
     let node_port = app.address(cluster, 0);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use minipod_proto::sleep::State;
 use minipod_tests::cluster::{Cluster, image, pod};
-use minipod_tests::sleeper::Sleeper;
+use minipod_tests::sleeper::SleepingApp;
 use minipod_tests::wait;
 
 use crate::manual::shell::Shell;
@@ -52,7 +52,7 @@ async fn cluster_with_clients() -> (Cluster, Shell) {
 }
 
 /// Checks that the pod `stranger` does not wake `web`, and that the pod `friend` does.
-async fn assert_only_friends_wake(cluster: &Cluster, shell: &Shell, web: &Sleeper, asleep: State) {
+async fn assert_only_friends_wake(cluster: &Cluster, shell: &Shell, web: &SleepingApp, asleep: State) {
     let refused = shell.run("minictl exec stranger -- timeout 2 wget -qO- web").expect_err("the policy holds");
     assert!(!refused.contains("refused") && !refused.contains("bad address"), "{refused}");
     web.is(cluster, asleep).await.expect("a stranger wakes nothing");
@@ -64,10 +64,10 @@ async fn assert_only_friends_wake(cluster: &Cluster, shell: &Shell, web: &Sleepe
 
 /// The condition may be short-lived, so this reads the events.
 async fn until_woken_by(cluster: &Cluster, waker: &str) {
-    cluster.until_said(&["get", "events"], &format!("woken by {waker}")).await;
+    cluster.until_output_has(&["get", "events"], &format!("woken by {waker}")).await;
 }
 
-async fn assert_stays(cluster: &Cluster, sleeper: &Sleeper, state: State) {
+async fn assert_stays(cluster: &Cluster, sleeper: &SleepingApp, state: State) {
     sleeper.until(cluster, state).await;
     wait::stays(&format!("{state:?}"), A_WHILE, || async { sleeper.is(cluster, state).await.map(drop) }).await;
 }

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use minipod_proto::sleep::{CannotWake, Depth, Obstacle, State};
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, pod};
-use minipod_tests::sleeper::{NGINX, Sleeper, ask, get};
+use minipod_tests::sleeper::{NGINX, SleepingApp, ask, get};
 use minipod_tests::web::{client::Client, ingress, node_ip};
 use minipod_tests::{kernel, wait};
 use tokio::net::TcpStream;
@@ -35,7 +35,7 @@ async fn a_stopped_workload_serves_each_connection_that_may_wake_it() {
     a_drain_takes_the_data_along(&cluster, &shell).await;
 
     // The client repeats its first packet until the agent is back.
-    let web = Sleeper::new("web", Depth::Stop, 30_080);
+    let web = SleepingApp::new("web", Depth::Stop, 30_080);
     web.until_asleep(&cluster).await;
     cluster.local.daemon("a").expect("an agent").kill();
     let answer = tokio::spawn(get(web.address(&cluster, 0)));
@@ -46,7 +46,8 @@ async fn a_stopped_workload_serves_each_connection_that_may_wake_it() {
 
 async fn clients_of_all_kinds(cluster: &Cluster, shell: &Shell) {
     let of_container = "readinessProbe: {tcpSocket: {port: http}, periodSeconds: 1},".to_owned();
-    let web = Sleeper { of_container, of_pod: "nodeName: a,".to_owned(), ..Sleeper::new("web", Depth::Stop, 30_080) };
+    let web =
+        SleepingApp { of_container, of_pod: "nodeName: a,".to_owned(), ..SleepingApp::new("web", Depth::Stop, 30_080) };
     cluster.create_all(&web.manifest()).await;
     cluster.create_all(&ingress("web", "web.localhost")).await;
     web.until_asleep(cluster).await;
@@ -65,7 +66,7 @@ async fn clients_of_all_kinds(cluster: &Cluster, shell: &Shell) {
 
 /// The app has no probe, and listens only a second after its start.
 async fn a_crowd_at_a_slow_app(cluster: &Cluster) {
-    let slow = Sleeper { command: format!("sleep 1; {NGINX}"), ..Sleeper::new("slow", Depth::Stop, 30_081) };
+    let slow = SleepingApp { command: format!("sleep 1; {NGINX}"), ..SleepingApp::new("slow", Depth::Stop, 30_081) };
     cluster.create_all(&slow.manifest()).await;
     slow.until_asleep(cluster).await;
     let crowd = (0..1_000).map(|number| tokio::spawn(get(slow.address(cluster, number % 2))));
@@ -75,7 +76,7 @@ async fn a_crowd_at_a_slow_app(cluster: &Cluster) {
 }
 
 async fn connections_around_the_end(cluster: &Cluster) {
-    let set = Sleeper { kind: Kind::StatefulSet, ..Sleeper::new("db", Depth::Stop, 30_082) };
+    let set = SleepingApp { kind: Kind::StatefulSet, ..SleepingApp::new("db", Depth::Stop, 30_082) };
     cluster.create_all(&set.manifest()).await;
     let address = set.address(cluster, 1);
     // On a busy machine the test may miss the first state. The connection must be served in both.
@@ -95,7 +96,7 @@ async fn connections_around_the_end(cluster: &Cluster) {
 
 async fn a_workload_that_cannot_wake(cluster: &Cluster, shell: &Shell) {
     let of_pod = "nodeSelector: {has: room},".to_owned();
-    let stuck = Sleeper { of_pod, wake_timeout: "2s", ..Sleeper::new("stuck", Depth::Stop, 30_083) };
+    let stuck = SleepingApp { of_pod, wake_timeout: "2s", ..SleepingApp::new("stuck", Depth::Stop, 30_083) };
     shell.output_of("minictl label node a has=room");
     cluster.create_all(&stuck.manifest()).await;
     stuck.until_asleep(cluster).await;
@@ -121,7 +122,7 @@ async fn a_workload_whose_pod_is_refused(cluster: &Cluster, shell: &Shell) {
         imagePullPolicy: Never, ports: [{name: front, containerPort: 9000}],
         command: [sh, -c, 'trap exit TERM; echo front >/tmp/index.html; httpd -f -p 9000 -h /tmp & wait']}}}";
     let of_pod = "serviceAccountName: shy, automountServiceAccountToken: false,".to_owned();
-    let shy = Sleeper { of_pod, after: "1h", ..Sleeper::new("shy", Depth::Stop, 30_085) };
+    let shy = SleepingApp { of_pod, after: "1h", ..SleepingApp::new("shy", Depth::Stop, 30_085) };
     shell.output_of("minictl create serviceaccount shy");
     cluster.create_all(sidecar).await;
     cluster.create_all(&shy.manifest().replace("targetPort: http", "targetPort: front")).await;
@@ -150,7 +151,7 @@ async fn a_workload_whose_room_is_taken(cluster: &Cluster, shell: &Shell) {
     let requests = "resources: {requests: {memory: 600Mi}},";
     let of_pod = "nodeName: a,".to_owned();
     let of_container = requests.to_owned();
-    let large = Sleeper { of_pod, of_container, ..Sleeper::new("large", Depth::Stop, 30_086) };
+    let large = SleepingApp { of_pod, of_container, ..SleepingApp::new("large", Depth::Stop, 30_086) };
     cluster.create_all(&large.manifest()).await;
     large.until_asleep(cluster).await;
 
@@ -165,7 +166,7 @@ async fn a_workload_whose_room_is_taken(cluster: &Cluster, shell: &Shell) {
     large.is(cluster, State::Stopped).await.expect("the check wakes nothing");
 }
 
-async fn until_obstacle(cluster: &Cluster, app: &Sleeper, cause: Option<Obstacle>, ready: i64) {
+async fn until_obstacle(cluster: &Cluster, app: &SleepingApp, cause: Option<Obstacle>, ready: i64) {
     wait::until(&format!("{} to have the obstacle {cause:?} and {ready} ready pods", app.name), async || {
         let stored = cluster.client().get_object(app.kind, "default", &app.name).await.map_err(|it| it.to_string())?;
         let status = &stored.to_json()["status"];
@@ -179,11 +180,11 @@ async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
     let claim =
         "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce],
         resources: {requests: {storage: 8Mi}}}}";
-    let keeper = Sleeper {
+    let keeper = SleepingApp {
         after: "3s",
         of_pod: "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}],".to_owned(),
         of_container: "volumeMounts: [{name: v, mountPath: /v}],".to_owned(),
-        ..Sleeper::new("keeper", Depth::Stop, 30_084)
+        ..SleepingApp::new("keeper", Depth::Stop, 30_084)
     };
 
     shell.output_of("minictl delete pod friend stranger --grace-period=1 && minictl cordon a");
@@ -198,7 +199,7 @@ async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
 }
 
 /// The user may drain nodes and patch the Deployment `web`, but not `keeper`.
-async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, keeper: &Sleeper) {
+async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, keeper: &SleepingApp) {
     let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: few}, rules: [
         {apiGroups: ['*'], resources: ['*'], verbs: [get, list, watch]},
         {apiGroups: ['', apps], resources: [nodes, deployments], resourceNames: [b, web], verbs: [patch]}]}";

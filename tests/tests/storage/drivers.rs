@@ -23,8 +23,8 @@ async fn a_volume_is_staged_once_grows_and_moves_to_another_node() {
     for node in ["a", "b"] {
         driver.start_on(&cluster, node).await;
     }
-    cluster.until_said(&["get", "csinode", "a", "-o", "yaml"], "nodeID: id-of-a").await;
-    cluster.until_said(&["get", "node", "a", "-o", "yaml"], &format!("{DRIVER}/rack: a")).await;
+    cluster.until_output_has(&["get", "csinode", "a", "-o", "yaml"], "nodeID: id-of-a").await;
+    cluster.until_output_has(&["get", "node", "a", "-o", "yaml"], &format!("{DRIVER}/rack: a")).await;
     cluster.create_all(SECRET).await;
     driver.create_volume(&cluster, "db", "nodeStageSecretRef: {name: login, namespace: default}", "").await;
     for name in ["first", "second"] {
@@ -37,10 +37,10 @@ async fn a_volume_is_staged_once_grows_and_moves_to_another_node() {
 
     // The external resizer makes these two writes.
     driver.set(Fault::Fail, "before-expand", "db");
-    cluster.until_said(&["patch", "pv", "db", "-p", "{spec: {capacity: {storage: 2Gi}}}"], "patched").await;
+    cluster.until_output_has(&["patch", "pv", "db", "-p", "{spec: {capacity: {storage: 2Gi}}}"], "patched").await;
     let pending = r#"{"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}}"#;
     cluster.client().patch_status(Kind::PersistentVolumeClaim, "default", "db", pending).await.expect("patched");
-    cluster.until_said(&["get", "pvc", "db", "-o", "yaml"], "the test fails before-expand").await;
+    cluster.until_output_has(&["get", "pvc", "db", "-o", "yaml"], "the test fails before-expand").await;
     driver.clear("before-expand", "db");
 
     let inline = format!("csi: {{driver: {DRIVER}, readOnly: true, nodePublishSecretRef: {{name: login}}}}");
@@ -54,8 +54,8 @@ async fn a_volume_is_staged_once_grows_and_moves_to_another_node() {
     assert!(std::fs::read(&device.path).expect("read").starts_with(b"written"));
 
     cluster.create(with_group(pod_with_claim("third", "b", "db"))).await;
-    cluster.until_said(&["why", "third"], "Multi-Attach").await;
-    cluster.until_said(&["get", "pvc", "db"], "2Gi").await;
+    cluster.until_output_has(&["why", "third"], "Multi-Attach").await;
+    cluster.until_output_has(&["get", "pvc", "db"], "2Gi").await;
     assert_has(&driver.calls("a expand db"), &["2147483648"]);
     cluster.delete_completely("first").await;
     assert!(driver.calls("a unstage db").is_empty());
@@ -73,12 +73,14 @@ async fn a_volume_is_staged_once_grows_and_moves_to_another_node() {
 /// A change of the claim lets the node check the volume at once, and not after a minute.
 async fn a_renewal_reports_its_failure_and_gives_new_files_to_the_group(cluster: &Cluster, driver: &TestDriver) {
     driver.set(Fault::Fail, "before-publish", "db");
-    cluster.until_said(&["patch", "csidriver", DRIVER, "-p", "{spec: {requiresRepublish: true}}"], "patched").await;
+    cluster
+        .until_output_has(&["patch", "csidriver", DRIVER, "-p", "{spec: {requiresRepublish: true}}"], "patched")
+        .await;
     shell(cluster, "third", "cd /data; touch renewed; chgrp 0 renewed; chmod 600 renewed word").await;
-    cluster.until_said(&["label", "pvc", "db", "first=check"], "db").await;
-    cluster.until_said(&["events", "--for", "pod/third"], "the test fails before-publish").await;
+    cluster.until_output_has(&["label", "pvc", "db", "first=check"], "db").await;
+    cluster.until_output_has(&["events", "--for", "pod/third"], "the test fails before-publish").await;
     driver.clear("before-publish", "db");
-    cluster.until_said(&["label", "pvc", "db", "second=check"], "db").await;
+    cluster.until_output_has(&["label", "pvc", "db", "second=check"], "db").await;
     let mode = shell(cluster, "third", "cd /data; test $(stat -c %g:%a renewed) = 4321:660 && stat -c %a word").await;
     assert_eq!(mode, "600", "a file of the running pod keeps its mode");
 }
@@ -103,7 +105,7 @@ async fn a_driver_that_fails_hangs_or_lies_holds_up_only_its_pod() {
 
     let fail_in_turn = async |points: [&str; 2]| {
         for point in points {
-            cluster.until_said(&["why", "fails"], &format!("the test fails {point}")).await;
+            cluster.until_output_has(&["why", "fails"], &format!("the test fails {point}")).await;
             driver.clear(point, "fails");
         }
     };
@@ -135,13 +137,13 @@ async fn a_driver_that_fails_hangs_or_lies_holds_up_only_its_pod() {
     let pod = cluster.pod("hangs").await.expect("the pod");
     cluster.client().delete::<Pod>("default", "hangs", &DeleteOptions::default()).await.expect("deleted");
     driver.clear("after-stage", "hangs");
-    cluster.until_said(&["why", "hangs"], "is still a mount point").await;
+    cluster.until_output_has(&["why", "hangs"], "is still a mount point").await;
     std::fs::remove_file(driver.path("lie-hangs")).expect("removed");
     cluster.leaves_nothing(&pod).await;
     driver.until_all_free(&cluster).await;
 
     // The agent refuses a driver whose topology contradicts the node's labels, and gives it the reason.
-    cluster.until_said(&["label", "node", "a", "--overwrite", &format!("{DRIVER}/rack=other")], "a").await;
+    cluster.until_output_has(&["label", "node", "a", "--overwrite", &format!("{DRIVER}/rack=other")], "a").await;
     driver.kill_on(&cluster, "a").await;
     wait::until_true("the refusal", || !driver.calls("topology value collision").is_empty()).await;
     cluster.local.stop().expect("taken down");

@@ -34,16 +34,16 @@ async fn pods_use_the_directories_and_disks_of_a_node_and_the_data_stays() {
     let btrfs = local(&format!("{}, fsType: btrfs", growing.path));
     cluster.create_all(&volume_with_claim("growing", &btrfs, ONE_NODE)).await;
     cluster.create(pod_with_claim("growing", "a", "growing")).await;
-    cluster.until_said(&["why", "dir"], "does not exist on this node").await;
+    cluster.until_output_has(&["why", "dir"], "does not exist on this node").await;
     std::fs::create_dir(&dir).expect("the agent has not made it");
     cluster.create(volume_reader("a")).await;
     shell(&cluster, "growing", "true").await;
     growing.enlarge(256);
     for name in ["dir", "growing"] {
-        cluster.until_said(&["patch", "pv", name, "-p", "{spec: {capacity: {storage: 2Gi}}}"], "patched").await;
+        cluster.until_output_has(&["patch", "pv", name, "-p", "{spec: {capacity: {storage: 2Gi}}}"], "patched").await;
         let pending = r#"{"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}}"#;
         cluster.client().patch_status(Kind::PersistentVolumeClaim, "default", name, pending).await.expect("patched");
-        cluster.until_said(&["get", "pvc", name, "-o", "jsonpath={.status.capacity.storage}"], "2Gi").await;
+        cluster.until_output_has(&["get", "pvc", name, "-o", "jsonpath={.status.capacity.storage}"], "2Gi").await;
     }
     assert_eq!(shell(&cluster, "growing", "echo $(($(stat -fc '%b * %S' /data) >> 20))").await, "256");
     for (name, group) in [("dir", "4321"), ("disk", "4321"), ("made", "0")] {
@@ -59,13 +59,13 @@ async fn pods_use_the_directories_and_disks_of_a_node_and_the_data_stays() {
         assert_eq!(shell(&cluster, name, "cat /data/file").await, "kept", "{name}");
         cluster.delete_completely(name).await;
     }
-    cluster.until_said(&["delete", "pvc", "dir"], "deleted").await;
-    cluster.until_said(&["get", "pv", "dir"], "Failed").await;
+    cluster.until_output_has(&["delete", "pvc", "dir"], "deleted").await;
+    cluster.until_output_has(&["get", "pv", "dir"], "Failed").await;
     assert_eq!(std::fs::read_to_string(format!("{dir}/file")).expect("kept"), "kept\n");
 
     cluster.create_all(&volume_with_claim("raw", &local(&raw.path), &format!("{ONE_NODE}, volumeMode: Block"))).await;
     cluster.create(pod_with_claim("wrong", "a", "raw")).await;
-    cluster.until_said(&["why", "wrong"], "has volumeMode Block, but is specified in volumeMounts").await;
+    cluster.until_output_has(&["why", "wrong"], "has volumeMode Block, but is specified in volumeMounts").await;
     cluster.create(with_device(pod_with_claim("raw", "a", "raw"))).await;
     shell(&cluster, "raw", "test -b /dev/data && echo written > /dev/data").await;
     assert!(std::fs::read(&raw.path).expect("read").starts_with(b"written"));
@@ -83,12 +83,12 @@ async fn pods_use_the_directories_and_disks_of_a_node_and_the_data_stays() {
     unused.spec_mut().ephemeral_containers.push(serde_json::from_value(debug).expect("a container"));
     unused.metadata.get_or_insert_default().resource_version.clear();
     cluster.client().update_ephemeral_containers(unused).await.expect("added");
-    cluster.until_said(&["logs", "unused", "-c", "debug"], "written").await;
+    cluster.until_output_has(&["logs", "unused", "-c", "debug"], "written").await;
 
     let template = format!("{{spec: {{{ONE_NODE}, resources: {{requests: {{storage: 1Gi}}}}}}}}");
     cluster.create(pod_with_volume("brief", "a", &format!("ephemeral: {{volumeClaimTemplate: {template}}}"))).await;
     shell(&cluster, "brief", "touch /data/file").await;
-    cluster.until_said(&["get", "pvc", "brief-data"], "Bound").await;
+    cluster.until_output_has(&["get", "pvc", "brief-data"], "Bound").await;
     cluster.delete_completely("brief").await;
     wait::until("the claim to go with its pod", || async {
         match cluster.client().get::<PersistentVolumeClaim>("default", "brief-data").await {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use minipod_tests::cluster::{bin_dir, text};
 use minipod_tests::plane::http_get;
 use minipod_tests::port::free_port;
-use minipod_tests::wait::PATIENCE;
+use minipod_tests::wait::WAIT_TIMEOUT;
 pub use minipod_tests::wait::blocking as until;
 use tempfile::TempDir;
 
@@ -46,7 +46,7 @@ impl Process {
     /// Sends SIGTERM and waits until the process has ended.
     pub fn terminate(mut self) {
         self.signal("-TERM");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while self.child.try_wait().expect("it is ours").is_none() {
             assert!(Instant::now() < deadline, "it does not end; {}", self.log_text());
             std::thread::sleep(Duration::from_millis(20));

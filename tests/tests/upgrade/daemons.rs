@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use minipod_tests::cluster::{bin_dir, text};
 use minipod_tests::netns::Netns;
-use minipod_tests::wait::PATIENCE;
+use minipod_tests::wait::WAIT_TIMEOUT;
 use tempfile::TempDir;
 
 use crate::support::{Process, until};
@@ -24,7 +24,7 @@ pub fn run(command: &mut Command) -> Result<String, String> {
 /// Runs the minictl in the directory `bin`, with the configuration `config.yaml` in `home`.
 pub fn minictl(bin: &Path, home: &TempDir, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new("timeout");
-    command.args(["--foreground", "--verbose", &PATIENCE.as_secs().to_string()]).arg(bin.join("minictl"));
+    command.args(["--foreground", "--verbose", &WAIT_TIMEOUT.as_secs().to_string()]).arg(bin.join("minictl"));
     // `compose up` must not ask this machine's Docker for images.
     command.env("MINIPOD_ENGINE", "none");
     run(command.env_remove("MINIPOD_SERVER").env("MINIPOD_CONFIG", home.path().join("config.yaml")).args(arguments))

@@ -16,11 +16,11 @@
 
 mod daemons;
 mod disagreeing;
-mod dormant;
 mod evidence;
 mod first_release;
 mod formats;
 mod fourth_release;
+mod inactive_objects;
 mod old_user;
 mod pod_defaults;
 mod second_release;

@@ -12,7 +12,7 @@ use crate::daemons::{Daemons, NODES, SERVERS, minictl};
 use crate::evidence::{assert_same, await_more_lines};
 use crate::old_user::OldUser;
 use crate::support::{planted, temporary};
-use crate::{dormant, pod_defaults};
+use crate::{inactive_objects, pod_defaults};
 
 /// The manifests beside the example shop.
 const OBJECTS: &str = include_str!("second_release.yaml");
@@ -91,7 +91,7 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
         let evidence = temporary();
         let mut daemons = user.start_cluster(store);
         create_workloads(&user, evidence.path());
-        dormant::store(&user, &daemons);
+        inactive_objects::store(&user, &daemons);
         user.await_a_round_of_work("start");
         fs::write(evidence.path().join("go"), "").expect("written");
         assert_served(evidence.path(), "the start");
@@ -117,7 +117,7 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
         minictl(&bin_dir(), &user.home, &["check"]).expect("all invariants hold");
 
         pod_defaults::with_new_agents(&user);
-        dormant::wake(&user);
+        inactive_objects::wake(&user);
 
         // The upgrade denies nothing that was allowed.
         user.run(&["get", "clusterrolebinding", "minipod:external-ips"]);

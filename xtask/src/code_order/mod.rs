@@ -22,7 +22,7 @@ const MAP: &str = "minipod.map";
 const PROFILED: [&str; 2] = ["apiserver", "scheduler"];
 const CLUSTER: &str = "code-order";
 /// Long enough for the tasks that run once a minute.
-const REST: Duration = Duration::from_secs(65);
+const IDLE_PERIOD: Duration = Duration::from_secs(65);
 
 /// Builds a release, or takes the programs and the map in the directory of `--programs`.
 ///
@@ -92,7 +92,7 @@ fn use_cluster(work: &Path) -> Result<(), String> {
         run::command(minictl(work).env("MINIPOD_SERVER", server).args(words.split(' ')))?;
     }
 
-    std::thread::sleep(REST);
+    std::thread::sleep(IDLE_PERIOD);
     Ok(())
 }
 

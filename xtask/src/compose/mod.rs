@@ -3,7 +3,7 @@
 
 mod build;
 pub mod chaos;
-mod logins;
+mod credentials;
 mod registry;
 
 use crate::docker::Daemon;
@@ -71,7 +71,7 @@ pub fn run(verb: &str, store: Store) -> Result<(), String> {
             let started = cluster.up();
             daemon.keep();
             started?;
-            logins::add_context(&cluster.servers())?;
+            credentials::add_context(&cluster.servers())?;
             cluster.print_hints();
             Ok(())
         }
@@ -80,7 +80,7 @@ pub fn run(verb: &str, store: Store) -> Result<(), String> {
             let removed = down();
             daemon.stop();
             removed?;
-            logins::remove_context();
+            credentials::remove_context();
             let names: Vec<String> = IMAGES.iter().map(|target| image_name(target)).collect();
             eprintln!("the images stay for the next start; to remove them: docker image rm {}", names.join(" "));
             Ok(())
@@ -124,16 +124,16 @@ impl Cluster {
         crate::programs::build_binaries(crate::programs::OF_CLUSTER)?;
         images::build_base()?;
         build_images()?;
-        logins::make_certificates(&SERVERS)?;
+        credentials::make_certificates(&SERVERS)?;
         run::step(&format!("start the cluster, store: {:?}", self.store));
 
         // Compose creates the volumes with the first container.
         run::command(self.compose().args(["up", "--no-start", "registry"]))?;
-        fill_volume("certs", &logins::dir())?;
+        fill_volume("certs", &credentials::dir())?;
         registry::fill_volumes()?;
         run::command(self.compose().args(["up", "-d", "registry"]).args(SERVERS))?;
-        wait("the administrator's login", || logins::copy_admin(&container(SERVERS[0])))?;
-        wait("join tokens", || logins::make_tokens(|args| self.minictl(args)))?;
+        wait("the administrator's login", || credentials::copy_admin(&container(SERVERS[0])))?;
+        wait("join tokens", || credentials::make_tokens(|args| self.minictl(args)))?;
         run::command(self.compose().args(["up", "-d"]))?;
         for image in ["busybox", "toolbox"] {
             wait("the registry to take an image", || registry::push(&self.registry_port, image))?;
@@ -176,7 +176,7 @@ impl Cluster {
 
 /// Removes the cluster, whichever store it has. Also removes the remains of a cluster that failed to start.
 fn down() -> Result<(), String> {
-    logins::forget_tokens()?;
+    credentials::forget_tokens()?;
     let both = [Store::Embedded.file(), Store::Etcd.file()];
     let taken_down = run::command(compose(&both).args(["down", "--volumes", "--timeout", "20"]));
     let cleaned = remove_cgroups(Path::new("/sys/fs/cgroup"));
@@ -357,7 +357,7 @@ fn format_processes(processes: &[Process]) -> String {
 
 fn minictl(servers: &str, args: &[&str]) -> Result<String, String> {
     let mut command = Command::new(run::bin_dir().join("minictl"));
-    run::output(command.args(["--server", servers, "--kubeconfig"]).arg(logins::admin()).args(args))
+    run::output(command.args(["--server", servers, "--kubeconfig"]).arg(credentials::admin()).args(args))
 }
 
 /// The name of a service's container, as in deploy/compose.yaml.
@@ -383,7 +383,7 @@ fn compose(stores: &[&str]) -> Command {
         command.arg("--file").arg(run::root().join("deploy").join(file));
     }
 
-    command.args(["--project-name", PROJECT]).env("MINIPOD_CERTS", logins::dir());
+    command.args(["--project-name", PROJECT]).env("MINIPOD_CERTS", credentials::dir());
     command
 }
 

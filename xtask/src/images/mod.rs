@@ -31,7 +31,7 @@ pub fn dir() -> PathBuf {
 /// When a program or package is missing, or a file cannot be written.
 pub fn build_all() -> Result<(), String> {
     build_base()?;
-    crate::judge::unpack_kubectl()?;
+    crate::kubernetes_tools::unpack_kubectl()?;
     setup::install(setup::TOMCAT)?;
     crate::debian_root::build()?;
     tomcat::build()

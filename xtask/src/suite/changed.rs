@@ -80,14 +80,14 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
 ];
 
 /// The module that checks the layout of the sources, and the links of the docs. Any change concerns it.
-const FLOORS: &str = "floors";
+const STRUCTURE: &str = "floors";
 /// Files that concern every crate.
 const SETTINGS: &[&str] =
     &["Cargo.toml", "Cargo.lock", ".cargo/", "clippy.toml", "rustfmt.toml", "libs/test-features/"];
 
 /// The checks of a change.
 #[derive(Debug)]
-pub struct Concerns<'a> {
+pub struct AffectedChecks<'a> {
     /// The crates with a changed file, which get the lints.
     pub crates: Vec<&'a Crate>,
     /// The crates whose tests run: the changed ones, and the programs of which they are parts.
@@ -96,16 +96,16 @@ pub struct Concerns<'a> {
     pub cluster_tests: BTreeSet<String>,
 }
 
-impl<'a> Concerns<'a> {
-    pub fn of(files: &[String], crates: &'a [Crate]) -> Concerns<'a> {
+impl<'a> AffectedChecks<'a> {
+    pub fn of(files: &[String], crates: &'a [Crate]) -> AffectedChecks<'a> {
         let is_changed = |member: &&Crate| {
             let is_setting = |file: &str| SETTINGS.iter().any(|setting| file.starts_with(setting));
             files.iter().any(|file| is_setting(file) || owner(file, crates) == Some(member))
         };
         let changed: Vec<&Crate> = crates.iter().filter(is_changed).collect();
         let tested = changed.iter().flat_map(|member| [&member.dir, member.dir.split('/').next().unwrap_or_default()]);
-        let cluster_tests = files.iter().flat_map(|file| cluster_tests(file)).chain([FLOORS]).map(str::to_owned);
-        Concerns { tested: tested.collect(), crates: changed, cluster_tests: cluster_tests.collect() }
+        let cluster_tests = files.iter().flat_map(|file| cluster_tests(file)).chain([STRUCTURE]).map(str::to_owned);
+        AffectedChecks { tested: tested.collect(), crates: changed, cluster_tests: cluster_tests.collect() }
     }
 
     pub fn includes(&self, target: &Target, test: &str) -> bool {
@@ -172,7 +172,7 @@ mod tests {
     fn a_change_concerns_its_crate_its_program_and_some_clusters() {
         let crates = workspace::crates().expect("crates");
         let chosen = |file: &str| {
-            let concerns = Concerns::of(&with_readers(vec![file.to_owned()]), &crates);
+            let concerns = AffectedChecks::of(&with_readers(vec![file.to_owned()]), &crates);
             let linted: Vec<&str> = concerns.crates.iter().map(|member| member.dir.as_str()).collect();
             let tested = Vec::from_iter(concerns.tested);
             let clusters = Vec::from_iter(concerns.cluster_tests);
@@ -195,7 +195,7 @@ mod tests {
         assert!(chosen("tests/testdata/kubeconfigs.sh").contains(" logins"));
 
         for setting in ["Cargo.toml", "Cargo.lock"] {
-            assert_eq!(Concerns::of(&[setting.to_owned()], &crates).crates.len(), crates.len());
+            assert_eq!(AffectedChecks::of(&[setting.to_owned()], &crates).crates.len(), crates.len());
         }
     }
 
@@ -214,7 +214,7 @@ mod tests {
         }
 
         // Only a change of their own files chooses chaos tests, and the test of NFS needs `vm-test`.
-        let named = CLUSTER_TESTS.iter().flat_map(|(_, parts)| parts.split(' ')).chain([FLOORS, "chaos", "nfs"]);
+        let named = CLUSTER_TESTS.iter().flat_map(|(_, parts)| parts.split(' ')).chain([STRUCTURE, "chaos", "nfs"]);
         assert_eq!(named.map(str::to_owned).collect::<BTreeSet<_>>(), existing);
 
         for (path, _) in CLUSTER_TESTS {

@@ -3,7 +3,7 @@
 use super::costs::{Cost, Costs};
 use super::process::Priority;
 use super::steps::Step;
-use crate::programs::Program;
+use crate::programs::TestBinary;
 use crate::workspace::{INTEGRATION, TargetKind, group_of};
 use crate::{chaos, fuzz, run};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -235,7 +235,7 @@ pub fn commands(costs: &Costs) -> Vec<Job> {
 }
 
 /// The jobs of one test: one on the default store, and for some tests another on etcd.
-pub fn of_test(program: &Program, test: &str, costs: &Costs) -> Vec<Job> {
+pub fn of_test(program: &TestBinary, test: &str, costs: &Costs) -> Vec<Job> {
     let step = step_of(program, test);
     let work = Work::Test { may_repeat: MAY_REPEAT.contains(&(&program.dir, group_of(&program.name, test))) };
     let job = |step: Step, suffix: &str, store: Option<&str>| {
@@ -256,18 +256,18 @@ pub fn of_test(program: &Program, test: &str, costs: &Costs) -> Vec<Job> {
 ///
 /// # Errors
 /// When no command runs it.
-pub fn command_for_ignored(program: &Program, test: &str) -> Result<&'static str, String> {
+pub fn command_for_ignored(program: &TestBinary, test: &str) -> Result<&'static str, String> {
     let row = RUN_BY_COMMANDS.iter().find(|(owner, start, _)| *owner == title(program) && test.starts_with(start));
     let advice = "add the command that runs it to RUN_BY_COMMANDS in xtask/src/suite/jobs.rs";
     row.map(|row| row.2).ok_or_else(|| format!("the test {} {test} is ignored: {advice}", title(program)))
 }
 
 /// The crate's folder, and the program's name unless it is the usual one.
-fn title(program: &Program) -> String {
+fn title(program: &TestBinary) -> String {
     if program.name == INTEGRATION { program.dir.clone() } else { format!("{} {}", program.dir, program.name) }
 }
 
-fn step_of(program: &Program, test: &str) -> Step {
+fn step_of(program: &TestBinary, test: &str) -> Step {
     match program.dir.split('/').next() {
         _ if program.kind != TargetKind::Test => Step::Unit,
         _ if HEAVY.iter().any(|(owner, start)| *owner == title(program) && test.starts_with(start)) => Step::Heavy,
@@ -293,9 +293,9 @@ mod tests {
     use super::*;
     use crate::workspace;
 
-    fn program(dir: &str, name: &str) -> Program {
+    fn program(dir: &str, name: &str) -> TestBinary {
         let kind = if name == workspace::LIBRARY { TargetKind::Library } else { TargetKind::Test };
-        Program { dir: dir.to_owned(), kind, name: name.to_owned(), executable: "/program".into() }
+        TestBinary { dir: dir.to_owned(), kind, name: name.to_owned(), executable: "/program".into() }
     }
 
     fn assert_found(dir: &str, name: &str, beginnings: &[&str]) {

@@ -22,10 +22,10 @@ mod queue;
 mod readers;
 mod report;
 mod request;
+mod shards;
 mod sources;
 mod steps;
 pub mod sweeper;
-mod turns;
 
 use crate::{images, run, setup, upgrade};
 use costs::{Cost, Costs};
@@ -83,8 +83,8 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
 
     run::print(&turn);
     let build = so_far();
-    let (outcomes, unsteady) = run_jobs(&jobs, &request)?;
-    let report = Report { build, total: so_far(), outcomes, unsteady };
+    let (outcomes, flaky) = run_jobs(&jobs, &request)?;
+    let report = Report { build, total: so_far(), outcomes, flaky };
     images::write(&table, &report.table())?;
     if request.saves_costs {
         update(&mut costs, &report, &planned);
@@ -125,8 +125,8 @@ fn plan(scope: &Scope<'_>, costs: &Costs) -> Result<Vec<Job>, String> {
 fn choose<'a>(scope: &Scope<'_>, planned: &'a [Job]) -> (Vec<&'a Job>, String) {
     match scope {
         Scope::Plain { third } => {
-            let third = third.unwrap_or_else(turns::of_commit);
-            let jobs = turns::plain(planned, third);
+            let third = third.unwrap_or_else(shards::of_commit);
+            let jobs = shards::plain(planned, third);
             let in_turn = jobs.iter().filter(|job| job.step.frequency() == Frequency::InTurns);
             let names: String = in_turn.map(|job| format!("    {}\n", job.name)).collect();
             (jobs, format!("==> of the slowest jobs, this run has the third {third} (`--third {third}`):\n{names}"))
@@ -157,8 +157,8 @@ fn run_jobs<'a>(jobs: &[&'a Job], request: &Request<'_>) -> Result<(Vec<Outcome<
     let busy_threads = if request.has_load { cores } else { 0 };
     let _sweeper = Sweeper::start()?;
     let mut outcomes = beside_load(busy_threads, || queue::run(jobs, capacity, &logs, print))?;
-    let unsteady = repeat(&mut outcomes, &logs)?;
-    Ok((outcomes, unsteady))
+    let flaky = repeat(&mut outcomes, &logs)?;
+    Ok((outcomes, flaky))
 }
 
 /// Runs failed tests once more, alone, if all of them may be repeated. Returns the names of those that pass now.
@@ -173,17 +173,17 @@ fn repeat<'a>(outcomes: &mut [Outcome<'a>], logs: &Path) -> Result<Vec<&'a str>,
     }
 
     let logs = logs.join("repeated");
-    let mut unsteady = Vec::new();
+    let mut flaky = Vec::new();
     images::make_dir(&logs)?;
     for first in failed {
         let second = queue::run(&[first.job], Capacity { cores: 1, max_jobs: 1 }, &logs, |_| {})?;
         if second.iter().all(|end| end.problem.is_none()) {
             first.problem = None;
-            unsteady.push(first.job.name.as_str());
+            flaky.push(first.job.name.as_str());
         }
     }
 
-    Ok(unsteady)
+    Ok(flaky)
 }
 
 /// Does `work` while this many threads compute without a pause.
@@ -237,7 +237,7 @@ mod tests {
 
     /// Runs tests, each given by its first run, its second run, and whether it may be repeated. Returns the numbers of
     /// failed and of unsteady tests.
-    fn failed_and_unsteady(name: &str, tests: &[(&str, &str, bool)]) -> (usize, usize) {
+    fn failed_and_flaky(name: &str, tests: &[(&str, &str, bool)]) -> (usize, usize) {
         let logs = test_logs(name);
         let job = |(number, &(first, second, may_repeat))| {
             let script = format!("if mkdir '{}/{number}'; then {first}; else {second}; fi", logs.display());
@@ -246,8 +246,8 @@ mod tests {
         let jobs: Vec<Job> = tests.iter().enumerate().map(job).collect();
         let capacity = Capacity { cores: 2, max_jobs: 2 };
         let mut outcomes = queue::run(&jobs.iter().collect::<Vec<_>>(), capacity, &logs, |_| {}).expect("started");
-        let unsteady = repeat(&mut outcomes, &logs).expect("started");
-        (outcomes.iter().filter(|end| end.problem.is_some()).count(), unsteady.len())
+        let flaky = repeat(&mut outcomes, &logs).expect("started");
+        (outcomes.iter().filter(|end| end.problem.is_some()).count(), flaky.len())
     }
 
     #[test]
@@ -256,7 +256,7 @@ mod tests {
         let cost = Cost { wall_seconds: 7.0, cpu_seconds: 3.0 };
         let outcomes = jobs.iter().map(|job| Outcome { job, cost, problem: None, log: PathBuf::new() }).collect();
         let mut costs = Costs::default();
-        update(&mut costs, &Report { build: cost, total: cost, outcomes, unsteady: Vec::new() }, &jobs);
+        update(&mut costs, &Report { build: cost, total: cost, outcomes, flaky: Vec::new() }, &jobs);
         assert_eq!(jobs.map(|job| costs.of(&job.name, job.step) == cost), [false, true]);
     }
 
@@ -273,17 +273,17 @@ mod tests {
     #[test]
     fn what_fails_once_is_run_again_and_what_fails_twice_fails() {
         let unlucky = (FAILS, PASSES, true);
-        assert_eq!(failed_and_unsteady("once", &[(PASSES, FAILS, true), unlucky]), (0, 1));
-        assert_eq!(failed_and_unsteady("twice", &[(FAILS, FAILS, true)]), (1, 0));
+        assert_eq!(failed_and_flaky("once", &[(PASSES, FAILS, true), unlucky]), (0, 1));
+        assert_eq!(failed_and_flaky("twice", &[(FAILS, FAILS, true)]), (1, 0));
         for broken in ["exit 101", "true", "echo 'test c::d ... FAILED'; exit 101"] {
-            assert_eq!(failed_and_unsteady("broken", &[unlucky, (broken, PASSES, true)]), (2, 0), "{broken}");
+            assert_eq!(failed_and_flaky("broken", &[unlucky, (broken, PASSES, true)]), (2, 0), "{broken}");
         }
-        assert_eq!(failed_and_unsteady("many", &[unlucky; MAX_REPEATED + 1]), (MAX_REPEATED + 1, 0));
+        assert_eq!(failed_and_flaky("many", &[unlucky; MAX_REPEATED + 1]), (MAX_REPEATED + 1, 0));
     }
 
     #[test]
     fn a_repeat_needs_the_jobs_permission_and_is_named() {
-        assert_eq!(failed_and_unsteady("allowed", &[(FAILS, PASSES, true)]), (0, 1));
-        assert_eq!(failed_and_unsteady("strict", &[(FAILS, PASSES, false)]), (1, 0));
+        assert_eq!(failed_and_flaky("allowed", &[(FAILS, PASSES, true)]), (0, 1));
+        assert_eq!(failed_and_flaky("strict", &[(FAILS, PASSES, false)]), (1, 0));
     }
 }

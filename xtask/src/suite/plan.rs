@@ -1,11 +1,11 @@
 //! Turns a request into jobs: installs and builds what they need, and lists the tests.
 
-use super::changed::{self, Concerns};
+use super::changed::{self, AffectedChecks};
 use super::costs::Costs;
 use super::jobs::{self, Job};
 use super::steps::Step;
 use super::{lost, readers, sources};
-use crate::programs::{self, Program};
+use crate::programs::{self, TestBinary};
 use crate::workspace::{self, Crate, Target, TargetKind};
 use crate::{compose, images, run, setup, vm};
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
 ///
 /// # Errors
 /// When the program has a test that no command would run or find.
-fn active_tests(target: &Target, program: &Program) -> Result<Vec<String>, String> {
+fn active_tests(target: &Target, program: &TestBinary) -> Result<Vec<String>, String> {
     let (in_sources, (active, ignored)) = (sources::tests_of(target), program.active_and_ignored(&[])?);
     if let Some(test) = active.iter().chain(&ignored).find(|test| !in_sources.contains(test)) {
         let advice = "a macro that makes tests must be in the file that uses it";
@@ -93,7 +93,7 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
     }
 
     lost::check(&crates)?;
-    let concerns = Concerns::of(&readers::with_readers(files), &crates);
+    let concerns = AffectedChecks::of(&readers::with_readers(files), &crates);
     let packages: Vec<&str> = concerns.crates.iter().map(|member| member.package.as_str()).collect();
     run::step(&format!("changed crates: {packages:?}; tests of clusters: {:?}", concerns.cluster_tests));
     let mut jobs = Vec::new();
@@ -123,7 +123,7 @@ fn tests_in_sources(crates: &[Crate]) -> Vec<(&Target, String)> {
 fn build_matching(
     tests: &[(&Target, String)],
     matches: impl Fn(&Target, &str) -> bool,
-) -> Result<Vec<(Target, Program)>, String> {
+) -> Result<Vec<(Target, TestBinary)>, String> {
     let mut chosen: BTreeMap<Target, Vec<String>> = BTreeMap::new();
     for (target, test) in tests.iter().filter(|(target, test)| matches(target, test)) {
         chosen.entry((*target).clone()).or_default().extend(test.split("::").next().map(str::to_owned));

@@ -38,7 +38,7 @@ pub enum Priority {
 }
 
 /// How a process has ended.
-pub struct End {
+pub struct ProcessExit {
     /// Why the job has failed, if it has.
     pub problem: Option<String>,
     pub cost: Cost,
@@ -81,7 +81,7 @@ impl Process {
     }
 
     /// The result, if the process has ended. Stops a process that is older than `time_limit`.
-    pub fn poll(&mut self, time_limit: Duration) -> Option<End> {
+    pub fn poll(&mut self, time_limit: Duration) -> Option<ProcessExit> {
         self.age += std::mem::replace(&mut self.last_poll, Instant::now()).elapsed().min(MAX_GAP);
         // Only a process that has ended and is not yet reaped shows its final times.
         let (state, cpu_seconds) = status(&self.tini.id().to_string()).unwrap_or(('Z', 0.0));
@@ -101,7 +101,7 @@ impl Process {
             Ok(status) => (!status.success()).then(|| status.to_string()),
             Err(error) => Some(format!("wait for it: {error}")),
         };
-        Some(End { problem, cost: Cost { wall_seconds: self.age.as_secs_f64(), cpu_seconds } })
+        Some(ProcessExit { problem, cost: Cost { wall_seconds: self.age.as_secs_f64(), cpu_seconds } })
     }
 }
 
@@ -122,7 +122,7 @@ fn status(pid: &str) -> Option<(char, f64)> {
 mod tests {
     use super::*;
 
-    fn run_script(script: &str, time_limit: Duration) -> End {
+    fn run_script(script: &str, time_limit: Duration) -> ProcessExit {
         let mut command = Command::new("bash");
         let mut process =
             Process::start(command.args(["-c", script]), Priority::Normal, "/dev/null".as_ref()).expect("started");

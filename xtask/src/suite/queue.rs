@@ -8,7 +8,7 @@
 //! compile it first.
 
 use super::jobs::{Job, Work};
-use super::process::{End, Process};
+use super::process::{Process, ProcessExit};
 use super::report::Outcome;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -60,7 +60,7 @@ pub fn run<'a>(
         std::thread::sleep(POLL_PAUSE);
         running.retain_mut(|Running { job, process, log }| {
             let Some(end) = process.poll(job.time_limit()) else { return true };
-            let outcome = judge(job, end, log);
+            let outcome = outcome_of(job, end, log);
             on_end(&outcome);
             outcomes.push(outcome);
             false
@@ -93,7 +93,7 @@ fn weight(job: &Job, age: Duration) -> f64 {
     if job.is_idle() { 0.0 } else { job.cost.cores().max(job.min_cores()).max(least) }
 }
 
-fn judge<'a>(job: &'a Job, end: End, log: &Path) -> Outcome<'a> {
+fn outcome_of<'a>(job: &'a Job, end: ProcessExit, log: &Path) -> Outcome<'a> {
     let mut outcome = Outcome { job, cost: end.cost, problem: end.problem, log: log.to_owned() };
     // A test program also succeeds if it has run nothing, or if the test has called `exit`.
     let is_test = matches!(job.work, Work::Test { .. });

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 /// The number of jobs that the summary names as the dearest.
-const DEAREST: usize = 10;
+const COSTLIEST: usize = 10;
 /// The most lines that the summary repeats from one place in a failed job's output. The log has all.
 const FAILURE_LINES: usize = 40;
 
@@ -46,14 +46,14 @@ impl Outcome<'_> {
     fn failure(&self) -> Option<String> {
         let problem = self.problem.as_ref()?;
         let output = self.output();
-        let shown = telling_lines(&output);
+        let shown = relevant_lines(&output);
         Some(format!("==> FAILED {} ({problem}), see {}\n{}\n", self.job.name, self.log.display(), shown.join("\n")))
     }
 }
 
 /// The lines after the first panic and after the last one, because the test may have expected the first. Without a
 /// panic, the last lines.
-fn telling_lines(output: &str) -> Vec<&str> {
+fn relevant_lines(output: &str) -> Vec<&str> {
     let lines: Vec<&str> = output.lines().collect();
     let mut panics = (0..lines.len()).filter(|&number| lines[number].contains(" panicked at "));
     let first = panics.next().unwrap_or(lines.len().saturating_sub(FAILURE_LINES));
@@ -68,7 +68,7 @@ pub struct Report<'a> {
     pub total: Cost,
     pub outcomes: Vec<Outcome<'a>>,
     /// The names of the tests that passed only when they were repeated.
-    pub unsteady: Vec<&'a str>,
+    pub flaky: Vec<&'a str>,
 }
 
 impl Report<'_> {
@@ -80,7 +80,7 @@ impl Report<'_> {
     /// All jobs, the dearest first, as values that tabs separate.
     pub fn table(&self) -> String {
         let mut table = "cpu_seconds\twall_seconds\tresult\tstep\tname\n".to_owned();
-        for end in self.dearest_first() {
+        for end in self.costliest_first() {
             let (Cost { cpu_seconds, wall_seconds }, Job { step, name, .. }) = (end.cost, end.job);
             let _ = writeln!(table, "{cpu_seconds:.2}\t{wall_seconds:.2}\t{}\t{}\t{name}", end.verdict(), step.name());
         }
@@ -101,15 +101,15 @@ impl Report<'_> {
         lines.extend(["==> the sums of the steps, whose jobs overlap".to_owned(), row(self.build, "the build")]);
         lines.extend(steps.iter().map(|(step, (sum, count))| row(*sum, &format!("{} ({count})", step.name()))));
         lines.extend([row(self.total, "the whole run"), "==> the dearest jobs".to_owned()]);
-        lines.extend(self.dearest_first().iter().take(DEAREST).map(|end| row(end.cost, &end.job.name)));
-        lines.extend(self.unsteady.iter().map(|name| format!("UNSTEADY, passed only when repeated: {name}")));
+        lines.extend(self.costliest_first().iter().take(COSTLIEST).map(|end| row(end.cost, &end.job.name)));
+        lines.extend(self.flaky.iter().map(|name| format!("UNSTEADY, passed only when repeated: {name}")));
 
         let failed = self.failed().len();
         lines.push(format!("{} passed, {failed} failed", self.outcomes.len() - failed));
         lines.join("\n")
     }
 
-    fn dearest_first(&self) -> Vec<&Outcome<'_>> {
+    fn costliest_first(&self) -> Vec<&Outcome<'_>> {
         let mut sorted: Vec<&Outcome<'_>> = self.outcomes.iter().collect();
         sorted.sort_by(|a, b| b.cost.cpu_seconds.total_cmp(&a.cost.cpu_seconds));
         sorted
@@ -129,12 +129,12 @@ mod tests {
     fn an_early_panic_does_not_hide_the_last_one() {
         let log = "log\n".repeat(2 * FAILURE_LINES);
         let output = format!("{log}a panicked at x\n{log}b panicked at y\nthe cause");
-        let shown = telling_lines(&output);
+        let shown = relevant_lines(&output);
         assert_eq!((shown[0], &shown[FAILURE_LINES..]), ("a panicked at x", &["b panicked at y", "the cause"][..]));
     }
 
     #[test]
-    fn the_summary_ends_with_the_ten_dearest_and_the_table_has_all() {
+    fn the_summary_ends_with_the_ten_costliest_and_the_table_has_all() {
         let jobs: Vec<Job> = (0..12).map(|number| Job::script(Step::Unit, &format!("job-{number}"))).collect();
         let outcomes = (0..).zip(&jobs).map(|(number, job)| Outcome {
             job,
@@ -145,13 +145,13 @@ mod tests {
 
         let build = Cost::default();
         let total = Cost::default();
-        let report = Report { build, total, outcomes: outcomes.collect(), unsteady: Vec::new() };
+        let report = Report { build, total, outcomes: outcomes.collect(), flaky: Vec::new() };
         let summary = report.summary();
         assert!(summary.starts_with("==> FAILED job-0 (exit status: 101), see /no/log\n"), "{summary}");
         assert!(summary.contains("  240.0 s wall    66.0 s CPU  unit (12)\n"), "{summary}");
 
-        let dearest: Vec<&str> = summary.split_once("dearest jobs\n").expect("the list").1.lines().collect();
-        assert_eq!((dearest[0], dearest[10]), ("   20.0 s wall    11.0 s CPU  job-11", "11 passed, 1 failed"));
+        let costliest: Vec<&str> = summary.split_once("dearest jobs\n").expect("the list").1.lines().collect();
+        assert_eq!((costliest[0], costliest[10]), ("   20.0 s wall    11.0 s CPU  job-11", "11 passed, 1 failed"));
         assert_eq!(report.table().lines().nth(12), Some("0.00\t20.00\tFAILED\tunit\tjob-0"));
     }
 }

@@ -12,7 +12,7 @@ mod nfs;
 use crate::{
     chaos, images,
     platform::Platform,
-    programs::{self, Built, Program},
+    programs::{self, Built, TestBinary},
     run, setup,
     workspace::{INTEGRATION, LIBRARY},
 };
@@ -238,7 +238,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
 }
 
 /// The test program of a suite, and the beginning of the names of the suite's tests.
-fn find(suite: &Suite, built: &Built) -> Result<(Program, String), String> {
+fn find(suite: &Suite, built: &Built) -> Result<(TestBinary, String), String> {
     match built.program(suite.dir, suite.program) {
         Ok(program) => Ok((program, String::new())),
         Err(_) => Ok((built.program(suite.dir, INTEGRATION)?, format!("{}::", suite.program))),

@@ -8,10 +8,10 @@ use minipod_clock::SHIFTS_VARIABLE;
 use super::UNTIL_END;
 use super::app::{AGENT, App};
 use super::round::Round;
-use crate::faults::{disks, logins};
-use crate::network::Way;
+use crate::disruptions::Disruption;
+use crate::faults::{certificates, disks};
+use crate::network::Direction;
 use crate::run::Run;
-use crate::strikes::Strike;
 
 /// Makes the clock of the daemons that read `file` wrong by so many seconds.
 fn shift_clock(file: &Path, seconds: i64) {
@@ -35,20 +35,23 @@ pub async fn break_each_node(run: &mut Run) {
     let round = Round::begin(run, "nodes").await;
     let filler = disks::fill(run, &disk);
     shift_clock(&shifts, 600);
-    logins::expire_login(run, &expired);
-    for strike in
-        [Strike::Kill(killed), Strike::Stop(stopped), Strike::Cut(cut), Strike::CutOneWay(deaf, Way::Received)]
-    {
-        run.strike(&strike);
+    certificates::expire_certificate(run, &expired);
+    for disruption in [
+        Disruption::Kill(killed),
+        Disruption::Stop(stopped),
+        Disruption::Cut(cut),
+        Disruption::CutOneWay(deaf, Direction::Received),
+    ] {
+        run.inject(&disruption);
     }
     // In this time, the pods of these nodes would become problems of their own.
-    round.until_told(run, Duration::from_secs(45)).await;
+    round.until_firing(run, Duration::from_secs(45)).await;
 
     run.heal();
-    logins::join_again(run, &expired).await;
+    certificates::join_again(run, &expired).await;
     std::fs::remove_file(filler).expect("removed");
     for node in &run.nodes {
-        run.cluster.until_heard(node).await;
+        run.cluster.until_reachable(node).await;
     }
     // Messages about one kind wait ever longer. The end of another kind brings the last ends of nodes with it.
     shift_clock(&shifts, 0);
@@ -60,14 +63,14 @@ pub async fn break_paths(run: &mut Run) {
     run.minictl(&["network", "encrypt"]).await;
     AGENT.start(run).await;
     let round = Round::begin(run, "firewall").await;
-    run.strike(&Strike::CloseWireGuard("node-c".to_owned()));
-    round.until_told(run, UNTIL_END).await;
+    run.inject(&Disruption::CloseWireGuard("node-c".to_owned()));
+    round.until_firing(run, UNTIL_END).await;
     run.heal();
     round.until_ended(run).await;
 
     let round = Round::begin(run, "power-cut").await;
-    run.strike(&Strike::PowerOff("node-c".to_owned()));
-    round.until_told(run, UNTIL_END).await;
+    run.inject(&Disruption::PowerOff("node-c".to_owned()));
+    round.until_firing(run, UNTIL_END).await;
     run.heal();
     round.until_ended(run).await;
 }

@@ -21,8 +21,8 @@ use std::time::Duration;
 use self::app::{App, FAILS};
 use self::round::Round;
 use crate::case;
+use crate::disruptions::Disruption;
 use crate::run::{Run, Setup};
-use crate::strikes::Strike;
 
 /// A pod has 50 s to start, and a scheduler 15 s to look at it. So a busy machine makes no problem.
 const ONE_SERVER: Setup = Setup {
@@ -38,13 +38,13 @@ const ONE_SERVER: Setup = Setup {
 const UNTIL_END: Duration = Duration::from_secs(15);
 
 #[test]
-fn a_crash_loop_and_a_lost_node_are_told() {
+fn a_crash_loop_and_a_lost_node_raise_alerts() {
     let setup = Setup { server_flags: &["--problem-haste=20", "--node-grace=6s"], ..ONE_SERVER };
     case::passes("a_crash_loop_and_a_lost_node_are_told", &setup, async |run: &mut Run| {
         let round = Round::begin(run, "crash-and-loss").await;
         run.apply(&[App { of_pod: "nodeName: node-a,", script: FAILS, ..App::new("web") }.manifest()]).await;
-        run.strike(&Strike::Cut("node-b".to_owned()));
-        round.until_told(run, Duration::ZERO).await;
+        run.inject(&Disruption::Cut("node-b".to_owned()));
+        round.until_firing(run, Duration::ZERO).await;
         run.heal();
         run.minictl(&["delete", "deployment/web"]).await;
         round.until_ended(run).await;
@@ -62,49 +62,49 @@ mod long {
         Setup { nodes: 1, servers: 3, server_flags: &["--problem-haste=10", "--node-grace=6s"], ..ONE_SERVER };
 
     #[test]
-    fn a_lost_sender_is_told() {
+    fn a_lost_sender_raises_an_alert() {
         passes("a_lost_sender_is_told", &THREE_SERVERS, servers::lose_sender);
     }
 
     #[test]
-    fn a_server_that_ends_is_told() {
+    fn a_server_that_exits_raises_an_alert() {
         passes("a_server_that_ends_is_told", &THREE_SERVERS, servers::end_servers);
     }
 
     #[test]
-    fn a_server_without_a_majority_is_told() {
+    fn a_server_without_quorum_raises_an_alert() {
         passes("a_server_without_a_majority_is_told", &THREE_SERVERS, servers::lose_majority);
     }
 
     #[test]
-    fn dead_schedulers_and_a_full_store_are_told() {
+    fn dead_schedulers_and_a_full_store_raise_alerts() {
         let server_flags = &["--problem-haste=10", "--node-grace=6s", "--store-quota=16Mi", "--keep-history=1s"];
         let setup = Setup { schedulers: 2, server_flags, ..THREE_SERVERS };
         passes("dead_schedulers_and_a_full_store_are_told", &setup, servers::kill_schedulers_and_fill_store);
     }
 
     #[test]
-    fn broken_nodes_are_told() {
+    fn broken_nodes_raise_alerts() {
         passes("broken_nodes_are_told", &Setup { nodes: 7, ..ONE_SERVER }, machines::break_each_node);
     }
 
     #[test]
-    fn a_broken_encrypted_path_is_told() {
+    fn a_broken_encrypted_path_raises_an_alert() {
         passes("a_broken_encrypted_path_is_told", &Setup { nodes: 3, ..ONE_SERVER }, machines::break_paths);
     }
 
     #[test]
-    fn broken_apps_are_told() {
+    fn broken_apps_raise_alerts() {
         passes("broken_apps_are_told", &ONE_SERVER, work::break_apps);
     }
 
     #[test]
-    fn unprotected_data_is_told() {
+    fn unprotected_data_raises_an_alert() {
         passes("unprotected_data_is_told", &ONE_SERVER, work::break_protection);
     }
 
     #[test]
-    fn a_healthy_cluster_tells_nothing() {
+    fn a_healthy_cluster_raises_no_alert() {
         passes("a_healthy_cluster_tells_nothing", &Setup { nodes: 3, ..ONE_SERVER }, work::update_drain_and_sleep);
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minipod_proto::Kind;
 use minipod_proto::alarms::{AlarmTarget, AlarmTargetStatus};
-use minipod_tests::alarm_receiver::{AlarmReceiver, news_in};
+use minipod_tests::alarm_receiver::{AlarmReceiver, transitions_in};
 use minipod_tests::wait;
 use tokio::net::TcpListener;
 
@@ -20,7 +20,7 @@ pub struct Round {
 
 /// The news that a round has had of one alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Heard {
+enum AlertState {
     Nothing,
     Beginning,
     End,
@@ -63,39 +63,39 @@ impl Round {
     /// Checks that no message has come yet, and that none comes in this time.
     pub async fn stays_silent(&self, span: Duration) {
         tokio::time::sleep(span).await;
-        self.judge(Heard::Nothing);
+        self.check_notifications(AlertState::Nothing);
     }
 
     /// Waits for all beginnings. Then the faults stay for `span`, in which no further message may come.
-    pub async fn until_told(&self, run: &Run, span: Duration) {
-        self.until_all(run, Heard::Beginning).await;
+    pub async fn until_firing(&self, run: &Run, span: Duration) {
+        self.until_all(run, AlertState::Beginning).await;
         tokio::time::sleep(span).await;
-        self.judge(Heard::Beginning);
+        self.check_notifications(AlertState::Beginning);
     }
 
     /// Waits for all ends, and until no further message can be on its way. Removes the target.
     pub async fn until_ended(self, run: &Run) {
-        self.until_all(run, Heard::End).await;
+        self.until_all(run, AlertState::End).await;
         wait::until("the cluster and the target to rest", || async {
-            self.judge(Heard::End);
+            self.check_notifications(AlertState::End);
             has_no_problem(run).await?;
             let open = self.status(run).await?.alarms;
             if open.is_empty() { Ok(()) } else { Err(format!("{open:?}")) }
         })
         .await;
         run.minictl(&["alarms", "remove", self.name]).await;
-        self.judge(Heard::End);
+        self.check_notifications(AlertState::End);
     }
 
-    async fn until_all(&self, run: &Run, stage: Heard) {
+    async fn until_all(&self, run: &Run, stage: AlertState) {
         let mut noted = 0;
         wait::until(&format!("the {stage:?} of each alarm of the round {}", self.name), || {
-            let all = news_in(&self.receiver.requests());
-            for news in all.iter().filter(|news| news.is_end == (stage == Heard::End)).skip(noted) {
+            let all = transitions_in(&self.receiver.requests());
+            for news in all.iter().filter(|news| news.is_end == (stage == AlertState::End)).skip(noted) {
                 run.journal.note(format_args!("{news:?}"));
                 noted += 1;
             }
-            let heard = self.judge(stage);
+            let heard = self.check_notifications(stage);
             let missing = Vec::from_iter(self.wanted.iter().zip(heard).filter(|(_, heard)| *heard < stage));
             std::future::ready(if missing.is_empty() { Ok(()) } else { Err(format!("missing: {missing:#?}")) })
         })
@@ -103,15 +103,18 @@ impl Round {
     }
 
     /// Fails at news that is unrelated, repeated, or beyond `furthest`. Returns the state of each wanted alarm.
-    fn judge(&self, furthest: Heard) -> Vec<Heard> {
+    fn check_notifications(&self, furthest: AlertState) -> Vec<AlertState> {
         let requests = self.receiver.requests();
-        let all = news_in(&requests);
-        let mut heard = vec![Heard::Nothing; self.wanted.len()];
+        let all = transitions_in(&requests);
+        let mut heard = vec![AlertState::Nothing; self.wanted.len()];
         for news in &all {
             let index = self.wanted.iter().position(|alarm| alarm.kind == news.kind && alarm.object == news.object);
             let index = index.unwrap_or_else(|| panic!("an unrelated alarm: {news:?}"));
-            let (before, now) =
-                if news.is_end { (Heard::Beginning, Heard::End) } else { (Heard::Nothing, Heard::Beginning) };
+            let (before, now) = if news.is_end {
+                (AlertState::Beginning, AlertState::End)
+            } else {
+                (AlertState::Nothing, AlertState::Beginning)
+            };
             assert!(heard[index] == before && now <= furthest, "{news:?} is repeated or early: {all:#?}");
             assert!(
                 self.wanted[index].has_cause(&news.cause),
@@ -122,7 +125,7 @@ impl Round {
         }
 
         for (index, request) in requests.iter().enumerate() {
-            let has_news = news_in(&requests[..=index]).len() > news_in(&requests[..index]).len();
+            let has_news = transitions_in(&requests[..=index]).len() > transitions_in(&requests[..index]).len();
             assert!(has_news, "a message has no news: {}", request.body);
         }
         heard

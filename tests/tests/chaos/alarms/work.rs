@@ -11,10 +11,10 @@ use minipod_tests::{standby_disks, wait};
 use super::UNTIL_END;
 use super::app::{AGENT, App, FAILING_JOB, FAILS};
 use super::round::Round;
+use crate::disruptions::Disruption;
 use crate::pods::Template;
 use crate::registry::{BadRegistry, LIES};
 use crate::run::Run;
-use crate::strikes::Strike;
 
 const PROBE: &str = "readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, timeoutSeconds: 3},";
 const GUARDED: App = App { annotations: "minipod.dev/release: Guarded", of_container: PROBE, ..App::new("api") };
@@ -60,9 +60,9 @@ pub async fn break_apps(run: &mut Run) {
         FAILING_JOB,
     ];
     run.apply(&broken.map(|app| app.manifest())).await;
-    round.until_told(run, UNTIL_END).await;
+    round.until_firing(run, UNTIL_END).await;
 
-    registry.mend();
+    registry.repair();
     driver.clear("before-stage", "disk");
     run.apply(&[SETTINGS.to_owned(), web.manifest(), hungry.manifest(), large.manifest(), GUARDED.manifest()]).await;
     run.minictl(&["delete", &FAILING_JOB.argument()]).await;
@@ -97,9 +97,9 @@ pub async fn break_protection(run: &mut Run) {
     let standby = run.machine(&claim.data().standby.expect("a copy").node);
     let stalled = StalledDisk::at(run.slot().node_data_dir(standby).join("claims/.disks").join(claim.uid()));
     standby_disks::provoke_round(&claim);
-    run.strike(&Strike::Stop(run.schedulers[0].clone()));
+    run.inject(&Disruption::Stop(run.schedulers[0].clone()));
     run.create(&Template::new("waiting")).await;
-    round.until_told(run, Duration::ZERO).await;
+    round.until_firing(run, Duration::ZERO).await;
 
     std::fs::rename(unmounted, backups).expect("renamed");
     drop(stalled);
@@ -120,7 +120,7 @@ pub async fn update_drain_and_sleep(run: &mut Run) {
     update(run, &rolling).await;
 
     run.minictl(&["drain", &drained, "--timeout=1m"]).await;
-    run.strike(&Strike::PowerOff(drained.clone()));
+    run.inject(&Disruption::PowerOff(drained.clone()));
     for app in [STOPPING, freezing] {
         app.until_asleep(run).await;
     }
@@ -134,7 +134,7 @@ pub async fn update_drain_and_sleep(run: &mut Run) {
     round.stays_silent(UNTIL_END).await;
 
     run.apply(&[FAILING_JOB.manifest()]).await;
-    round.until_told(run, Duration::ZERO).await;
+    round.until_firing(run, Duration::ZERO).await;
     run.minictl(&["delete", &FAILING_JOB.argument()]).await;
     round.until_ended(run).await;
 }

@@ -16,12 +16,12 @@ use minipod_tests::wait;
 
 use super::disk::SmallDisk;
 use super::operations::{create, end_of, named};
-use super::steps::{self, Stops};
+use super::steps::{self, Breakpoints};
 use super::victims::{self, Route, Victim};
 use super::writers::{Claim, Class, Writers};
 use crate::run::Run;
 
-pub async fn strike_at_each_step(run: &mut Run) {
+pub async fn disrupt_each_step(run: &mut Run) {
     let victims = victims::choose(run, [&Victim::OF_SENDER[..], &Victim::OTHERS].concat(), 1);
     rounds(run, &victims).await;
 }
@@ -41,7 +41,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
     let writers = Writers::start(run, claims, &route.sender).await;
     let mut completed = Vec::new();
     for &victim in victims {
-        let mut stops = Stops::default();
+        let mut stops = Breakpoints::default();
         let plans = steps::OF_BACKUP.map(|step| Plan { name: format!("{step}-{}", run.next_number()), step });
         for plan in &plans {
             stops.add(run, plan.step, &plan.name);
@@ -55,7 +55,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
         assert!(!matches!(pruned, Ok(Ok(_))), "L: a prune has run beside a backup: {pruned:?}");
 
         let first_fails = async |run: &Run| assert_eq!(plans[0].end(run).await.phase, Phase::Failed);
-        route.strike(run, victim, stops, first_fails).await;
+        route.inject(run, victim, stops, first_fails).await;
         for plan in plans {
             completed.push(plan.complete(run, &writers).await);
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
 
-use super::witness::Write;
+use super::write_history::Write;
 
 /// The files are larger than a frame of a copy, so a copy that breaks off can leave one of them incomplete.
 const BALLAST_FILES: usize = 3;

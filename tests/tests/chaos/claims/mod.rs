@@ -18,13 +18,13 @@ mod operations;
 pub mod promotions;
 mod steps;
 mod victims;
-mod witness;
+mod write_history;
 mod writers;
 
 use self::disk::SmallDisk;
 use self::victims::Victim;
+use crate::disruptions::Disruption;
 use crate::run::{Run, Setup};
-use crate::strikes::Strike;
 
 /// For the tests that strike no API server.
 pub const ONE_SERVER: Setup = Setup { servers: 1, ..TWO_NODES };
@@ -35,7 +35,7 @@ pub const THREE_NODES: Setup = Setup { schedulers: 1, has_failpoints: true, is_f
 /// Each node's whole data directory is on a disk of its own, which is full during an operation.
 pub async fn full_disks(run: &mut Run) {
     for node in run.nodes.clone() {
-        run.strike(&Strike::PowerOff(node.clone()));
+        run.inject(&Disruption::PowerOff(node.clone()));
         SmallDisk::mount(&run.slot().node_data_dir(run.machine(&node)));
     }
 

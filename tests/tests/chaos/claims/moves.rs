@@ -3,18 +3,18 @@
 use minipod_proto::data_kinds::{MoveSpec, Phase};
 
 use super::operations::{self, begin_move, end_of_move};
-use super::steps::{self, Stops};
+use super::steps::{self, Breakpoints};
 use super::victims::{self, Route, Victim};
 use super::writers::{Claim, Class, Writers, now_ms};
 use crate::run::Run;
 
-pub async fn strike_at_each_step(run: &mut Run) {
+pub async fn disrupt_each_step(run: &mut Run) {
     let victims = victims::choose(run, [&Victim::OF_SENDER[..], &Victim::OTHERS].concat(), 2);
     rounds(run, &victims).await;
 }
 
 /// One short round that no strike disturbs.
-pub async fn without_strike(run: &mut Run) {
+pub async fn without_disruption(run: &mut Run) {
     let claims = Claim::for_each(&["committed"], &[Class::Plain, Class::Standby]);
     rounds_with(run, claims, &[Victim::Nobody]).await;
 }
@@ -29,7 +29,7 @@ async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
     let writers = Writers::start(run, claims, &first_node).await;
     for (round, &victim) in victims.iter().enumerate() {
         let route = Route::from_node(run, round);
-        let mut stops = Stops::default();
+        let mut stops = Breakpoints::default();
         let mut moves = Vec::new();
         for claim in &writers.claims {
             stops.add(run, claim.step, &claim.name);
@@ -37,7 +37,7 @@ async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
         }
         stops.until_reached(run).await;
         let first_fails = async |run: &Run| assert_eq!(end_of_move(run, &moves[0]).await.phase, Phase::Failed);
-        route.strike(run, victim, stops, first_fails).await;
+        route.inject(run, victim, stops, first_fails).await;
 
         let mut failed = Vec::new();
         for (claim, name) in writers.claims.iter().zip(moves) {

@@ -11,7 +11,7 @@ use minipod_tests::wait;
 use crate::run::Run;
 
 /// Shorter than the limit of other waits, so that a failure can show the [`state`].
-pub const PATIENCE: Duration = wait::PATIENCE.saturating_sub(Duration::from_secs(5));
+pub const OPERATION_TIMEOUT: Duration = wait::WAIT_TIMEOUT.saturating_sub(Duration::from_secs(5));
 
 /// The metadata of an object in the namespace `default`.
 pub fn named(name: &str) -> ObjectMeta {
@@ -52,7 +52,7 @@ pub async fn end_of<Status>(
         let (phase, status) = read(&object).expect("a valid object");
         if phase.is_finished() { Ok(status) } else { Err(format!("{phase:?}")) }
     });
-    let ended = tokio::time::timeout(PATIENCE, end).await;
+    let ended = tokio::time::timeout(OPERATION_TIMEOUT, end).await;
     ended.unwrap_or_else(|_| panic!("C: the {} {name} does not end\n{}", kind.name(), state(run)))
 }
 

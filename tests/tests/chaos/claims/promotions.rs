@@ -7,14 +7,14 @@ use minipod_tests::wait;
 
 use super::moves;
 use super::operations::{begin_move, end_of_move};
-use super::steps::{self, Stops};
+use super::steps::{self, Breakpoints};
 use super::victims::{self, Route, Victim, until_silent};
-use super::witness::Loss;
+use super::write_history::Loss;
 use super::writers::{Claim, Class, Writers, now_ms};
 use crate::run::Run;
 
 /// In the round without a victim, the lost node returns while the promotions wait.
-pub async fn strike_at_each_step(run: &mut Run) {
+pub async fn disrupt_each_step(run: &mut Run) {
     let victims = victims::choose(run, [&Victim::OTHERS[..], &[Victim::Nobody]].concat(), 1);
     rounds(run, &victims).await;
 }
@@ -37,7 +37,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
     let writers = Writers::start(run, [&automatic[..], &manual].concat(), &first_node).await;
     for (round, &victim) in victims.iter().enumerate() {
         let route = Route::from_node(run, round);
-        let mut stops = Stops::default();
+        let mut stops = Breakpoints::default();
         automatic.iter().for_each(|claim| stops.add(run, claim.step, &claim.name));
         lose_sender(run, &writers, &route).await;
         refuse(run, &writers, &manual[0], &route).await;
@@ -47,7 +47,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
         }
 
         // A promotion need not fail on a full disk, because the standby copy has its room already.
-        route.strike(run, victim, stops, async |_| ()).await;
+        route.inject(run, victim, stops, async |_| ()).await;
         if victim != Victim::Nobody {
             let since_ms = now_ms();
             for claim in &automatic {
@@ -103,7 +103,7 @@ async fn lose_sender(run: &Run, writers: &Writers, route: &Route) {
 async fn let_return(run: &Run, node: &str) {
     run.journal.note(format_args!("{node} returns"));
     run.cluster.cut_link(node, false);
-    run.cluster.until_heard(node).await;
+    run.cluster.until_reachable(node).await;
 }
 
 /// The claim's pod has no lease and still runs, so the API server must refuse the promotion.

@@ -12,9 +12,9 @@ pub const OF_BACKUP: [&str; 3] = ["saving", "saved", "finished"];
 
 /// The points at which operations wait.
 #[derive(Default)]
-pub struct Stops(Vec<String>);
+pub struct Breakpoints(Vec<String>);
 
-impl Stops {
+impl Breakpoints {
     /// `name` is the claim of a move or a promotion, or the plan of a backup.
     pub fn add(&mut self, run: &Run, step: &str, name: &str) {
         let point = format!("{step}.{name}");
@@ -27,7 +27,7 @@ impl Stops {
     pub async fn until_reached(&self, run: &Run) {
         for point in &self.0 {
             let reached = wait::until_true("a step", || pid_at(run, point).is_some());
-            if tokio::time::timeout(operations::PATIENCE, reached).await.is_err() {
+            if tokio::time::timeout(operations::OPERATION_TIMEOUT, reached).await.is_err() {
                 panic!("C: no operation reaches {point}\n{}", operations::state(run));
             }
         }
@@ -41,8 +41,8 @@ impl Stops {
     }
 
     /// Takes all points but the first, so that they can be released later.
-    pub fn split_off_others(&mut self) -> Stops {
-        Stops(self.0.split_off(1))
+    pub fn split_off_others(&mut self) -> Breakpoints {
+        Breakpoints(self.0.split_off(1))
     }
 
     pub fn release(self, run: &Run) {

@@ -7,10 +7,10 @@ use minipod_proto::v1::Node;
 use minipod_tests::wait;
 
 use super::disk::SmallDisk;
-use super::steps::Stops;
+use super::steps::Breakpoints;
 use crate::case::number_in;
+use crate::disruptions::Disruption;
 use crate::run::Run;
-use crate::strikes::Strike;
 
 /// How long the operations run into a fault before the healing.
 const FAULT_TIME: Duration = Duration::from_secs(3);
@@ -83,7 +83,7 @@ impl Route {
 
     /// Strikes the victim, lets the operations run into the fault, and heals the cluster. The receiver's disk stays
     /// full until `failure` has seen the first operation fail.
-    pub async fn strike(&self, run: &mut Run, victim: Victim, mut stops: Stops, failure: impl AsyncFnOnce(&Run)) {
+    pub async fn inject(&self, run: &mut Run, victim: Victim, mut stops: Breakpoints, failure: impl AsyncFnOnce(&Run)) {
         let disk = match victim {
             Victim::SenderDisk => Some(SmallDisk::at(&run.slot().node_data_dir(run.machine(&self.sender)))),
             Victim::ReceiverDisk => Some(SmallDisk::at(&self.receiver_dir)),
@@ -91,10 +91,10 @@ impl Route {
         };
         run.journal.note(format_args!("the victim is {victim:?}, between {} and {}", self.sender, self.receiver));
         disk.iter().for_each(SmallDisk::fill);
-        self.strikes(run, victim, &stops).iter().for_each(|strike| run.strike(strike));
+        self.strikes(run, victim, &stops).iter().for_each(|disruption| run.inject(disruption));
 
         // The other operations would make room for the first: a move discards its copy, and a backup frees a reserve.
-        let others = if victim == Victim::ReceiverDisk { stops.split_off_others() } else { Stops::default() };
+        let others = if victim == Victim::ReceiverDisk { stops.split_off_others() } else { Breakpoints::default() };
         stops.release(run);
         match victim {
             Victim::SenderLink => until_silent(run, &self.sender).await,
@@ -110,20 +110,20 @@ impl Route {
         run.heal();
     }
 
-    fn strikes(&self, run: &mut Run, victim: Victim, stops: &Stops) -> Vec<Strike> {
-        let strike = match victim {
+    fn strikes(&self, run: &mut Run, victim: Victim, stops: &Breakpoints) -> Vec<Disruption> {
+        let disruption = match victim {
             Victim::Nobody | Victim::SenderDisk | Victim::ReceiverDisk => return Vec::new(),
-            Victim::AllServers => return run.servers.iter().cloned().map(Strike::Kill).collect(),
-            Victim::SenderAgent => Strike::Kill(self.sender.clone()),
-            Victim::ReceiverAgent => Strike::Kill(self.receiver.clone()),
-            Victim::SenderPower => Strike::PowerOff(self.sender.clone()),
-            Victim::ReceiverPower => Strike::PowerOff(self.receiver.clone()),
-            Victim::SenderLink => Strike::Cut(self.sender.clone()),
-            Victim::ReceiverLink => Strike::Cut(self.receiver.clone()),
-            Victim::Leader => Strike::Kill(stops.leader(run)),
-            Victim::LeaderLink => Strike::CutFromStore(stops.leader(run)),
+            Victim::AllServers => return run.servers.iter().cloned().map(Disruption::Kill).collect(),
+            Victim::SenderAgent => Disruption::Kill(self.sender.clone()),
+            Victim::ReceiverAgent => Disruption::Kill(self.receiver.clone()),
+            Victim::SenderPower => Disruption::PowerOff(self.sender.clone()),
+            Victim::ReceiverPower => Disruption::PowerOff(self.receiver.clone()),
+            Victim::SenderLink => Disruption::Cut(self.sender.clone()),
+            Victim::ReceiverLink => Disruption::Cut(self.receiver.clone()),
+            Victim::Leader => Disruption::Kill(stops.leader(run)),
+            Victim::LeaderLink => Disruption::CutFromStore(stops.leader(run)),
         };
-        vec![strike]
+        vec![disruption]
     }
 }
 

@@ -14,7 +14,7 @@ use minipod_tests::wait;
 
 use super::copies::{self, Ballast};
 use super::operations;
-use super::witness::{Witness, Write};
+use super::write_history::{Write, WriteHistory};
 use crate::journal::{Journal, lock};
 use crate::run::Run;
 
@@ -117,12 +117,12 @@ struct Evidence {
     ballast: Ballast,
     /// The uid of each claim, by its name.
     uids: BTreeMap<String, String>,
-    witnesses: Mutex<BTreeMap<String, Witness>>,
+    witnesses: Mutex<BTreeMap<String, WriteHistory>>,
 }
 
 impl Evidence {
     /// Checks N, F and K.
-    fn judge(&self) {
+    fn check_invariants(&self) {
         let mut broken = Vec::new();
         for (claim, witness) in lock(&self.witnesses).iter_mut() {
             let record = fs::read_to_string(self.dir.join(claim)).unwrap_or_default();
@@ -135,7 +135,7 @@ impl Evidence {
     }
 
     /// K: some disk has a complete copy with the last write. So it has for the writes that the claim has lost.
-    fn is_kept(&self, claim: &str, witness: &Witness) -> Result<(), String> {
+    fn is_kept(&self, claim: &str, witness: &WriteHistory) -> Result<(), String> {
         let places = || copies::places(&self.node_dirs, &self.uids[claim]);
         let is_found = |write| (0..SEARCHES).any(|_| places().iter().any(|path| self.ballast.is_kept_in(path, write)));
         let mut wanted = witness.losses.iter().map(|loss| &loss.last).chain(witness.last_write());
@@ -168,14 +168,14 @@ impl Writers {
             uids.insert(claim.name.clone(), claim.read(run).await.uid().to_owned());
         }
         let boot_ms = boot_ms();
-        let witnesses = Mutex::new(uids.keys().map(|name| (name.clone(), Witness::new(boot_ms))).collect());
+        let witnesses = Mutex::new(uids.keys().map(|name| (name.clone(), WriteHistory::new(boot_ms))).collect());
         let node_dirs = (0..run.nodes.len()).map(|index| run.slot().node_data_dir(index)).collect();
         let journal = Arc::clone(&run.journal);
         let evidence = Arc::new(Evidence { journal, dir, node_dirs, ballast, uids, witnesses });
-        let judged = Arc::downgrade(&evidence);
+        let shared_evidence = Arc::downgrade(&evidence);
         run.load.spawn(async move {
-            while let Some(evidence) = judged.upgrade() {
-                evidence.judge();
+            while let Some(evidence) = shared_evidence.upgrade() {
+                evidence.check_invariants();
                 drop(evidence);
                 tokio::time::sleep(PAUSE).await;
             }
@@ -186,7 +186,7 @@ impl Writers {
     }
 
     /// Reads or changes the record of a claim.
-    pub fn witness<T>(&self, claim: &Claim, look: impl FnOnce(&mut Witness) -> T) -> T {
+    pub fn witness<T>(&self, claim: &Claim, look: impl FnOnce(&mut WriteHistory) -> T) -> T {
         look(lock(&self.evidence.witnesses).get_mut(&claim.name).expect("a claim of this test"))
     }
 
@@ -207,7 +207,8 @@ impl Writers {
     pub async fn until_writes(&self, run: &Run, claim: &Claim, node: &str, since_ms: i64) {
         let last = || self.witness(claim, |witness| witness.last_write().cloned());
         let has_written = || last().is_some_and(|write| write.node() == node && write.time_ms > since_ms);
-        let waited = tokio::time::timeout(operations::PATIENCE, wait::until_true("a write", has_written)).await;
+        let waited =
+            tokio::time::timeout(operations::OPERATION_TIMEOUT, wait::until_true("a write", has_written)).await;
         if waited.is_err() {
             let state = operations::state(run);
             panic!("C: {} is not written on {node}; the last write is {:?}\n{state}", claim.name, last());
@@ -216,7 +217,7 @@ impl Writers {
 
     /// Deletes the pods and the claims. O: no copy stays on any node.
     pub async fn remove(self, run: &Run) {
-        self.evidence.judge();
+        self.evidence.check_invariants();
         lock(&self.evidence.witnesses).clear();
         let options = DeleteOptions::default();
         for Claim { name, .. } in &self.claims {

@@ -7,16 +7,16 @@ use minipod_proto::v1::{BindBatchRequest, Pod, bind_batch_request::Item, bind_re
 use minipod_tests::{kernel, wait};
 use tokio::task::JoinSet;
 
+use crate::disruptions::Disruption;
 use crate::journal::lock;
-use crate::load::releases;
+use crate::load::rollouts;
 use crate::pods::{ONE_START, Template};
 use crate::run::Run;
-use crate::strikes::Strike;
 
 /// Clients, watchers and agents go on at the other servers.
 pub async fn kill_api_server(run: &mut Run) {
     let server = run.any_server();
-    run.strike(&Strike::Kill(server));
+    run.inject(&Disruption::Kill(server));
     for node in run.nodes.clone() {
         run.until_served(&node).await;
     }
@@ -26,7 +26,7 @@ pub async fn kill_api_server(run: &mut Run) {
 /// continues.
 pub async fn stop_api_server(run: &mut Run) {
     let server = run.any_server();
-    run.strike(&Strike::Stop(server));
+    run.inject(&Disruption::Stop(server));
     for node in run.nodes.clone() {
         run.until_served(&node).await;
     }
@@ -34,7 +34,7 @@ pub async fn stop_api_server(run: &mut Run) {
 
 /// New pods wait, and nothing else happens. Releases need no scheduler, so this fault is no reason for a rollback.
 pub async fn kill_scheduler(run: &mut Run) {
-    run.schedulers.clone().into_iter().for_each(|scheduler| run.strike(&Strike::Kill(scheduler)));
+    run.schedulers.clone().into_iter().for_each(|scheduler| run.inject(&Disruption::Kill(scheduler)));
     run.create(&Template::new("waiting")).await;
     let node = run.any_node();
     run.launch(&Template::new("bound").bound_to(&node)).await;
@@ -43,7 +43,7 @@ pub async fn kill_scheduler(run: &mut Run) {
     })
     .await;
     wait::until("H: a release with each kind of hand-over to be complete", || async {
-        let status = releases::read(run.client()).await?.status;
+        let status = rollouts::read(run.client()).await?.status;
         let released =
             |parity| status.revisions.iter().any(|one| one.released && one.number > 1 && one.number % 2 == parity);
         if released(0) && released(1) { Ok(()) } else { Err(status.message) }
@@ -61,7 +61,7 @@ pub async fn kill_agent(run: &mut Run) {
         pods.push(run.launch(&Template::new(name).on(&node)).await);
     }
 
-    run.strike(&Strike::Kill(node.clone()));
+    run.inject(&Disruption::Kill(node.clone()));
     run.delete("deleted", None).await;
     run.delete("forced", Some(0)).await;
     assert!(pods.iter().all(|pod| kernel::containers(pod.uid()).contains_key("app")), "A: containers need no agent");
@@ -102,20 +102,24 @@ pub async fn kill_agent_between_steps(run: &mut Run) {
         assert!(run.marks(&pod).starts_with(&ONE_START.map(str::to_owned)), "I: {step}: {:?}", run.marks(&pod));
     }
 
-    assert_eq!(*lock(&run.load.silences), [""; 0], "C: an agent was away for a moment, and its node was not ready");
+    assert_eq!(
+        *lock(&run.load.unready_nodes),
+        [""; 0],
+        "C: an agent was away for a moment, and its node was not ready"
+    );
 }
 
 /// The supervisor ends the mover without its agent, before the replacement exists. All other pods run on.
 pub async fn stop_agent(run: &mut Run) {
     let node = run.any_node();
-    super::network::lose_node(run, &node, &Strike::Stop(node.clone())).await;
+    super::network::lose_node(run, &node, &Disruption::Stop(node.clone())).await;
 }
 
 /// A scheduler wakes up with an old view of the cluster. The API server refuses bindings that were made from that view.
 pub async fn stop_scheduler(run: &mut Run) {
     let stopped = run.schedulers[0].clone();
     let other = run.schedulers[1].clone();
-    run.strike(&Strike::Stop(stopped));
+    run.inject(&Disruption::Stop(stopped));
     let large = |name: &str| Template { resources: "requests: {cpu: 2500m}".to_owned(), ..Template::new(name) };
     let seen = run.create(&large("large")).await;
     let node = run.cluster.until_phase("large", "Running").await.spec().node_name.clone();
@@ -138,7 +142,7 @@ pub async fn stop_scheduler(run: &mut Run) {
     run.delete("unplaced", None).await;
 
     run.heal();
-    run.strike(&Strike::Kill(other));
+    run.inject(&Disruption::Kill(other));
     run.until_served(&node).await;
     run.delete("large", None).await;
 }
@@ -148,7 +152,7 @@ pub async fn restart_everything(run: &mut Run) {
     for _ in 0..2 {
         let mut daemons = [run.nodes.clone(), run.servers.clone(), run.schedulers.clone()].concat();
         run.rng.shuffle(&mut daemons);
-        daemons.into_iter().for_each(|name| run.strike(&Strike::Kill(name)));
+        daemons.into_iter().for_each(|name| run.inject(&Disruption::Kill(name)));
         run.settle().await;
     }
 }
@@ -158,7 +162,7 @@ pub async fn restart_everything(run: &mut Run) {
 pub async fn many_schedulers(run: &mut Run) {
     for wave in 0..2 {
         if wave == 1 {
-            run.schedulers.clone().into_iter().skip(2).for_each(|scheduler| run.strike(&Strike::Kill(scheduler)));
+            run.schedulers.clone().into_iter().skip(2).for_each(|scheduler| run.inject(&Disruption::Kill(scheduler)));
         }
 
         let mut requests = JoinSet::new();

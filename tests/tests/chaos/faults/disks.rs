@@ -10,10 +10,10 @@ use minipod_proto::Resource;
 use minipod_proto::v1::{ConfigMap, Node};
 use minipod_tests::{cluster, wait};
 
+use crate::disruptions::Disruption;
 use crate::network::output;
 use crate::pods::Template;
 use crate::run::Run;
-use crate::strikes::Strike;
 
 /// A ConfigMap of 400 kB that does not compress well.
 pub fn ballast(run: &mut Run, name: &str) -> ConfigMap {
@@ -74,7 +74,7 @@ pub async fn store_is_full(run: &mut Run) {
 
     let server = run.any_server();
     let dir = run.slot().data().join(format!("store-{server}"));
-    run.strike(&Strike::Kill(server.clone()));
+    run.inject(&Disruption::Kill(server.clone()));
     move_to_small_disk(&dir);
     run.settle().await;
     let filler = fill(run, &dir);
@@ -100,7 +100,7 @@ pub async fn store_is_full(run: &mut Run) {
 /// Switches a node off, and gives it a small disk that it watches closely. Returns the directory of that disk.
 pub fn give_small_disk(run: &mut Run, node: &str) -> PathBuf {
     let dir = run.slot().node_data_dir(run.machine(node));
-    run.strike(&Strike::PowerOff(node.to_owned()));
+    run.inject(&Disruption::PowerOff(node.to_owned()));
     move_to_small_disk(&dir);
     for (flag, value) in [
         ("eviction-hard", "nodefs.available<10%"),
@@ -156,7 +156,7 @@ pub async fn slow_syncs(run: &mut Run) {
     // Each lease is a write, and waits for several syncs. So a mover may end, and start again on its node.
     run.allow_lost_leases();
     let servers = if run.rng.bool() { vec![run.leader().await] } else { run.servers.clone() };
-    servers.iter().for_each(|server| run.strike(&Strike::SlowSyncs(server.clone())));
+    servers.iter().for_each(|server| run.inject(&Disruption::SlowSyncs(server.clone())));
     let node = run.any_node();
     super::network::endure(run, &node).await;
     let log = std::fs::read_to_string(run.syncs_log(&servers[0])).expect("strace's log");
@@ -166,7 +166,7 @@ pub async fn slow_syncs(run: &mut Run) {
 /// After a failed sync nobody knows what the disk has. So the server ends, and acknowledges nothing more.
 pub async fn failing_syncs(run: &mut Run) {
     let server = if run.rng.bool() { run.leader().await } else { run.any_server() };
-    run.strike(&Strike::FailSyncs(server.clone()));
+    run.inject(&Disruption::FailSyncs(server.clone()));
     let (how, log) = run.until_ended(&server).await;
     assert!(how != "exit status: 0" && log.contains("Input/output error"), "{how}: the log must say why: {log}");
     let node = run.any_node();
@@ -182,7 +182,7 @@ pub async fn power_cut(run: &mut Run) {
             run.until_writes().await;
         }
         tokio::time::sleep(Duration::from_millis(run.rng.u64(0..1_500))).await;
-        run.servers.clone().into_iter().for_each(|server| run.strike(&Strike::Kill(server)));
+        run.servers.clone().into_iter().for_each(|server| run.inject(&Disruption::Kill(server)));
         run.heal();
     }
 }

@@ -10,8 +10,8 @@ use minipod_tests::web::load::{HOST, Load};
 use minipod_tests::{cluster, wait, web};
 use tokio::task::block_in_place;
 
+use crate::disruptions::Disruption;
 use crate::run::Run;
-use crate::strikes::Strike;
 
 /// Without a pause the clients would take the processor from the agents.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -22,7 +22,7 @@ async fn apply(run: &Run, manifest: &str) {
     run.minictl(&["apply", "-f", &file.to_string_lossy()]).await;
 }
 
-pub async fn strikes_under_requests(run: &mut Run) {
+pub async fn disrupt_under_load(run: &mut Run) {
     let [of_ingress, of_gateway] = [210, 201].map(|last| web::free_address(&run.cluster, last));
     let addresses = [of_ingress, of_gateway];
     let all_answer = |start: &str| block_in_place(|| addresses.map(|address| until_answer(address, HOST, "/", start)));
@@ -42,7 +42,7 @@ pub async fn strikes_under_requests(run: &mut Run) {
     apply(run, &web::WEB.replace("value: \"1\"", "value: \"2\"")).await;
     apply(run, &web::ingress("second", "second.localhost")).await;
     let leader = run.leader().await;
-    run.strike(&Strike::Kill(leader));
+    run.inject(&Disruption::Kill(leader));
     block_in_place(|| load.goes_on("the end of the leader during a rolling update"));
     run.heal();
     run.until_writes().await;
@@ -52,7 +52,7 @@ pub async fn strikes_under_requests(run: &mut Run) {
 
     run.allow_lost_leases();
     for daemon in [run.servers.clone(), run.nodes.clone()].concat() {
-        run.strike(&Strike::Kill(daemon));
+        run.inject(&Disruption::Kill(daemon));
     }
     block_in_place(|| load.goes_on("the end of all API servers and agents"));
     all_answer("200 version 2");
@@ -69,7 +69,7 @@ pub async fn strikes_under_requests(run: &mut Run) {
     all_answer("200 version 2");
     run.journal.note(format_args!("new connections work after {} ms", cut.elapsed().as_millis()));
     run.cluster.cut_link(&node, false);
-    run.cluster.until_heard(&node).await;
+    run.cluster.until_reachable(&node).await;
     block_in_place(|| addresses.map(|address| web::until_holder(&run.cluster, address, &[])));
     all_answer("200 version 2");
 

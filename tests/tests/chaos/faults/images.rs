@@ -63,7 +63,7 @@ pub async fn bad_registry(run: &mut Run) {
     }
 
     assert!(registry.spoiled() < 100, "B: the nodes asked {} times without a pause", registry.spoiled());
-    registry.mend();
+    registry.repair();
     for (name, _) in faults {
         run.cluster.until_phase(name, "Running").await;
     }

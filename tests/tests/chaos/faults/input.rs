@@ -90,7 +90,7 @@ pub async fn many_connections(run: &mut Run) {
         Ok(count) => count > 0,
         Err(error) => error.kind() == ErrorKind::WouldBlock,
     };
-    let deadline = tokio::time::Instant::now() + wait::PATIENCE;
+    let deadline = tokio::time::Instant::now() + wait::WAIT_TIMEOUT;
     while !idle.is_empty() {
         assert!(tokio::time::Instant::now() < deadline, "B: {} idle connections stay open", idle.len());
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;

@@ -1,13 +1,13 @@
 //! The faults. Each is a function that breaks a cluster under load, and checks what must follow. Afterwards its test
 //! heals the cluster and checks all invariants.
 
+pub mod certificates;
 mod clock;
 pub mod daemons;
 pub mod disks;
 mod gateway;
 mod images;
 mod input;
-pub mod logins;
 pub mod network;
 mod paths;
 mod processes;
@@ -16,13 +16,13 @@ mod volumes;
 
 use std::time::Duration;
 
-use minipod_tests::world::World;
+use minipod_tests::world::WanCluster;
 use minipod_tests::world::internet::Site;
 
 use crate::case::{self, number_in};
 use crate::claims::{self, ONE_SERVER, THREE_NODES, TWO_NODES};
+use crate::disruptions::Disruption;
 use crate::run::{Run, Setup};
-use crate::strikes::Strike;
 
 const USUAL: Setup = Setup::USUAL;
 
@@ -73,14 +73,14 @@ faults! {
     f32_many_connections: input::many_connections, USUAL;
     f33_delete_in_the_middle: images::delete_in_the_middle, USUAL;
     f34_bad_registry: images::bad_registry, USUAL;
-    f35_expired_certificate: logins::expired_certificate, USUAL;
+    f35_expired_certificate: certificates::expired_certificate, USUAL;
     f36_old_supervisor: processes::old_supervisor, USUAL;
     f37_kill_during_mounts: volumes::kill_between_steps, Setup { slowness: 4, ..USUAL };
-    f38_strikes_during_moves: claims::moves::strike_at_each_step, THREE_NODES;
-    f39_strikes_during_backups: claims::backups::strike_at_each_step, TWO_NODES;
-    f40_strikes_during_promotions: claims::promotions::strike_at_each_step, TWO_NODES;
+    f38_faults_during_moves: claims::moves::disrupt_each_step, THREE_NODES;
+    f39_faults_during_backups: claims::backups::disrupt_each_step, TWO_NODES;
+    f40_faults_during_promotions: claims::promotions::disrupt_each_step, TWO_NODES;
     f41_full_disks_during_copies: claims::full_disks, ONE_SERVER;
-    f42_strikes_behind_the_gateway: gateway::strikes_under_requests, Setup { schedulers: 1, slowness: 4, ..USUAL };
+    f42_faults_behind_the_gateway: gateway::disrupt_under_load, Setup { schedulers: 1, slowness: 4, ..USUAL };
     #[ignore = "takes ten minutes: cargo xtask chaos outage"]
     outage: long_outage, USUAL;
 }
@@ -88,17 +88,17 @@ faults! {
 // These faults need machines behind NAT, so they have a cluster of their own kind.
 #[test]
 fn f43_relay_ends() {
-    World::run(&[Site::Home, Site::Mobile, Site::Six], paths::end_each_relay);
+    WanCluster::run(&[Site::Home, Site::Mobile, Site::Six], paths::end_each_relay);
 }
 
 #[test]
 fn f44_new_address_of_a_home() {
-    World::run(&[Site::Cloud, Site::Home, Site::Mobile, Site::Cabin], paths::change_addresses);
+    WanCluster::run(&[Site::Cloud, Site::Home, Site::Mobile, Site::Cabin], paths::change_addresses);
 }
 
 /// All API servers are away for a long time. Only the movers end.
 async fn long_outage(run: &mut Run) {
     run.allow_lost_leases();
-    run.servers.clone().into_iter().for_each(|server| run.strike(&Strike::Kill(server)));
+    run.servers.clone().into_iter().for_each(|server| run.inject(&Disruption::Kill(server)));
     tokio::time::sleep(Duration::from_secs(60 * number_in("MINIPOD_CHAOS_MINUTES", 10))).await;
 }

@@ -5,49 +5,54 @@ use std::time::Duration;
 use minipod_proto::Resource;
 use minipod_tests::{kernel, wait};
 
+use crate::disruptions::Disruption;
 use crate::journal::lock;
-use crate::network::Way;
-use crate::pods::keeper_of;
+use crate::network::Direction;
+use crate::pods::pinned_pod_of;
 use crate::run::Run;
-use crate::strikes::Strike;
 
 /// Longer than a node's grace period and its lease, so that a cluster that takes a node for lost shows it.
 const LONGER_THAN_TIMERS: Duration = Duration::from_secs(30);
 
-fn any_way(run: &mut Run) -> Way {
-    if run.rng.bool() { Way::Sent } else { Way::Received }
+fn any_direction(run: &mut Run) -> Direction {
+    if run.rng.bool() { Direction::Sent } else { Direction::Received }
 }
 
 /// Makes a node silent with `strike`. Its mover must be replaced, and its keeper must wait.
-pub async fn lose_node(run: &mut Run, node: &str, strike: &Strike) {
-    let mover = run.baseline.mover_on(node);
+pub async fn lose_node(run: &mut Run, node: &str, disruption: &Disruption) {
+    let failover_pod = run.baseline.failover_pod_on(node);
     run.baseline.out_of_contact.insert(node.to_owned());
 
     // The phase of the node's heartbeats differs with the seed.
     tokio::time::sleep(Duration::from_millis(run.rng.u64(0..5_000))).await;
-    run.strike(strike);
+    run.inject(disruption);
     wait::until("the mover to run on another node", || async {
-        let pod = run.cluster.pod(mover.name()).await?;
+        let pod = run.cluster.pod(failover_pod.name()).await?;
         let has_moved = pod.node_name() != Some(node) && pod.condition_true("Ready");
         if has_moved { Ok(()) } else { Err(format!("{:?}", pod.status())) }
     })
     .await;
-    assert_eq!(kernel::processes_in_cgroup(mover.uid()), [], "S: the replaced {} still runs", mover.name());
+    assert_eq!(
+        kernel::processes_in_cgroup(failover_pod.uid()),
+        [],
+        "S: the replaced {} still runs",
+        failover_pod.name()
+    );
 
-    let keeper = run.pod(&keeper_of(node)).await;
-    assert!(!keeper.condition_true("Ready") && !keeper.is_terminating(), "{:?}", keeper.status());
-    assert_eq!(*lock(&run.load.silences), [node], "C: only this node is not ready");
+    let pinned_pod = run.pod(&pinned_pod_of(node)).await;
+    assert!(!pinned_pod.condition_true("Ready") && !pinned_pod.is_terminating(), "{:?}", pinned_pod.status());
+    assert_eq!(*lock(&run.load.unready_nodes), [node], "C: only this node is not ready");
 }
 
 pub async fn cut_node(run: &mut Run) {
     let node = run.any_node();
-    lose_node(run, &node, &Strike::Cut(node.clone())).await;
+    lose_node(run, &node, &Disruption::Cut(node.clone())).await;
 }
 
 pub async fn cut_one_way(run: &mut Run) {
     let node = run.any_node();
-    let way = any_way(run);
-    lose_node(run, &node, &Strike::CutOneWay(node.clone(), way)).await;
+    let direction = any_direction(run);
+    lose_node(run, &node, &Disruption::CutOneWay(node.clone(), direction)).await;
 }
 
 /// Lets the cluster work with a bad link of `node`. No node may count as silent.
@@ -55,28 +60,28 @@ pub async fn endure(run: &mut Run, node: &str) {
     let end = tokio::time::sleep(LONGER_THAN_TIMERS);
     run.until_served(node).await;
     end.await;
-    assert_eq!(*lock(&run.load.silences), [""; 0], "C: nodes that work were not ready");
+    assert_eq!(*lock(&run.load.unready_nodes), [""; 0], "C: nodes that work were not ready");
 }
 
 pub async fn lose_packets(run: &mut Run) {
     let node = run.any_node();
-    let way = any_way(run);
-    run.strike(&Strike::Lose(node.clone(), way));
+    let direction = any_direction(run);
+    run.inject(&Disruption::Lose(node.clone(), direction));
     endure(run, &node).await;
 }
 
 pub async fn delay_packets(run: &mut Run) {
     let node = run.any_node();
     let server = run.any_server();
-    run.strike(&Strike::Delay(node.clone()));
+    run.inject(&Disruption::Delay(node.clone()));
     // A node reaches a slow server only with both delays, and may use it all the same.
-    run.strike(&Strike::Delay(server));
+    run.inject(&Disruption::Delay(server));
     endure(run, &node).await;
 }
 
 /// The pings of HTTP/2 find the dead connections, and new ones are made before the node's grace period ends.
 pub async fn half_open_connections(run: &mut Run) {
     let node = run.any_node();
-    run.strike(&Strike::HalfOpen(node.clone()));
+    run.inject(&Disruption::HalfOpen(node.clone()));
     endure(run, &node).await;
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use minipod_tests::netns::Netns;
 use minipod_tests::wait;
 use minipod_tests::world::internet::Site;
-use minipod_tests::world::{RELAYS, World, pod_of};
+use minipod_tests::world::{RELAYS, WanCluster, pod_of};
 
 /// Traffic must be back this long after a fault.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 struct Pods(BTreeMap<Site, (String, Netns)>);
 
 impl Pods {
-    fn of(world: &World) -> Pods {
+    fn of(world: &WanCluster) -> Pods {
         Pods(world.members.iter().map(|&site| (site, world.pod(&pod_of(site)))).collect())
     }
 
@@ -46,13 +46,13 @@ impl Pods {
     }
 }
 
-fn members_except(world: &World, site: Site) -> Vec<Site> {
+fn members_except(world: &WanCluster, site: Site) -> Vec<Site> {
     world.members.iter().copied().filter(|&member| member != site).collect()
 }
 
 /// Cuts off the relay between the two homes, and then the relay that has replaced it. One of these two machines also
 /// runs the API server.
-pub fn end_each_relay(world: &mut World) {
+pub fn end_each_relay(world: &mut WanCluster) {
     let pods = Pods::of(world);
     let home = world.node(Site::Home).expect("the node");
     let paths = &home.network().expect("its network").paths;
@@ -71,7 +71,7 @@ pub fn end_each_relay(world: &mut World) {
 }
 
 /// The pods of the home only answer, because a packet from there would tell the others the new address at once.
-pub fn change_addresses(world: &mut World) {
+pub fn change_addresses(world: &mut WanCluster) {
     let pods = Pods::of(world);
     for home in [Site::Home, Site::Mobile] {
         world.internet().change_address(home);

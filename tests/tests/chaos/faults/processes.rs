@@ -6,10 +6,10 @@ use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 use minipod_tests::{cluster, kernel, wait};
 
+use crate::disruptions::{self, Disruption, PodProcess};
 use crate::pods::{self, Template};
 use crate::programs;
 use crate::run::Run;
-use crate::strikes::{self, Part, Strike};
 
 /// Waits until a pod is ready with these marks, and with these restart counts of its sidecar and its app.
 async fn until_restarted(run: &Run, name: &str, marks: &str, restarts: [i32; 2]) -> Pod {
@@ -24,42 +24,42 @@ async fn until_restarted(run: &Run, name: &str, marks: &str, restarts: [i32; 2])
 }
 
 /// The pod gets a new sandbox, and begins again with its init containers. Its old processes end.
-async fn loses_its_sandbox(run: &mut Run, node: &str, strike: &Strike) {
-    let name = pods::keeper_of(node);
+async fn loses_its_sandbox(run: &mut Run, node: &str, disruption: &Disruption) {
+    let name = pods::pinned_pod_of(node);
     let before = kernel::processes_in_cgroup(run.baseline.pod(&name).uid());
-    run.strike(strike);
+    run.inject(disruption);
     run.heal();
-    let keeper = until_restarted(run, &name, "first second app first second app", [1, 1]).await;
-    let after = kernel::processes_in_cgroup(keeper.uid());
+    let pinned_pod = until_restarted(run, &name, "first second app first second app", [1, 1]).await;
+    let after = kernel::processes_in_cgroup(pinned_pod.uid());
     assert!(before.iter().all(|old| !after.contains(old)), "O: old processes run on: {before:#?} {after:#?}");
 }
 
 pub async fn kill_supervisor(run: &mut Run) {
     let node = run.any_node();
-    loses_its_sandbox(run, &node, &Strike::KillInKeeper(node.clone(), Part::Supervisor)).await;
+    loses_its_sandbox(run, &node, &Disruption::KillInKeeper(node.clone(), PodProcess::Supervisor)).await;
 }
 
 pub async fn kill_pause(run: &mut Run) {
     let node = run.any_node();
-    loses_its_sandbox(run, &node, &Strike::KillInKeeper(node.clone(), Part::Pause)).await;
+    loses_its_sandbox(run, &node, &Disruption::KillInKeeper(node.clone(), PodProcess::Pause)).await;
 }
 
 /// The agent removes what the pods have left on the disk, and starts them again.
 pub async fn reboot_node(run: &mut Run) {
     let node = run.any_node();
     run.launch(&Template::new("once").on(&node).with("restartPolicy: Never")).await;
-    loses_its_sandbox(run, &node, &Strike::PowerOff(node.clone())).await;
+    loses_its_sandbox(run, &node, &Disruption::PowerOff(node.clone())).await;
     run.cluster.until_phase("once", "Failed").await;
 }
 
 /// Only the sidecar starts again.
 pub async fn kill_sidecar(run: &mut Run) {
     let node = run.any_node();
-    let keeper = run.baseline.pod(&pods::keeper_of(&node));
-    let app = || kernel::containers(keeper.uid()).get("app").map(|app| (app.pid, app.start_ticks));
+    let pinned_pod = run.baseline.pod(&pods::pinned_pod_of(&node));
+    let app = || kernel::containers(pinned_pod.uid()).get("app").map(|app| (app.pid, app.start_ticks));
     let before = app().expect("the app runs");
-    run.strike(&Strike::KillInKeeper(node, Part::Sidecar));
-    until_restarted(run, keeper.name(), "first second app", [1, 0]).await;
+    run.inject(&Disruption::KillInKeeper(node, PodProcess::Sidecar));
+    until_restarted(run, pinned_pod.name(), "first second app", [1, 0]).await;
     assert_eq!(app(), Some(before), "A: the app's process");
 }
 
@@ -71,7 +71,7 @@ pub async fn kill_during_init(run: &mut Run) {
     wait::until_true("the second init container to run", || second().is_some()).await;
     let killed = second();
     if run.rng.bool() {
-        run.strike(&Strike::Kill(node));
+        run.inject(&Disruption::Kill(node));
     }
 
     run.journal.note("STRIKE SIGKILL for the second init container");
@@ -126,7 +126,7 @@ pub async fn old_supervisor(run: &mut Run) {
     run.daemon(&node).launch().set_flag("podshim", program.to_str());
     run.restart(&node);
     let pod = run.launch(&Template { has_sidecar: true, ..Template::new("old") }.on(&node)).await;
-    let supervisor = strikes::pid_of(pod.uid(), Part::Supervisor).expect("a supervisor");
+    let supervisor = disruptions::pid_of(pod.uid(), PodProcess::Supervisor).expect("a supervisor");
     let executable = std::fs::read(format!("/proc/{supervisor}/exe")).expect("its program");
     assert!(executable == std::fs::read(&program).expect("readable"), "the pod has the old supervisor");
     run.settle().await;
@@ -138,8 +138,8 @@ pub async fn old_supervisor(run: &mut Run) {
     run.settle().await;
 
     run.baseline.disturbed.insert("old".to_owned());
-    kernel::kill(strikes::pid_of(pod.uid(), Part::Sidecar).expect("a sidecar"));
+    kernel::kill(disruptions::pid_of(pod.uid(), PodProcess::Sidecar).expect("a sidecar"));
     until_restarted(run, "old", "first second app", [1, 0]).await;
     run.cluster.exec("old", "app", &["true"]).await.expect("a program runs in the pod");
-    assert_eq!(strikes::pid_of(pod.uid(), Part::Supervisor), Some(supervisor), "A: the pod's supervisor");
+    assert_eq!(disruptions::pid_of(pod.uid(), PodProcess::Supervisor), Some(supervisor), "A: the pod's supervisor");
 }

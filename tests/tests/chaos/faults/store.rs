@@ -7,15 +7,15 @@ use minipod_proto::Resource;
 use minipod_proto::v1::{ConfigMap, Namespace};
 use minipod_tests::{kernel, wait};
 
+use crate::disruptions::Disruption;
 use crate::journal::lock;
 use crate::run::Run;
-use crate::strikes::Strike;
 
 pub async fn kill_leader(run: &mut Run) {
     for _ in 0..2 {
         let leader = run.leader().await;
         tokio::time::sleep(Duration::from_millis(run.rng.u64(0..1_000))).await;
-        run.strike(&Strike::Kill(leader));
+        run.inject(&Disruption::Kill(leader));
         let node = run.any_node();
         run.until_served(&node).await;
         run.settle().await;
@@ -39,14 +39,14 @@ pub async fn cut_minority(run: &mut Run) {
     let server = if run.rng.bool() { run.leader().await } else { run.any_server() };
     let alone = run.client_of(&server);
     let mut watch = alone.watch::<Namespace>(&minipod_client::Query::all(), 0).await.expect("a watch");
-    run.strike(&Strike::CutFromStore(server.clone()));
+    run.inject(&Disruption::CutFromStore(server.clone()));
     assert_refuses(&alone).await;
 
     let end = async {
         while watch.next().await?.is_some() {}
         Ok(())
     };
-    let end = tokio::time::timeout(wait::PATIENCE, end).await;
+    let end = tokio::time::timeout(wait::WAIT_TIMEOUT, end).await;
     assert!(matches!(end, Ok(Err(ClientError::Unavailable { .. }))), "the watch at {server}: {end:?}");
 
     for node in run.nodes.clone() {
@@ -59,13 +59,13 @@ pub async fn lose_majority(run: &mut Run) {
     let survivor = run.any_server();
     run.allow_lost_leases();
     for server in run.servers.clone().into_iter().filter(|server| *server != survivor) {
-        let strike = if run.rng.bool() { Strike::Kill(server) } else { Strike::Cut(server) };
-        run.strike(&strike);
+        let disruption = if run.rng.bool() { Disruption::Kill(server) } else { Disruption::Cut(server) };
+        run.inject(&disruption);
     }
 
     assert_refuses(&run.client_of(&survivor)).await;
-    for mover in run.nodes.iter().map(|node| run.baseline.mover_on(node)) {
-        wait::until_true("the mover to end", || kernel::containers(mover.uid()).is_empty()).await;
+    for failover_pod in run.nodes.iter().map(|node| run.baseline.failover_pod_on(node)) {
+        wait::until_true("the mover to end", || kernel::containers(failover_pod.uid()).is_empty()).await;
     }
 }
 
@@ -73,7 +73,7 @@ pub async fn lose_majority(run: &mut Run) {
 /// behind must get the error that makes it list again.
 pub async fn compaction(run: &mut Run) {
     let server = run.any_server();
-    run.strike(&Strike::Stop(server));
+    run.inject(&Disruption::Stop(server));
     run.until_writes().await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     run.settle().await;
@@ -87,7 +87,7 @@ pub async fn compaction(run: &mut Run) {
     run.until_writes().await;
     for server in run.servers.clone() {
         let client = run.client_of(&server);
-        let deadline = tokio::time::Instant::now() + wait::PATIENCE;
+        let deadline = tokio::time::Instant::now() + wait::WAIT_TIMEOUT;
         loop {
             tokio::time::sleep(Duration::from_secs(2)).await;
             run.restart(&server);

@@ -2,8 +2,8 @@
 
 use minipod_tests::storage::{Fault, TestDriver, pod_with_claim, shell};
 
+use crate::disruptions::Disruption;
 use crate::run::Run;
-use crate::strikes::Strike;
 
 /// Each of these points has a volume and a pod with its name.
 const IN_MOUNT: [&str; 5] = ["before-attach", "before-stage", "after-stage", "before-publish", "after-publish"];
@@ -48,9 +48,9 @@ pub async fn kill_between_steps(run: &mut Run) {
 
         run.journal.note(format_args!("all volumes wait, and the victim is the {victim:?}"));
         match victim {
-            Victim::Agent => run.strike(&Strike::Kill(node.clone())),
+            Victim::Agent => run.inject(&Disruption::Kill(node.clone())),
             Victim::Driver => driver.kill_on(&run.cluster, &node).await,
-            Victim::Machine => run.strike(&Strike::PowerOff(node.clone())),
+            Victim::Machine => run.inject(&Disruption::PowerOff(node.clone())),
         }
 
         for point in FORCED {

@@ -9,10 +9,10 @@
 //! | `shop.rs` | checks the invariants G and T |
 //! | `releases.rs`, `backups.rs`, `chores.rs` | begin the work of a round, and judge its end |
 
+mod admin_commands;
 mod apps;
 mod backups;
-mod chores;
-mod releases;
+mod rollouts;
 mod shop;
 mod user;
 mod visitors;
@@ -22,13 +22,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 
+use self::admin_commands::AdminCommand;
 use self::apps::STANDBY_CLAIM;
 use self::backups::Plan;
-use self::chores::Chore;
-use self::releases::Release;
+use self::rollouts::Rollout;
 use self::shop::Shop;
 use self::user::User;
-use self::visitors::{Answer, now_ms};
+use self::visitors::{AppResponse, now_ms};
 use crate::case;
 use crate::mix::Rounds;
 use crate::run::{Run, Setup};
@@ -50,9 +50,9 @@ fn mix_with_all_features() {
 async fn all_rounds(run: &mut Run) {
     let shop = Shop::open(run).await;
     backups::add_destination(run, &shop.user).await;
-    let mut version = releases::FIRST_VERSION.to_owned();
+    let mut version = rollouts::FIRST_VERSION.to_owned();
     shop.until_served(run, &version).await;
-    releases::end(run).await;
+    rollouts::end(run).await;
     shop::until_asleep(run).await;
 
     let mut rounds = Rounds::of(run);
@@ -75,19 +75,19 @@ async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, sta
     if is_wiki_broken {
         shop.break_wiki(run).await;
     }
-    let mut strollers = shop.visitors.stroll(&mut run.rng);
-    let release = Release::begin(run, user, number).await;
+    let mut visitor_tasks = shop.visitors.visit_periodically(&mut run.rng);
+    let release = Rollout::begin(run, user, number).await;
     // Hooks wake the apps, so only a round without a backup lets the other work meet stopped ones.
     let plan = if number % 2 == 1 { Some(Plan::begin(run, user, format!("round-{number}")).await) } else { None };
-    let chores = [Chore::begin_with_claims(run, user), Chore::begin_with_app(run, user)];
-    let (drains, chores): (Vec<_>, Vec<_>) = chores.into_iter().partition(Chore::is_drain);
+    let chores = [AdminCommand::begin_with_claims(run, user), AdminCommand::begin_with_app(run, user)];
+    let (drains, chores): (Vec<_>, Vec<_>) = chores.into_iter().partition(AdminCommand::is_drain);
     tokio::time::sleep(Duration::from_millis(run.rng.u64(0..MAX_HEAD_START_MS))).await;
-    rounds.strike(run).await;
+    rounds.inject(run).await;
 
     run.heal();
     until_agents_answer(run).await;
     if is_wiki_broken {
-        shop.mend_wiki(run).await;
+        shop.repair_wiki(run).await;
     }
     // After a drain that has failed, a pod may wait for the cordoned node, and its helper cannot get ready.
     for drain in drains {
@@ -97,11 +97,11 @@ async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, sta
     for chore in chores {
         chore.finish(run, user).await;
     }
-    strollers.shutdown().await;
+    visitor_tasks.shutdown().await;
     let backups = if let Some(plan) = plan { plan.finish(run, user).await } else { Vec::new() };
     let complete_ms = now_ms();
 
-    let has_failed_over = chores::has_failed_over(run, user).await;
+    let has_failed_over = admin_commands::has_failed_over(run, user).await;
     assert_notes_kept(shop, &shop.until_served(run, &version).await, has_failed_over);
     shop.assert_shown_asleep(run).await;
     for backup in &backups {
@@ -124,12 +124,12 @@ async fn until_agents_answer(run: &Run) {
     })
     .await;
     for node in &run.nodes {
-        run.cluster.until_heard(node).await;
+        run.cluster.until_reachable(node).await;
     }
 }
 
 /// D: only a failover may lose acknowledged notes.
-fn assert_notes_kept(shop: &Shop, answers: &[Answer], has_failed_over: bool) {
+fn assert_notes_kept(shop: &Shop, answers: &[AppResponse], has_failed_over: bool) {
     for answer in answers {
         let mut lost = shop.visitors.take_lost(answer);
         lost.retain(|note| !(has_failed_over && note.claim == STANDBY_CLAIM));

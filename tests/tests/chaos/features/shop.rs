@@ -11,7 +11,7 @@ use minipod_tests::{cluster, wait, web};
 
 use super::apps::{self, APPS, App, NAMESPACE, WEB, WIKI, WITH_DATA};
 use super::user::User;
-use super::visitors::{Answer, BRIEFLY, Visitors};
+use super::visitors::{AppResponse, SHORT_TIMEOUT, Visitors};
 use crate::pods;
 use crate::run::Run;
 
@@ -51,31 +51,31 @@ impl Shop {
     }
 
     /// G: waits until each app answers at each address, through this version of the proxy. Returns its last answer.
-    pub async fn until_served(&self, run: &Run, version: &str) -> Vec<Answer> {
-        let at_each_door = async |app: App| {
+    pub async fn until_served(&self, run: &Run, version: &str) -> Vec<AppResponse> {
+        let at_each_entry_ip = async |app: App| {
             let mut last = None;
-            for &door in &self.visitors.doors {
-                let answer = wait::until("G: an answer", || self.visitors.visit(app, door, BRIEFLY)).await;
+            for &entry_ip in &self.visitors.entry_ips {
+                let answer = wait::until("G: an answer", || self.visitors.visit(app, entry_ip, SHORT_TIMEOUT)).await;
                 assert_eq!(answer.version, version, "H: the proxy of {} after the release", app.name);
                 last = Some(answer);
             }
             last.expect("an address")
         };
-        let answers = join_all(APPS.map(at_each_door)).await;
+        let answers = join_all(APPS.map(at_each_entry_ip)).await;
         run.journal.note(format_args!("all apps answer through {version}"));
         answers
     }
 
     /// T: `get`, `why` and `check` show the apps as asleep and available. G: the policies hold for sleeping apps.
     pub async fn assert_shown_asleep(&self, run: &mut Run) {
-        let keeper = pods::keeper_of(&run.any_node());
+        let pinned_pod = pods::pinned_pod_of(&run.any_node());
         let call = |app: App| format!("timeout 1 wget -qO- http://{}.{NAMESPACE}/ & ", app.name);
-        let fetch = async |calls: String| run.cluster.exec(&keeper, "app", &["sh", "-c", &(calls + "wait")]).await;
+        let fetch = async |calls: String| run.cluster.exec(&pinned_pod, "app", &["sh", "-c", &(calls + "wait")]).await;
 
         // A late packet from the time of the faults may wake an app, so a look may have to be repeated.
         wait::until("T: sleeping apps that are shown so", || async {
             let before = asleep(run).await?;
-            assert_eq!(fetch(WITH_DATA.map(call).concat()).await?, "", "G: {keeper} has passed the policy");
+            assert_eq!(fetch(WITH_DATA.map(call).concat()).await?, "", "G: {pinned_pod} has passed the policy");
             for app in APPS {
                 let argument = app.argument();
                 let ready = format!("{0}/{0}", app.replicas);
@@ -101,8 +101,9 @@ impl Shop {
     }
 
     /// T: the apps are shown as available, so one request to each must be enough.
-    pub async fn visit_once(&self, run: &mut Run) -> Vec<Answer> {
-        let visits = APPS.map(|app| self.visitors.visit(app, self.visitors.any_door(&mut run.rng), wait::PATIENCE));
+    pub async fn visit_once(&self, run: &mut Run) -> Vec<AppResponse> {
+        let visits =
+            APPS.map(|app| self.visitors.visit(app, self.visitors.any_entry_ip(&mut run.rng), wait::WAIT_TIMEOUT));
         try_join_all(visits).await.unwrap_or_else(|error| panic!("T: an app is shown as available, but {error}"))
     }
 
@@ -114,7 +115,7 @@ impl Shop {
     }
 
     /// T: the wiki serves nobody, and `get`, `why` and `check` say so. Then it gets its ConfigMap back.
-    pub async fn mend_wiki(&self, run: &mut Run) {
+    pub async fn repair_wiki(&self, run: &mut Run) {
         wait::until("T: the wiki to be shown as down", || async {
             self.user.reads("get deployment/wiki", &["0/1"]).await?;
             self.user.reads("why deployment/wiki", &["cannot wake", "ConfigMap"]).await?;
@@ -122,7 +123,7 @@ impl Shop {
         })
         .await;
 
-        let answer = self.visitors.visit(WIKI, self.visitors.any_door(&mut run.rng), BRIEFLY).await;
+        let answer = self.visitors.visit(WIKI, self.visitors.any_entry_ip(&mut run.rng), SHORT_TIMEOUT).await;
         assert!(answer.is_err(), "T: the wiki is shown as down, and answers {answer:?}");
         self.user.apply(&WIKI.manifest()).await;
         run.journal.note("the wiki was shown as down, and has its ConfigMap again");

@@ -13,7 +13,7 @@ use super::apps::{APPS, NAMESPACE};
 use crate::run::Run;
 
 /// The time for each command of [`User::state`], because the cluster may be down.
-const STATE_PATIENCE: Duration = Duration::from_secs(10);
+const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub struct User {
@@ -37,7 +37,7 @@ impl User {
         let mut command = Command::new(bin_dir().join("minictl"));
         command.env("MINIPOD_SERVER", &self.server).env(KUBECONFIG_VARIABLE, &self.kubeconfig);
         command.args(line.split(' ')).args(["-n", NAMESPACE]).stdin(Stdio::null()).kill_on_drop(true);
-        let ended = tokio::time::timeout(wait::PATIENCE, command.output()).await;
+        let ended = tokio::time::timeout(wait::WAIT_TIMEOUT, command.output()).await;
         let output = ended.unwrap_or_else(|_| panic!("C: minictl {line} does not end")).expect("minictl starts");
         let said = text(&[output.stdout, output.stderr].concat());
         if output.status.success() { Ok(said) } else { Err(format!("minictl {line}: {said}")) }
@@ -70,7 +70,7 @@ impl User {
 
         let mut state = String::new();
         for line in lines {
-            let Ok(Ok(said) | Err(said)) = tokio::time::timeout(STATE_PATIENCE, self.once(&line)).await else { break };
+            let Ok(Ok(said) | Err(said)) = tokio::time::timeout(STATE_TIMEOUT, self.once(&line)).await else { break };
             state += &format!("$ minictl {line}\n{said}\n");
         }
         state

@@ -17,7 +17,7 @@ const MAX_GROUPS: usize = 4;
 
 /// The changes that the API server has acknowledged. A request without an answer promises nothing.
 #[derive(Debug, Default)]
-pub struct Promises {
+pub struct AcknowledgedWrites {
     /// The uid of each pod that was created, and that nobody has asked to delete.
     pub created: BTreeMap<String, String>,
     /// The names of the pods that were deleted.
@@ -26,7 +26,7 @@ pub struct Promises {
     pub resized: BTreeMap<String, String>,
 }
 
-impl Promises {
+impl AcknowledgedWrites {
     /// The promises that these pods, which are all pods of the cluster, do not keep.
     pub fn broken_by(&self, pods: &[Pod]) -> Vec<String> {
         let find = |name: &str| pods.iter().find(|pod| pod.name() == name && !pod.is_terminating());
@@ -79,7 +79,7 @@ fn templates(action: u32, number: u64) -> Vec<Template> {
 async fn create(load: &Load, templates: Vec<Template>) -> Vec<String> {
     let objects = templates.iter().map(|template| template.pod().into()).collect();
     for created in load.client.create_many(objects, false).await.into_iter().flatten() {
-        lock(&load.promises).created.insert(created.name, created.uid);
+        lock(&load.acknowledged_writes).created.insert(created.name, created.uid);
     }
     templates.into_iter().map(|template| template.name).collect()
 }
@@ -98,9 +98,9 @@ async fn resize(load: &Load, name: &str, memory_mi: u32) {
         ..ResizeRequest::default()
     };
 
-    lock(&load.promises).resized.remove(name);
+    lock(&load.acknowledged_writes).resized.remove(name);
     if load.client.resize(request).await.is_ok() {
-        lock(&load.promises).resized.insert(name.to_owned(), memory);
+        lock(&load.acknowledged_writes).resized.insert(name.to_owned(), memory);
     }
 }
 
@@ -108,10 +108,10 @@ async fn resize(load: &Load, name: &str, memory_mi: u32) {
 async fn delete(load: &Load, names: &[String], is_forced: bool) -> bool {
     let options = DeleteOptions { grace_seconds: is_forced.then_some(0), ..DeleteOptions::default() };
     for name in names {
-        let was_created = lock(&load.promises).created.remove(name).is_some();
-        lock(&load.promises).resized.remove(name);
+        let was_created = lock(&load.acknowledged_writes).created.remove(name).is_some();
+        lock(&load.acknowledged_writes).resized.remove(name);
         match load.client.delete::<Pod>("default", name, &options).await {
-            Ok(_) => drop(lock(&load.promises).deleted.insert(name.clone())),
+            Ok(_) => drop(lock(&load.acknowledged_writes).deleted.insert(name.clone())),
             Err(error) if !error.is_not_found() => return false,
             Err(_) if was_created => load.journal.violated(format!("D: the pod {name} was created, and is gone")),
             Err(_) => {}

@@ -9,7 +9,7 @@ use minipod_client::{Client, ClientError, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::ConfigMap;
 
-use super::{Load, Seen, WATCHERS};
+use super::{Load, Observation, WATCHERS};
 use crate::journal::lock;
 
 pub const NAME: &str = "counter";
@@ -149,12 +149,12 @@ pub async fn rewatch_at(load: &Load, server: &Client) -> Result<(), ClientError>
 }
 
 pub(super) async fn watch(load: Arc<Load>, index: usize, rng: Rng) {
-    let take = |seen: Seen<ConfigMap>| {
+    let take = |seen: Observation<ConfigMap>| {
         let mut counter = lock(&load.counter);
         match seen {
-            Seen::List(_, revision) => (counter.watched[index], counter.lists) = (revision, counter.lists + 1),
-            Seen::Written(written) => load.report(counter.watched(index, written.revision(), number(&written))),
-            Seen::Deleted(_) => load.journal.violated("D: a watch shows a deletion of the counter".to_owned()),
+            Observation::List(_, revision) => (counter.watched[index], counter.lists) = (revision, counter.lists + 1),
+            Observation::Written(written) => load.report(counter.watched(index, written.revision(), number(&written))),
+            Observation::Deleted(_) => load.journal.violated("D: a watch shows a deletion of the counter".to_owned()),
         }
     };
     load.follow(query(), 5, rng, take).await;

@@ -9,7 +9,7 @@ use minipod_proto::v1::{Node, Pod};
 use minipod_proto::{Resource, node_loss, resources};
 use minipod_tests::kernel;
 
-use super::{Load, Seen};
+use super::{Load, Observation};
 use crate::journal::lock;
 use crate::pods::gang_of;
 use crate::run::NODE_MILLICORES;
@@ -24,7 +24,7 @@ pub struct PodHistory {
     /// The revision of each gang's binding; `None` if a list has hidden it.
     gangs: BTreeMap<String, Option<i64>>,
     /// The uid of each mover, by name.
-    movers: BTreeMap<String, String>,
+    failover_pods: BTreeMap<String, String>,
 }
 
 impl PodHistory {
@@ -72,20 +72,20 @@ impl PodHistory {
     /// If this pod replaces a mover, returns the uid of that mover.
     fn replaced_by(&mut self, pod: &Pod) -> Option<String> {
         node_loss::wish(pod)?;
-        self.movers.insert(pod.name().to_owned(), pod.uid().to_owned()).filter(|old| old != pod.uid())
+        self.failover_pods.insert(pod.name().to_owned(), pod.uid().to_owned()).filter(|old| old != pod.uid())
     }
 }
 
 pub(super) async fn watch_pods(load: Arc<Load>, rng: Rng) {
-    let take = |seen: Seen<Pod>| {
+    let take = |seen: Observation<Pod>| {
         let mut history = lock(&load.pods);
         match seen {
-            Seen::List(pods, _) => {
+            Observation::List(pods, _) => {
                 pods.iter().for_each(|pod| drop(history.replaced_by(pod)));
                 load.report(history.listed(&pods));
             }
-            Seen::Deleted(pod) => drop(history.millicores.remove(pod.uid())),
-            Seen::Written(pod) => {
+            Observation::Deleted(pod) => drop(history.millicores.remove(pod.uid())),
+            Observation::Written(pod) => {
                 // The replacement has the old pod's key in the store, so the watch may show no deletion.
                 if let Some(old) = history.replaced_by(&pod) {
                     history.millicores.remove(&old);
@@ -111,13 +111,13 @@ pub(super) async fn watch_nodes(load: Arc<Load>, rng: Rng) {
             load.journal.note(format_args!("{name} is ready"));
         } else if !node.is_ready() && not_ready.insert(name.clone()) {
             load.journal.note(format_args!("{name} is not ready"));
-            lock(&load.silences).push(name);
+            lock(&load.unready_nodes).push(name);
         }
     };
-    let take = |seen: Seen<Node>| match seen {
-        Seen::List(nodes, _) => nodes.iter().for_each(&mut see),
-        Seen::Written(node) => see(&node),
-        Seen::Deleted(_) => {}
+    let take = |seen: Observation<Node>| match seen {
+        Observation::List(nodes, _) => nodes.iter().for_each(&mut see),
+        Observation::Written(node) => see(&node),
+        Observation::Deleted(_) => {}
     };
     load.follow(Query::all(), 20, rng, take).await;
 }

@@ -10,7 +10,7 @@
 pub mod churn;
 pub mod counter;
 pub mod history;
-pub mod releases;
+pub mod rollouts;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -39,10 +39,10 @@ pub struct Load {
     /// The same for the watchers, while they open a watch.
     pub watchers: RwLock<()>,
     pub counter: Mutex<counter::Counter>,
-    pub promises: Mutex<churn::Promises>,
+    pub acknowledged_writes: Mutex<churn::AcknowledgedWrites>,
     pub pods: Mutex<history::PodHistory>,
     /// The names of the nodes that stopped being ready, once for each time.
-    pub silences: Mutex<Vec<String>>,
+    pub unready_nodes: Mutex<Vec<String>>,
     /// The factor for all pauses of the clients.
     slowness: u64,
 }
@@ -57,9 +57,9 @@ impl Load {
             writers: Arc::default(),
             watchers: RwLock::default(),
             counter: Mutex::default(),
-            promises: Mutex::default(),
+            acknowledged_writes: Mutex::default(),
             pods: Mutex::default(),
-            silences: Mutex::default(),
+            unready_nodes: Mutex::default(),
             slowness: 1,
         }
     }
@@ -74,7 +74,7 @@ impl Load {
     ) -> Arc<Load> {
         let load = Arc::new(Load { slowness, ..Load::idle(client, journal) });
         counter::create(client).await;
-        releases::create(client).await;
+        rollouts::create(client).await;
         load.spawn(counter::write(Arc::clone(&load), rng.fork()));
         load.spawn(counter::read(Arc::clone(&load), rng.fork()));
         for index in 0..WATCHERS {
@@ -88,7 +88,7 @@ impl Load {
         load.spawn(history::watch_nodes(Arc::clone(&load), rng.fork()));
         if has_pods {
             // This client takes no number from `rng`, so the strikes of a seed do not depend on it.
-            load.spawn(releases::run(Arc::clone(&load), Rng::with_seed(!rng.get_seed())));
+            load.spawn(rollouts::run(Arc::clone(&load), Rng::with_seed(!rng.get_seed())));
         }
 
         load
@@ -119,7 +119,7 @@ impl Load {
 
     /// Lists and watches objects for ever. After about `events` events, the watcher goes to a random server and resumes
     /// there by revision.
-    async fn follow<K: Resource>(&self, query: Query, events: u32, mut rng: Rng, mut take: impl FnMut(Seen<K>)) {
+    async fn follow<K: Resource>(&self, query: Query, events: u32, mut rng: Rng, mut take: impl FnMut(Observation<K>)) {
         let mut position = None;
         loop {
             drop(self.watchers.read().await);
@@ -128,7 +128,7 @@ impl Load {
                 let Some(revision) = &mut position else {
                     let list = server.list::<K>(&query).await?;
                     position = Some(list.revision);
-                    take(Seen::List(list.items, list.revision));
+                    take(Observation::List(list.items, list.revision));
                     return Ok(());
                 };
 
@@ -143,8 +143,8 @@ impl Load {
 
                     *revision = next;
                     match kind {
-                        ChangeKind::Added(object) | ChangeKind::Modified(object) => take(Seen::Written(object)),
-                        ChangeKind::Deleted(object) => take(Seen::Deleted(object)),
+                        ChangeKind::Added(object) | ChangeKind::Modified(object) => take(Observation::Written(object)),
+                        ChangeKind::Deleted(object) => take(Observation::Deleted(object)),
                         ChangeKind::Bookmark => {}
                     }
                 }
@@ -163,7 +163,7 @@ impl Load {
 }
 
 /// A list or an event that a watcher gets.
-enum Seen<K> {
+enum Observation<K> {
     /// All objects at a revision. Changes before it are unknown.
     List(Vec<K>, i64),
     Written(K),

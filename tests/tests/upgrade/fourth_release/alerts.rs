@@ -27,7 +27,7 @@ impl Alerts<'_> {
         user.old(&format!("alarms add heartbeat {} --format=heartbeat --every=1s", heartbeat.url()));
 
         user.apply("default", FAILING_JOB);
-        runtime.block_on(webhook.until_news("JobFailed", FIRING));
+        runtime.block_on(webhook.until_transition("JobFailed", FIRING));
 
         Alerts { user, webhook, heartbeat, runtime }
     }
@@ -40,10 +40,10 @@ impl Alerts<'_> {
     /// Call this after a rollout has failed. Its alert arrives, the old release's alert resolves only when its cause
     /// is gone, and the upgrade itself has raised none.
     pub fn assert_delivery_continues(&self) {
-        self.runtime.block_on(self.webhook.until_news("ReleaseFailed", FIRING));
+        self.runtime.block_on(self.webhook.until_transition("ReleaseFailed", FIRING));
 
         self.user.old("delete job report");
-        let news = self.runtime.block_on(self.webhook.until_news("JobFailed", RESOLVED));
+        let news = self.runtime.block_on(self.webhook.until_transition("JobFailed", RESOLVED));
 
         let received: Vec<_> = news.iter().map(|alert| (alert.kind.as_str(), alert.is_end)).collect();
         assert_eq!(received, [("JobFailed", FIRING), ("ReleaseFailed", FIRING), ("JobFailed", RESOLVED)], "{news:#?}");

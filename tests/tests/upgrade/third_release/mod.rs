@@ -3,10 +3,10 @@
 mod addresses;
 mod apps;
 mod backups;
+mod certificates;
 mod claims;
 mod encryption;
 mod ingresses;
-mod logins;
 mod recorded;
 
 use crate::daemons::{NODES, SERVERS};
@@ -46,7 +46,7 @@ fn a_rolling_upgrade_keeps_apps_copies_and_backups() {
     }
     user.current("check");
     encryption::assert_plain(&user, &daemons);
-    logins::assert_expired_one_is_renewed(&daemons.data());
+    certificates::assert_expired_one_is_renewed(&daemons.data());
     ingresses::write_again(&user);
     apps.wake_and_release();
     backups.assert_stored_settings_hold();
@@ -58,7 +58,7 @@ fn a_rolling_upgrade_keeps_apps_copies_and_backups() {
 
 #[test]
 #[ignore = "needs the programs of version 0.1.2: cargo xtask upgrade-test"]
-fn a_stored_wish_to_share_an_address_opens_no_port() {
+fn a_stored_request_to_share_an_address_opens_no_port() {
     let user = OldUser::of("MINIPOD_THIRD_RELEASE_BIN");
     let mut daemons = user.start_cluster("embedded");
     addresses::create(&user);

@@ -11,7 +11,7 @@ pub const MOVABLE: &str = "move-";
 
 /// The state that an object must have, according to the answers of the API servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Promise {
+pub enum Expectation {
     /// Its creation was acknowledged, and nobody has tried to delete it.
     Exists,
     /// Its deletion was acknowledged.
@@ -21,7 +21,7 @@ pub enum Promise {
 }
 
 /// The promise for each object. A key looks like `pod/move-3`.
-pub type Promises = BTreeMap<String, Promise>;
+pub type Expectations = BTreeMap<String, Expectation>;
 
 /// An object in a list of the API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,44 +32,44 @@ pub struct Listed {
 }
 
 /// The promises that are the same in `before` and `after`, and so held during the whole time between the two.
-pub fn steady(before: &Promises, after: &Promises) -> Promises {
-    let kept = before.iter().filter(|(name, promise)| after.get(*name) == Some(promise));
-    kept.map(|(name, promise)| (name.clone(), *promise)).collect()
+pub fn steady(before: &Expectations, after: &Expectations) -> Expectations {
+    let kept = before.iter().filter(|(name, expectation)| after.get(*name) == Some(expectation));
+    kept.map(|(name, expectation)| (name.clone(), *expectation)).collect()
 }
 
 /// The acknowledged writes that the list contradicts.
-pub fn lost_writes(promises: &Promises, listed: &BTreeMap<String, Listed>) -> Vec<String> {
-    let problem = |(name, promise): (&String, &Promise)| {
+pub fn lost_writes(expectations: &Expectations, listed: &BTreeMap<String, Listed>) -> Vec<String> {
+    let problem = |(name, expectation): (&String, &Expectation)| {
         let exists = listed.get(name).is_some_and(|object| !object.is_terminating);
-        match (promise, exists) {
-            (Promise::Exists, false) => Some(format!("D: {name} was created and is gone")),
-            (Promise::Deleted, true) => Some(format!("D: {name} was deleted and is there")),
+        match (expectation, exists) {
+            (Expectation::Exists, false) => Some(format!("D: {name} was created and is gone")),
+            (Expectation::Deleted, true) => Some(format!("D: {name} was deleted and is there")),
             _ => None,
         }
     };
-    promises.iter().filter_map(problem).collect()
+    expectations.iter().filter_map(problem).collect()
 }
 
 /// The objects that have not reached their requested state.
-pub fn unfinished(promises: &Promises, listed: &BTreeMap<String, Listed>, apps: &[App]) -> Vec<String> {
-    let problem = |(name, promise): (&String, &Promise)| {
+pub fn unfinished(expectations: &Expectations, listed: &BTreeMap<String, Listed>, apps: &[App]) -> Vec<String> {
+    let problem = |(name, expectation): (&String, &Expectation)| {
         let runs = name.strip_prefix("pod/").map(|pod| apps.iter().any(|app| app.pod == pod));
         let is_ready = listed.get(name).is_some_and(|object| object.is_ready);
-        match promise {
-            Promise::Exists if !is_ready || runs == Some(false) => Some(format!("C: {name} does not run")),
-            Promise::Deleted if listed.contains_key(name) || runs == Some(true) => {
+        match expectation {
+            Expectation::Exists if !is_ready || runs == Some(false) => Some(format!("C: {name} does not run")),
+            Expectation::Deleted if listed.contains_key(name) || runs == Some(true) => {
                 Some(format!("C: {name} is not gone"))
             }
             _ => None,
         }
     };
-    promises.iter().filter_map(problem).collect()
+    expectations.iter().filter_map(problem).collect()
 }
 
 /// The apps that ran before the fault and have ended, although neither the fault nor a deletion allowed that.
-pub fn restarted(fault: &Fault, promises: &Promises, before: &[App], after: &[App]) -> Vec<String> {
+pub fn restarted(fault: &Fault, expectations: &Expectations, before: &[App], after: &[App]) -> Vec<String> {
     let must_stay = |app: &&App| {
-        promises.get(&format!("pod/{}", app.pod)) == Some(&Promise::Exists)
+        expectations.get(&format!("pod/{}", app.pod)) == Some(&Expectation::Exists)
             && !fault.may_end(&app.node, app.pod.starts_with(MOVABLE))
     };
     let ended = before.iter().filter(must_stay).filter(|app| !after.contains(app));
@@ -77,7 +77,7 @@ pub fn restarted(fault: &Fault, promises: &Promises, before: &[App], after: &[Ap
 }
 
 /// The pairs of apps that belong to the same movable pod. Such *twins* mean that the pod runs twice.
-pub fn twins(apps: &[App]) -> Vec<(&App, &App)> {
+pub fn duplicates(apps: &[App]) -> Vec<(&App, &App)> {
     let mut first: BTreeMap<&str, &App> = BTreeMap::new();
     let movable = apps.iter().filter(|app| app.pod.starts_with(MOVABLE));
     movable.filter_map(|app| Some((first.insert(&app.pod, app)?, app))).collect()
@@ -93,43 +93,46 @@ mod tests {
     }
 
     #[test]
-    fn the_list_must_keep_the_promises() {
+    fn the_list_must_meet_the_expectations() {
         let listed = |is_terminating, is_ready| Some(Listed { is_terminating, is_ready });
-        for (promise, object, runs, letters) in [
-            (Promise::Exists, listed(false, true), true, ""),
-            (Promise::Exists, listed(false, true), false, "C"),
-            (Promise::Exists, listed(false, false), true, "C"),
-            (Promise::Exists, listed(true, true), true, "D"),
-            (Promise::Exists, None, false, "DC"),
-            (Promise::Deleted, None, false, ""),
-            (Promise::Deleted, None, true, "C"),
-            (Promise::Deleted, listed(true, false), false, "C"),
-            (Promise::Deleted, listed(false, true), true, "DC"),
-            (Promise::Nothing, None, true, ""),
+        for (expectation, object, runs, letters) in [
+            (Expectation::Exists, listed(false, true), true, ""),
+            (Expectation::Exists, listed(false, true), false, "C"),
+            (Expectation::Exists, listed(false, false), true, "C"),
+            (Expectation::Exists, listed(true, true), true, "D"),
+            (Expectation::Exists, None, false, "DC"),
+            (Expectation::Deleted, None, false, ""),
+            (Expectation::Deleted, None, true, "C"),
+            (Expectation::Deleted, listed(true, false), false, "C"),
+            (Expectation::Deleted, listed(false, true), true, "DC"),
+            (Expectation::Nothing, None, true, ""),
         ] {
-            let promises = Promises::from([("pod/p".to_owned(), promise)]);
+            let expectations = Expectations::from([("pod/p".to_owned(), expectation)]);
             let list = object.iter().map(|object| ("pod/p".to_owned(), object.clone())).collect();
             let apps: Vec<App> = runs.then(|| app("p", "node-1", 1)).into_iter().collect();
-            let found = [lost_writes(&promises, &list), unfinished(&promises, &list, &apps)].concat();
+            let found = [lost_writes(&expectations, &list), unfinished(&expectations, &list, &apps)].concat();
             assert_eq!(
                 found.iter().map(|line| &line[..1]).collect::<String>(),
                 letters,
-                "{promise:?} {object:?} {runs}"
+                "{expectation:?} {object:?} {runs}"
             );
         }
     }
 
     #[test]
-    fn restarts_and_twins_are_found() {
+    fn restarts_and_duplicates_are_found() {
         let fault = Fault { action: Action::Kill, victims: vec!["node-1"], length: std::time::Duration::ZERO };
-        let promise = |pod: &str, promise| (format!("pod/{pod}"), promise);
-        let promises =
-            [promise("hit", Promise::Exists), promise("far", Promise::Exists), promise("old", Promise::Deleted)];
+        let expectation = |pod: &str, expectation| (format!("pod/{pod}"), expectation);
+        let expectations = [
+            expectation("hit", Expectation::Exists),
+            expectation("far", Expectation::Exists),
+            expectation("old", Expectation::Deleted),
+        ];
         let before = [app("hit", "node-1", 1), app("far", "node-2", 2), app("old", "node-2", 3)];
-        let found = restarted(&fault, &promises.into(), &before, &[app("far", "node-2", 4)]);
+        let found = restarted(&fault, &expectations.into(), &before, &[app("far", "node-2", 4)]);
         assert_eq!(found, ["A: process 2 of pod far on node-2 has ended"]);
 
         let apps = [app("move-1", "node-1", 1), app("move-2", "node-1", 2), app("move-1", "node-2", 3)];
-        assert_eq!(twins(&apps), [(&apps[0], &apps[2])]);
+        assert_eq!(duplicates(&apps), [(&apps[0], &apps[2])]);
     }
 }

@@ -2,7 +2,7 @@
 //! *promise*, the state that the object must have from then on.
 
 use super::super::Cluster;
-use super::history::{Listed, MOVABLE, Promise, Promises};
+use super::history::{Expectation, Expectations, Listed, MOVABLE};
 use super::processes::{NAME_VARIABLE, SLEEP_SECONDS};
 use super::random::Random;
 use super::{Shared, lock};
@@ -25,27 +25,27 @@ pub fn run(cluster: &Cluster, shared: &Shared, seed: u64) {
             return;
         }
 
-        let existing: Vec<String> = names(&lock(&shared.promises), Promise::Exists);
-        let (name, promise, outcome) = if existing.len() < OBJECTS {
+        let existing: Vec<String> = names(&lock(&shared.expectations), Expectation::Exists);
+        let (name, expectation, outcome) = if existing.len() < OBJECTS {
             let (name, manifest) = object(number, random.below(5));
-            (name.clone(), Promise::Exists, apply(cluster, &manifest))
+            (name.clone(), Expectation::Exists, apply(cluster, &manifest))
         } else {
             std::thread::sleep(PAUSE);
             let name = existing[random.below(existing.len())].clone();
-            lock(&shared.promises).insert(name.clone(), Promise::Nothing);
-            (name.clone(), Promise::Deleted, cluster.minictl(&["delete", &name, "--wait=false"]).map(drop))
+            lock(&shared.expectations).insert(name.clone(), Expectation::Nothing);
+            (name.clone(), Expectation::Deleted, cluster.minictl(&["delete", &name, "--wait=false"]).map(drop))
         };
         if outcome.is_err() {
             shared.note(&format!("no answer for {name}"));
             std::thread::sleep(PAUSE);
         }
-        lock(&shared.promises).insert(name, if outcome.is_ok() { promise } else { Promise::Nothing });
+        lock(&shared.expectations).insert(name, if outcome.is_ok() { expectation } else { Expectation::Nothing });
     }
 }
 
 /// The objects with this promise.
-pub fn names(promises: &Promises, wanted: Promise) -> Vec<String> {
-    promises.iter().filter(|(_, promise)| **promise == wanted).map(|(name, _)| name.clone()).collect()
+pub fn names(expectations: &Expectations, wanted: Expectation) -> Vec<String> {
+    expectations.iter().filter(|(_, expectation)| **expectation == wanted).map(|(name, _)| name.clone()).collect()
 }
 
 /// The name and manifest of a new object. `choice` is 0 for a ConfigMap, 1 or 2 for a movable pod, and 3 or 4 for an

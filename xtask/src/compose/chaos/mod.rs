@@ -14,7 +14,7 @@ mod random;
 use super::{Cluster, Store, down, install, wait};
 use crate::docker::Daemon;
 use crate::run;
-use history::{Promise, Promises};
+use history::{Expectation, Expectations};
 use plan::{Action, Fault};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -38,7 +38,7 @@ struct Options {
 struct Shared {
     begun: Instant,
     is_over: AtomicBool,
-    promises: Mutex<Promises>,
+    expectations: Mutex<Expectations>,
     /// The nodes that are paused.
     frozen: Mutex<Vec<&'static str>>,
     /// The error message about the first movable pod that has run twice.
@@ -113,28 +113,28 @@ fn under_load(cluster: &Cluster, options: &Options) -> Result<(), String> {
     let shared = Shared {
         begun: Instant::now(),
         is_over: AtomicBool::new(false),
-        promises: Mutex::default(),
+        expectations: Mutex::default(),
         frozen: Mutex::default(),
         twice: Mutex::default(),
         timeline: Mutex::default(),
     };
     let outcome = std::thread::scope(|scope| {
         scope.spawn(|| load::run(cluster, &shared, seed));
-        scope.spawn(|| search_twins(&shared));
+        scope.spawn(|| search_duplicates(&shared));
         let outcome = rounds(cluster, &shared, options);
         shared.is_over.store(true, Ordering::Relaxed);
         outcome
     });
 
-    let count = |promise| load::names(&lock(&shared.promises), promise).len();
+    let count = |expectation| load::names(&lock(&shared.expectations), expectation).len();
     let rounds = outcome.map_err(|problem| {
         let again = format!("cargo xtask compose chaos --minutes {minutes} --seed {seed}");
         format!("seed {seed} failed\n{}\n{problem}\nthe same faults again: {again}", lock(&shared.timeline).join("\n"))
     })?;
 
-    let kept = count(Promise::Exists);
-    let deleted = count(Promise::Deleted);
-    let unanswered = count(Promise::Nothing);
+    let kept = count(Expectation::Exists);
+    let deleted = count(Expectation::Deleted);
+    let unanswered = count(Expectation::Nothing);
     println!(
         "seed {seed}: {rounds} rounds, no violation; objects: {kept} kept, {deleted} deleted, {unanswered} without an answer"
     );
@@ -144,7 +144,7 @@ fn under_load(cluster: &Cluster, options: &Options) -> Result<(), String> {
 /// Runs rounds until the time is over, and returns their number.
 fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize, String> {
     wait("the load's first objects", || {
-        let count = load::names(&lock(&shared.promises), Promise::Exists).len();
+        let count = load::names(&lock(&shared.expectations), Expectation::Exists).len();
         if count * 2 > load::OBJECTS { Ok(()) } else { Err(format!("it has created {count}")) }
     })?;
     let containers = run::output(cluster.compose().args(["ps", "--quiet"]))?;
@@ -156,13 +156,13 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
         count += 1;
         let before = processes::apps();
         shared.note(&format!("round {count}: {fault}; {} apps run", before.len()));
-        suffer(shared, &fault)?;
+        inject_and_heal(shared, &fault)?;
         let settled = settle(cluster, shared);
 
         // The apps are read first. If the promises were read first, the load could delete a pod in between, and its end
         // would look like a violation.
         let after = processes::apps();
-        let mut problems = history::restarted(&fault, &lock(&shared.promises), &before, &after);
+        let mut problems = history::restarted(&fault, &lock(&shared.expectations), &before, &after);
         problems.extend(lock(&shared.twice).take());
         problems.extend(inject::crashed(&containers)?.iter().map(|name| format!("the program of {name} has crashed")));
         problems.extend(settled.err());
@@ -176,7 +176,7 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
 }
 
 /// Begins the fault, waits, and heals it.
-fn suffer(shared: &Shared, fault: &Fault) -> Result<(), String> {
+fn inject_and_heal(shared: &Shared, fault: &Fault) -> Result<(), String> {
     let begun = inject::begin(fault);
     if begun.is_ok() {
         if fault.action == Action::Pause {
@@ -198,15 +198,15 @@ fn suffer(shared: &Shared, fault: &Fault) -> Result<(), String> {
 /// Waits until the cluster has done everything that it had acknowledged when this call began. Then runs `minictl check`
 /// once, which must find no problem. The load continues meanwhile.
 fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
-    let before = lock(&shared.promises).clone();
+    let before = lock(&shared.expectations).clone();
     // A lost write is final, so it ends the wait at once.
     let lost = wait("the cluster to converge", || {
         let nodes = cluster.minictl(&["get", "nodes"])?;
         let listed = load::list(cluster)?;
         let apps = processes::apps();
-        let promises = history::steady(&before, &lock(&shared.promises));
-        let lost = history::lost_writes(&promises, &listed);
-        let mut unfinished = history::unfinished(&promises, &listed, &apps);
+        let expectations = history::steady(&before, &lock(&shared.expectations));
+        let lost = history::lost_writes(&expectations, &listed);
+        let mut unfinished = history::unfinished(&expectations, &listed, &apps);
         let unready = nodes.lines().skip(1).filter(|line| line.split_whitespace().nth(1) != Some("Ready"));
         unfinished.extend(unready.map(|line| format!("C: {line}")));
         if unfinished.is_empty() || !lost.is_empty() { Ok(lost) } else { Err(unfinished.join("\n")) }
@@ -219,7 +219,7 @@ fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
     // Deletes the objects for which a call got no answer. The load never deletes them, so they would pile up. Their
     // promise stays `Nothing`, because their creation may still arrive.
     let listed = load::list(cluster)?;
-    for name in load::names(&before, Promise::Nothing).iter().filter(|name| listed.contains_key(*name)) {
+    for name in load::names(&before, Expectation::Nothing).iter().filter(|name| listed.contains_key(*name)) {
         cluster.minictl(&["delete", name, "--wait=false", "--ignore-not-found"])?;
     }
 
@@ -227,7 +227,7 @@ fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
 }
 
 /// Searches for a movable pod with two live apps, until the run ends.
-fn search_twins(shared: &Shared) {
+fn search_duplicates(shared: &Shared) {
     while !shared.is_over.load(Ordering::Relaxed) {
         let frozen = lock(&shared.frozen).clone();
         let mut apps = processes::apps();
@@ -236,7 +236,7 @@ fn search_twins(shared: &Shared) {
         // Reading all processes takes a while, so two apps in the list may never have run at the same time. If both are
         // still alive now, they have.
         let is_proven = |(one, other): &(&_, &_)| processes::is_alive(one) && processes::is_alive(other);
-        if let Some((one, other)) = history::twins(&apps).into_iter().find(is_proven) {
+        if let Some((one, other)) = history::duplicates(&apps).into_iter().find(is_proven) {
             lock(&shared.twice).get_or_insert_with(|| {
                 let text = format!(
                     "S: pod {} runs as process {} on {} and as {} on {}",

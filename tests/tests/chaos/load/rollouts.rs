@@ -9,19 +9,19 @@ use minipod_proto::{Kind, manifest};
 use serde_json::json;
 
 use super::Load;
-use crate::pods::{HELPER, RESIDENT};
+use crate::pods::{INJECTED_SIDECAR, LONG_LIVED_LABEL};
 
 /// Creates the Sidecar. The helper's last argument names its version, so the kernel shows which version runs.
 pub(super) async fn create(client: &Client) {
     let sidecar = format!(
         "apiVersion: minipod.dev/v1
 kind: Sidecar
-metadata: {{name: {HELPER}, namespace: default}}
+metadata: {{name: {INJECTED_SIDECAR}, namespace: default}}
 spec:
-  selector: {{matchLabels: {{{RESIDENT}: 'true'}}}}
+  selector: {{matchLabels: {{{LONG_LIVED_LABEL}: 'true'}}}}
   rollout: {{steps: [100%], pauseSeconds: 1}}
   container:
-    name: {HELPER}
+    name: {INJECTED_SIDECAR}
     image: minipod.local/busybox
     imagePullPolicy: Never
     command: [sh, -c, 'trap exit TERM; sleep infinity & wait']
@@ -34,7 +34,8 @@ spec:
 }
 
 pub async fn read(client: &Client) -> Result<Sidecar, String> {
-    let object = client.get_object(Kind::Sidecar, "default", HELPER).await.map_err(|error| error.to_string())?;
+    let object =
+        client.get_object(Kind::Sidecar, "default", INJECTED_SIDECAR).await.map_err(|error| error.to_string())?;
     Ok(object.as_document().and_then(Sidecar::read).expect("a Sidecar"))
 }
 
@@ -45,7 +46,7 @@ pub(super) async fn run(load: Arc<Load>, mut rng: Rng) {
         load.pause(4_000, &mut rng).await;
         let working = load.writers.read().await;
         let patch = json!({"spec": {"handover": handover, "container": {"args": [format!("version-{version}")]}}});
-        if load.client.patch_object(Kind::Sidecar, "default", HELPER, &patch.to_string()).await.is_ok() {
+        if load.client.patch_object(Kind::Sidecar, "default", INJECTED_SIDECAR, &patch.to_string()).await.is_ok() {
             load.journal.note(format_args!("the release of version {version} begins, with {handover:?}"));
         }
 

@@ -1,7 +1,7 @@
 //! Records when each pod was created, and when and on which node it first appeared.
 //!
 //! A pod *appears*, or is *seen*, when a simulated node receives it through its session, the node's stream from the API
-//! server. The table of these records is the [`Board`].
+//! server. The table of these records is the [`PodTracker`].
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 /// The times and nodes of a benchmark's pods. All node sessions and creators write to it concurrently, without a lock.
 #[derive(Debug)]
-pub struct Board {
+pub struct PodTracker {
     prefix: &'static str,
     start: Instant,
     slots: Vec<Slot>,
@@ -30,13 +30,13 @@ struct Slot {
     node: AtomicUsize,
 }
 
-impl Board {
+impl PodTracker {
     /// A board for the pods `PREFIX-0`, `PREFIX-1` and so on.
-    pub fn new(prefix: &'static str, pods: usize) -> Board {
+    pub fn new(prefix: &'static str, pods: usize) -> PodTracker {
         let slots = (0..pods).map(|_| Slot::default()).collect();
         let seen = AtomicUsize::new(0);
         let moved = AtomicUsize::new(0);
-        Board { prefix, start: Instant::now(), slots, seen, moved, more: Notify::new() }
+        PodTracker { prefix, start: Instant::now(), slots, seen, moved, more: Notify::new() }
     }
 
     /// The name of a pod.
@@ -96,14 +96,14 @@ impl Board {
     ///
     /// # Errors
     /// When no pod appears for the time `patience`. The error says how many have appeared.
-    pub async fn all_seen(&self, patience: Duration) -> Result<(), String> {
+    pub async fn all_seen(&self, timeout: Duration) -> Result<(), String> {
         while self.count() < self.pods() {
             let before = self.count();
-            let more = tokio::time::timeout(patience, self.more.notified()).await;
+            let more = tokio::time::timeout(timeout, self.more.notified()).await;
             if more.is_err() && self.count() == before {
                 let seen = self.count();
                 let pods = self.pods();
-                return Err(format!("{seen} of {pods} pods {}-N were seen, and none for {patience:?}", self.prefix));
+                return Err(format!("{seen} of {pods} pods {}-N were seen, and none for {timeout:?}", self.prefix));
             }
         }
 
@@ -163,7 +163,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_pod_counts_once_and_a_second_node_is_noticed() {
-        let board = Board::new("pod", 2);
+        let board = PodTracker::new("pod", 2);
         board.created(0);
         board.seen(&named("pod-0"), 3);
         board.seen(&named("pod-0"), 3);

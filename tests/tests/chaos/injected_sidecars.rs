@@ -8,7 +8,7 @@ use minipod_proto::sidecars::{Phase, Sidecar};
 use minipod_proto::v1::Pod;
 use minipod_tests::kernel::Process;
 
-use crate::pods::{HELPER, RESIDENT};
+use crate::pods::{INJECTED_SIDECAR, LONG_LIVED_LABEL};
 
 /// The main processes of a pod's containers, each with the last part of its cgroup: `NAME.ATTEMPT`.
 fn main_processes<'a>(pod: &'a Pod, processes: &'a [Process]) -> impl Iterator<Item = (&'a str, &'a Process)> {
@@ -27,7 +27,7 @@ pub struct OwnContainers {
 
 impl OwnContainers {
     pub fn of(pod: &Pod, processes: &[Process]) -> OwnContainers {
-        let own = main_processes(pod, processes).filter(|(run, _)| !run.starts_with(HELPER));
+        let own = main_processes(pod, processes).filter(|(run, _)| !run.starts_with(INJECTED_SIDECAR));
         let processes: BTreeMap<_, _> = own.map(|(run, one)| (run.to_owned(), (one.pid, one.start_ticks))).collect();
         let is_running = |(name, attempt): (&str, i32)| processes.contains_key(&format!("{name}.{attempt}"));
         let app = pod.status().container_statuses.first().filter(|app| run_of(pod, app).is_some_and(is_running));
@@ -54,9 +54,9 @@ pub fn converged(sidecar: &Sidecar, pods: &[Pod], processes: &[Process]) -> Resu
     };
 
     let state = format!("the release is {:?}: {} {:?}", status.phase, status.message, status.problems);
-    let is_selected = |pod: &&Pod| pod.meta().labels.get(RESIDENT).is_some_and(|value| value == "true");
+    let is_selected = |pod: &&Pod| pod.meta().labels.get(LONG_LIVED_LABEL).is_some_and(|value| value == "true");
     for pod in pods.iter().filter(is_selected).filter(|pod| !pod.is_terminal()) {
-        let helpers = main_processes(pod, processes).filter(|(run, _)| run.starts_with(HELPER));
+        let helpers = main_processes(pod, processes).filter(|(run, _)| run.starts_with(INJECTED_SIDECAR));
         let versions: Vec<&str> = helpers.filter_map(|(_, one)| one.command.split_whitespace().next_back()).collect();
         if wanted.is_none_or(|wanted| wanted.container.args != versions) {
             return Err(format!("H: the pod {} runs the helpers {versions:?}, and {state}", pod.name()));
@@ -72,8 +72,8 @@ mod tests {
 
     use super::*;
 
-    fn keeper(restart_count: i32) -> Pod {
-        let mut pod = crate::pods::keeper("a").pod();
+    fn pinned_pod(restart_count: i32) -> Pod {
+        let mut pod = crate::pods::pinned_pod("a").pod();
         pod.meta_mut().uid = "uid".to_owned();
         let container_id = "minipod://uid/app/0".to_owned();
         pod.status_mut().container_statuses.push(ContainerStatus { container_id, restart_count, ..Default::default() });
@@ -88,18 +88,18 @@ mod tests {
 
     #[test]
     fn a_release_that_changes_an_app_is_found() {
-        let before = OwnContainers::of(&keeper(0), &[process("app.0", 7, 70), process("helper.0", 1, 10)]);
+        let before = OwnContainers::of(&pinned_pod(0), &[process("app.0", 7, 70), process("helper.0", 1, 10)]);
         for (pid, start_ticks, restarts, is_unchanged) in
             [(7, 70, 0, true), (8, 70, 0, false), (7, 71, 0, false), (7, 70, 1, false)]
         {
             let processes = [process("app.0", pid, start_ticks), process("helper-abcdef.0", 2, 20)];
-            let now = OwnContainers::of(&keeper(restarts), &processes);
+            let now = OwnContainers::of(&pinned_pod(restarts), &processes);
             assert_eq!(now.is_unchanged_since(&before), is_unchanged, "{now:?}");
         }
     }
 
     #[test]
-    fn helpers_that_do_not_converge_are_found() {
+    fn sidecars_that_do_not_converge_are_found() {
         let mut sidecar = Sidecar::default();
         let mut stable = Revision { number: 1, ..Revision::default() };
         stable.template.container.args = vec!["version-1".to_owned()];
@@ -118,7 +118,7 @@ mod tests {
         ] {
             sidecar.status.phase = phase;
             let processes: Vec<Process> = versions.iter().map(|&version| process("helper.0", version, 0)).collect();
-            assert_eq!(converged(&sidecar, &[keeper(0)], &processes).is_ok(), is_good, "{phase:?} {versions:?}");
+            assert_eq!(converged(&sidecar, &[pinned_pod(0)], &processes).is_ok(), is_good, "{phase:?} {versions:?}");
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct Loss {
 }
 
 #[derive(Debug, Default)]
-pub struct Witness {
+pub struct WriteHistory {
     /// When the machine has booted, since 1970.
     boot_ms: i64,
     /// The number of lines that are judged.
@@ -40,9 +40,9 @@ pub struct Witness {
     pub losses: Vec<Loss>,
 }
 
-impl Witness {
-    pub fn new(boot_ms: i64) -> Witness {
-        Witness { boot_ms, ..Witness::default() }
+impl WriteHistory {
+    pub fn new(boot_ms: i64) -> WriteHistory {
+        WriteHistory { boot_ms, ..WriteHistory::default() }
     }
 
     pub fn last_write(&self) -> Option<&Write> {
@@ -112,7 +112,7 @@ impl Witness {
 }
 
 #[test]
-fn the_record_of_a_claim_is_judged() {
+fn write_history_violations_are_found() {
     let begin = "start a whole 0 nobody;wrote a 1 1.00;wrote a 2 2.00;";
     for (announced_ms, rest, want) in [
         (None, "start b whole 2 a;wrote b 3 3.00;", ""),
@@ -127,7 +127,7 @@ fn the_record_of_a_claim_is_judged() {
         (Some(1_500), "start b whole 1 a;wrote b 2 3.00;start c whole 2 a;", "given up"),
         (Some(1_500), "start b whole 1 a;wrote b 2 3.00;start c whole 3 a;", "given up"),
     ] {
-        let mut witness = Witness { announced_ms, ..Witness::new(0) };
+        let mut witness = WriteHistory { announced_ms, ..WriteHistory::new(0) };
         let verdict = witness.read(&format!("{begin}{rest}").replace(';', "\n")).err().unwrap_or_default();
         assert!(verdict.contains(want) && verdict.is_empty() == want.is_empty(), "{rest}: {verdict}");
     }

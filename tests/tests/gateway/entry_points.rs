@@ -49,7 +49,7 @@ async fn each_address_leads_only_to_its_own_sites_and_services() {
         cluster.create_all(&manifest).await;
     }
 
-    cluster.until_said(&["get", "ingress", "admin"], &internal.to_string()).await;
+    cluster.until_output_has(&["get", "ingress", "admin"], &internal.to_string()).await;
     until_answer(internal, INTERNAL, "/", "200");
     until_answer(internal, PUBLIC, "/", "200");
     for address in [public, node_ip(&cluster, 0), node_ip(&cluster, 1)] {
@@ -64,7 +64,7 @@ async fn each_address_leads_only_to_its_own_sites_and_services() {
     assert!(wait::blocking("the gateway's Service", || by_service(PUBLIC)).contains("version 1"));
     assert!(by_service(INTERNAL).is_err_and(|said| said.contains("404")));
 
-    cluster.until_said(&["why", "service/ssh"], "minictl address set --share").await;
+    cluster.until_output_has(&["why", "service/ssh"], "minictl address set --share").await;
     shell.output_of(&format!("minictl address set --share {public}=default"));
     for address in [(of_pool, 81), (of_pool, 82), (public, 22)] {
         wait::blocking("a shared address", || TcpStream::connect(address).map_err(|error| error.to_string()));
@@ -82,9 +82,9 @@ async fn each_address_leads_only_to_its_own_sites_and_services() {
     // A later pod waits for the gateway's port, also if it passes no scheduler.
     until_gateway(&cluster, "node-1", |it| it.is_some_and(|it| it.ports == [80])).await;
     cluster.create_all(&with_host_port("scheduled", "")).await;
-    cluster.until_said(&["why", "pod/scheduled"], "the gateway has host port 80").await;
+    cluster.until_output_has(&["why", "pod/scheduled"], "the gateway has host port 80").await;
     cluster.create_all(&with_host_port("placed", "nodeName: node-0")).await;
-    cluster.until_said(&["describe", "pod", "placed"], "hostPort 80: the gateway has this port").await;
+    cluster.until_output_has(&["describe", "pod", "placed"], "hostPort 80: the gateway has this port").await;
     assert!(until_answer(public, PUBLIC, "/", "").starts_with("200"));
 
     // Without its class, an internal path does not fall to the public rule of its host.

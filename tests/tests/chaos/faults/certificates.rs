@@ -38,7 +38,7 @@ fn restart_with_certificate(run: &mut Run, node: &str, issued: SystemTime) -> (P
 }
 
 /// Restarts an agent with an expired certificate, whose key the cluster does not know.
-pub fn expire_login(run: &mut Run, node: &str) {
+pub fn expire_certificate(run: &mut Run, node: &str) {
     run.journal.note(format_args!("STRIKE the certificate of {node} has expired"));
     restart_with_certificate(run, node, SystemTime::now() - LIFETIME * 10);
 }
@@ -62,7 +62,7 @@ pub async fn expired_certificate(run: &mut Run) {
     run.until_served(&node).await;
     run.settle().await;
 
-    expire_login(run, &node);
+    expire_certificate(run, &node);
     let words = ["has expired", "no record of its key", "minictl join TOKEN"];
     let says_why = |log: String| words.iter().all(|words| log.contains(words));
     wait::until_true("the agent to say why it has no session", || says_why(run.daemon(&node).tail())).await;

@@ -7,26 +7,26 @@ use std::path::PathBuf;
 use minipod_proto::{Resource, encryption};
 use minipod_tests::kernel;
 
-use crate::network::{self, Helper, SlowLink, Way};
+use crate::network::{self, ChildGuard, Direction, SlowLink};
 use crate::run::Run;
 use crate::{pods, syncs};
 
 /// A way to break a cluster. The text is the name of a daemon. A node and an API server are also machines.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Strike {
+pub enum Disruption {
     /// SIGKILL.
     Kill(String),
     /// SIGSTOP.
     Stop(String),
     /// The machine sends and receives nothing.
     Cut(String),
-    CutOneWay(String, Way),
+    CutOneWay(String, Direction),
     /// The API server reaches no other one. Nodes and clients still reach it.
     CutFromStore(String),
     /// A firewall closes the port of the node's encrypted paths.
     CloseWireGuard(String),
     /// 30 % of the machine's packets in one direction are lost.
-    Lose(String, Way),
+    Lose(String, Direction),
     /// The machine's packets are late and out of order.
     Delay(String),
     /// The machine's present connections carry nothing, and nobody closes them.
@@ -36,12 +36,12 @@ pub enum Strike {
     /// The node loses its power.
     PowerOff(String),
     /// SIGKILL for a process of the node's keeper.
-    KillInKeeper(String, Part),
+    KillInKeeper(String, PodProcess),
 }
 
 /// A process of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum PodProcess {
     Supervisor,
     Pause,
     Sidecar,
@@ -55,58 +55,58 @@ pub struct Damage {
     stopped: BTreeSet<String>,
     drops_packets: bool,
     slow_links: Vec<SlowLink>,
-    tracers: Vec<Helper>,
+    tracers: Vec<ChildGuard>,
 }
 
 impl Run {
-    pub fn strike(&mut self, strike: &Strike) {
-        self.journal.note(format_args!("STRIKE {strike:?}"));
-        match strike {
-            Strike::Kill(name) => {
+    pub fn inject(&mut self, disruption: &Disruption) {
+        self.journal.note(format_args!("STRIKE {disruption:?}"));
+        match disruption {
+            Disruption::Kill(name) => {
                 self.daemon(name).kill();
                 self.damage.down.insert(name.clone());
             }
-            Strike::Stop(name) => {
+            Disruption::Stop(name) => {
                 self.daemon(name).pause(true);
                 self.damage.stopped.insert(name.clone());
             }
-            Strike::Cut(name) => self.drop_packets(name, &[Way::Sent, Way::Received], ""),
-            Strike::CutOneWay(name, way) => self.drop_packets(name, &[*way], ""),
-            Strike::CutFromStore(name) => {
+            Disruption::Cut(name) => self.drop_packets(name, &[Direction::Sent, Direction::Received], ""),
+            Disruption::CutOneWay(name, direction) => self.drop_packets(name, &[*direction], ""),
+            Disruption::CutFromStore(name) => {
                 let addresses = self.servers.iter().map(|server| self.slot().node_ip(self.machine(server)).to_string());
                 let servers = addresses.collect::<Vec<_>>().join(",");
                 let between_servers = format!("ip saddr {{ {servers} }} ip daddr {{ {servers} }}");
-                self.drop_packets(name, &[Way::Sent, Way::Received], &between_servers);
+                self.drop_packets(name, &[Direction::Sent, Direction::Received], &between_servers);
             }
-            Strike::CloseWireGuard(node) => {
+            Disruption::CloseWireGuard(node) => {
                 self.drop_packets(
                     node,
-                    &[Way::Sent, Way::Received],
+                    &[Direction::Sent, Direction::Received],
                     &format!("udp dport {}", encryption::DEFAULT_PORT),
                 );
             }
-            Strike::Lose(name, way) => self.drop_packets(name, &[*way], "numgen random mod 100 < 30"),
-            Strike::Delay(name) => self.damage.slow_links.push(SlowLink::insert(self.slot(), self.machine(name))),
-            Strike::HalfOpen(name) => {
+            Disruption::Lose(name, direction) => self.drop_packets(name, &[*direction], "numgen random mod 100 < 30"),
+            Disruption::Delay(name) => self.damage.slow_links.push(SlowLink::insert(self.slot(), self.machine(name))),
+            Disruption::HalfOpen(name) => {
                 network::forget_connections(self.slot(), self.machine(name));
                 self.damage.drops_packets = true;
             }
-            Strike::SlowSyncs(name) => self.disturb_syncs(name, syncs::SLOW),
-            Strike::FailSyncs(name) => {
+            Disruption::SlowSyncs(name) => self.disturb_syncs(name, syncs::SLOW),
+            Disruption::FailSyncs(name) => {
                 self.disturb_syncs(name, syncs::FAILING);
                 self.damage.down.insert(name.clone());
             }
-            Strike::PowerOff(node) => {
+            Disruption::PowerOff(node) => {
                 self.cluster.local.power_off(node).unwrap_or_else(|error| panic!("switch {node} off: {error}"));
                 self.damage.down.insert(node.clone());
                 self.baseline.disturbed.insert(node.clone());
             }
-            Strike::KillInKeeper(node, part) => {
-                let keeper = self.baseline.pod(&pods::keeper_of(node));
+            Disruption::KillInKeeper(node, part) => {
+                let pinned_pod = self.baseline.pod(&pods::pinned_pod_of(node));
                 kernel::kill(
-                    pid_of(keeper.uid(), *part).unwrap_or_else(|| panic!("{} has no {part:?}", keeper.name())),
+                    pid_of(pinned_pod.uid(), *part).unwrap_or_else(|| panic!("{} has no {part:?}", pinned_pod.name())),
                 );
-                self.baseline.disturbed.insert(keeper.name().to_owned());
+                self.baseline.disturbed.insert(pinned_pod.name().to_owned());
             }
         }
     }
@@ -116,8 +116,10 @@ impl Run {
         self.baseline.out_of_contact.extend(self.nodes.iter().cloned());
     }
 
-    fn drop_packets(&mut self, name: &str, ways: &[Way], condition: &str) {
-        ways.iter().for_each(|way| network::drop_packets(self.slot(), self.machine(name), *way, condition));
+    fn drop_packets(&mut self, name: &str, directions: &[Direction], condition: &str) {
+        directions
+            .iter()
+            .for_each(|direction| network::drop_packets(self.slot(), self.machine(name), *direction, condition));
         self.damage.drops_packets = true;
     }
 
@@ -168,13 +170,13 @@ impl Run {
 }
 
 /// The process id of a part of the pod with this uid.
-pub fn pid_of(uid: &str, part: Part) -> Option<u32> {
+pub fn pid_of(uid: &str, part: PodProcess) -> Option<u32> {
     let process = match part {
-        Part::Supervisor => {
+        PodProcess::Supervisor => {
             kernel::processes_with_argument(uid).into_iter().find(|one| one.command.contains("podshim"))
         }
-        Part::Pause => kernel::processes_in_cgroup(uid).into_iter().find(|one| one.cgroup.ends_with("/pause")),
-        Part::Sidecar => kernel::containers(uid).remove("side"),
+        PodProcess::Pause => kernel::processes_in_cgroup(uid).into_iter().find(|one| one.cgroup.ends_with("/pause")),
+        PodProcess::Sidecar => kernel::containers(uid).remove("side"),
     };
     process.map(|process| process.pid)
 }

@@ -38,16 +38,16 @@ async fn addresses_outlast_their_machines() {
 
     shell.output_of(&format!("minictl address set --pool {first}-{local} --gateway {of_gateway}"));
     cluster.create_all(&balancer("local", &format!("externalTrafficPolicy: Local, loadBalancerIP: {local}"))).await;
-    cluster.until_said(&["get", "service", "local"], &local.to_string()).await;
+    cluster.until_output_has(&["get", "service", "local"], &local.to_string()).await;
     cluster.create_all(&balancer("first", "")).await;
-    cluster.until_said(&["get", "service", "first"], &first.to_string()).await;
+    cluster.until_output_has(&["get", "service", "first"], &first.to_string()).await;
     cluster.create_all(&balancer("third", "")).await;
-    cluster.until_said(&["why", "service/third"], "the pool has no free one").await;
+    cluster.until_output_has(&["why", "service/third"], "the pool has no free one").await;
     // A wrong pool takes no address back, and the Service that gets one of it learns why that does not work.
     assert!(shell.run("minictl address set --pool 192.0.2.1 2>&1").is_ok_and(|said| said.contains("first keeps")));
-    cluster.until_said(&["why", "service/third"], "192.0.2.1 of the pool lies in no network of the nodes").await;
+    cluster.until_output_has(&["why", "service/third"], "192.0.2.1 of the pool lies in no network of the nodes").await;
     cluster.create_all(&ingress("web", "web.localhost")).await;
-    cluster.until_said(&["get", "ingress", "web"], &of_gateway.to_string()).await;
+    cluster.until_output_has(&["get", "ingress", "web"], &of_gateway.to_string()).await;
 
     // All three have the port 80. Only the gateway tells the pod about its client.
     let client = cluster.local.names().gateway();
@@ -58,7 +58,7 @@ async fn addresses_outlast_their_machines() {
     };
     all_answer();
     assert_eq!(until_holder(&cluster, local, &[]), 0);
-    cluster.until_said(&["address", "list"], "service default/local   node-0").await;
+    cluster.until_output_has(&["address", "list"], "service default/local   node-0").await;
 
     // A cut node keeps an address, and another node takes it too. When they hear each other, one gives way.
     let cut = until_holder(&cluster, of_gateway, &[]);
@@ -128,7 +128,7 @@ async fn the_address_of_the_api_follows_a_ready_server() {
     let server = shell.output_of("sed -n 's|.*server: \"*https://\\([0-9.:]*\\).*|\\1|p' admin.conf | head -n 1");
     let port = server.trim().rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("the secure port");
     shell.output_of(&format!("minictl address set --api {address}"));
-    cluster.until_said(&["address", "list"], "no ready node of that network has a ready API server").await;
+    cluster.until_output_has(&["address", "list"], "no ready node of that network has a ready API server").await;
 
     let on_first = relay_api(&cluster, 0, server.trim(), port);
     assert_eq!(until_holder(&cluster, address, &[]), 0);

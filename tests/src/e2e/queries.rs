@@ -15,11 +15,11 @@ use minipod_proto::Resource;
 use minipod_proto::v1::{Pod, Time};
 use tokio::task::JoinSet;
 
-use super::board::{Board, percentile};
 use super::load;
-use super::measure::{Figures, PATIENCE, SCHEDULER};
-use super::workload::{Shape, TOGETHER, Workload};
-use crate::plane::{Plane, Port};
+use super::measure::{Measurements, PROGRESS_TIMEOUT, SCHEDULER};
+use super::pod_tracker::{PodTracker, percentile};
+use super::workload::{PodShape, TOGETHER, Workload};
+use crate::plane::{ControlPlane, Port};
 
 /// The name for `--workload`.
 pub const NAME: &str = "questions";
@@ -39,15 +39,15 @@ const BUDGET: &str = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata
 ///
 /// # Errors
 /// When a process does not start, the API server refuses a request, or an answer is wrong.
-pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result<Figures, String> {
-    let init = (Shape::TooLarge, 1);
-    let measured = (Shape::Default, 10_000 / divisor);
+pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result<Measurements, String> {
+    let init = (PodShape::TooLarge, 1);
+    let measured = (PodShape::Default, 10_000 / divisor);
     let nodes = 5_000 / divisor;
     let workload = Workload { name: NAME, nodes, zones: &["zone1"], init, measured, together: TOGETHER, churn: false };
-    let plane = Plane::start(store, port, dir)?;
+    let plane = ControlPlane::start(store, port, dir)?;
     let client = plane.admin().client()?;
-    let large = Arc::new(Board::new("large", 1));
-    let board = Arc::new(Board::new("pod", workload.measured.1));
+    let large = Arc::new(PodTracker::new("large", 1));
+    let board = Arc::new(PodTracker::new("pod", workload.measured.1));
     let _nodes = load::join(plane.admin(), &workload, &[Arc::clone(&board)]).await?;
     load::create(plane.admin(), &large, workload.init.0, SCHEDULER, 1).await?;
 
@@ -57,7 +57,7 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
         askers.spawn(ask(client.clone(), workload.nodes, Arc::clone(&done)));
     }
     load::create(plane.admin(), &board, workload.measured.0, SCHEDULER, workload.together).await?;
-    let seen = board.all_seen(PATIENCE).await;
+    let seen = board.all_seen(PROGRESS_TIMEOUT).await;
     done.store(true, Ordering::Release);
     let mut explain_ms = Vec::new();
     while let Some(answers) = askers.join_next().await {
@@ -69,7 +69,7 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
 
     let evict_ms = evictions(&client, divisor).await?;
     let bound = board.latencies_ms();
-    let figures = [
+    let measurements = [
         ("pods_s", board.pods() as f64 / board.span_s()),
         ("pods_p99_ms", percentile(&bound, 99)),
         ("explains", explain_ms.len() as f64),
@@ -79,7 +79,7 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
         ("evict_p50_ms", percentile(&evict_ms, 50)),
         ("evict_p99_ms", percentile(&evict_ms, 99)),
     ];
-    Ok(figures.map(|(key, value)| (format!("{NAME}_{key}"), value)).to_vec())
+    Ok(measurements.map(|(key, value)| (format!("{NAME}_{key}"), value)).to_vec())
 }
 
 /// Calls `Explain` for the large pod until `done` is set. Returns the milliseconds that each call took.

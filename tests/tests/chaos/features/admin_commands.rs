@@ -12,35 +12,35 @@ use super::apps::{APPS, NAMESPACE, WITH_DATA};
 use super::user::User;
 use crate::run::Run;
 
-pub struct Chore {
+pub struct AdminCommand {
     line: String,
     drained: Option<String>,
     attempt: JoinHandle<Result<String, String>>,
 }
 
-impl Chore {
+impl AdminCommand {
     /// A drain or a move.
-    pub fn begin_with_claims(run: &mut Run, user: &User) -> Chore {
+    pub fn begin_with_claims(run: &mut Run, user: &User) -> AdminCommand {
         if run.rng.bool() {
             let node = run.any_node();
-            let chore = Chore::begin(run, user, format!("drain {node} --pod-selector team=shop"));
-            return Chore { drained: Some(node), ..chore };
+            let chore = AdminCommand::begin(run, user, format!("drain {node} --pod-selector team=shop"));
+            return AdminCommand { drained: Some(node), ..chore };
         }
         let app = run.rng.choice(WITH_DATA).expect("an app");
-        Chore::begin(run, user, format!("volume move {}", app.claims[0]))
+        AdminCommand::begin(run, user, format!("volume move {}", app.claims[0]))
     }
 
     /// An update, or a wake without a client.
-    pub fn begin_with_app(run: &mut Run, user: &User) -> Chore {
+    pub fn begin_with_app(run: &mut Run, user: &User) -> AdminCommand {
         let command = if run.rng.bool() { "rollout restart" } else { "wake --for 5s" };
         let app = run.rng.choice(APPS).expect("an app");
-        Chore::begin(run, user, format!("{command} {}", app.argument()))
+        AdminCommand::begin(run, user, format!("{command} {}", app.argument()))
     }
 
-    fn begin(run: &Run, user: &User, line: String) -> Chore {
+    fn begin(run: &Run, user: &User, line: String) -> AdminCommand {
         run.journal.note(format_args!("minictl {line}"));
         let user = user.clone();
-        Chore { line: line.clone(), drained: None, attempt: tokio::spawn(async move { user.once(&line).await }) }
+        AdminCommand { line: line.clone(), drained: None, attempt: tokio::spawn(async move { user.once(&line).await }) }
     }
 
     pub fn is_drain(&self) -> bool {
@@ -48,19 +48,19 @@ impl Chore {
     }
 
     pub async fn finish(self, run: &Run, user: &User) {
-        let Chore { line, drained, attempt } = self;
+        let AdminCommand { line, drained, attempt } = self;
         // A drain also succeeds if it leaves claims for which no node fits.
-        let judge = async |outcome: Result<String, String>| {
+        let check_outcome = async |outcome: Result<String, String>| {
             let said = outcome?;
             let query = Query::namespace(NAMESPACE);
             let claims = wait::until("the claims", || run.client().list::<PersistentVolumeClaim>(&query)).await.items;
             let left = claims.iter().find(|claim| drained.is_some() && claim.node() == drained.as_deref());
             left.map_or(Ok(()), |claim| Err(format!("minictl {line} has left the claim {}: {said}", claim.name())))
         };
-        if let Err(error) = judge(attempt.await.unwrap_or_else(|error| panic!("{error}"))).await {
+        if let Err(error) = check_outcome(attempt.await.unwrap_or_else(|error| panic!("{error}"))).await {
             run.journal.note(error.trim());
             finished_moves(run).await;
-            judge(user.once(&line).await).await.unwrap_or_else(|error| panic!("C: after the healing, {error}"));
+            check_outcome(user.once(&line).await).await.unwrap_or_else(|error| panic!("C: after the healing, {error}"));
         }
 
         if let Some(node) = &drained {

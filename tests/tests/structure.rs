@@ -53,7 +53,7 @@ const KERNEL_CLOCK_ALLOWED: &[&str] = &[
 
 /// Modules whose child modules must not depend on each other in a circle. Each entry is a directory and its module
 /// path.
-const WITHOUT_CIRCLES: &[(&str, &str)] = &[
+const WITHOUT_CYCLES: &[(&str, &str)] = &[
     ("apiserver/claim-data/src", "crate"),
     ("client/src", "crate"),
     ("libs/component-base/src", "crate"),
@@ -75,12 +75,12 @@ const WITHOUT_CIRCLES: &[(&str, &str)] = &[
 const BANNED: &[&str] = &["openssl", "openssl-sys", "native-tls", "aws-lc-rs", "aws-lc-sys"];
 
 #[test]
-fn every_crate_depends_only_on_lower_floors() {
+fn every_crate_depends_only_on_lower_layers() {
     let crates = workspace();
     let mut wrong = Vec::new();
-    let unknown = crates.keys().filter(|name| floor(name).is_none());
+    let unknown = crates.keys().filter(|name| layer(name).is_none());
     wrong.extend(unknown.map(|name| format!("{name} is in the workspace: add it to the picture in ARCHITECTURE.md")));
-    let gone = floors().into_keys().filter(|name| !crates.contains_key(*name));
+    let gone = layers().into_keys().filter(|name| !crates.contains_key(*name));
     wrong.extend(gone.map(|name| format!("{name} is in the picture in ARCHITECTURE.md but not in the workspace")));
     for (name, package) in &crates {
         wrong.extend(dependencies(package).iter().filter_map(|dependency| offence(name, dependency)));
@@ -249,8 +249,8 @@ fn the_scan_sees_through_comments_and_strings() {
 }
 
 #[test]
-fn no_modules_use_each_other_in_a_circle() {
-    for (dir, parent) in WITHOUT_CIRCLES {
+fn modules_have_no_dependency_cycles() {
+    for (dir, parent) in WITHOUT_CYCLES {
         let dir = root().join(dir);
         let mut paths = Vec::new();
         rust_files(&dir, &mut paths);
@@ -261,13 +261,13 @@ fn no_modules_use_each_other_in_a_circle() {
         let files: Vec<(String, String)> = paths.iter().map(read).collect();
         assert!(files.len() > 1, "{} has no modules: the scan looks in the wrong place", dir.display());
 
-        let circles = circles(parent, &files);
-        assert!(circles.is_empty(), "modules use each other in {}:\n  {}", dir.display(), circles.join("\n  "));
+        let cycles = cycles(parent, &files);
+        assert!(cycles.is_empty(), "modules use each other in {}:\n  {}", dir.display(), cycles.join("\n  "));
     }
 }
 
 #[test]
-fn circles_of_modules_are_found() {
+fn module_cycles_are_found() {
     /// A parent module, the paths and texts of its files, and the uses that are part of a circle.
     type Case = (&'static str, &'static [(&'static str, &'static str)], &'static [&'static str]);
     let cases: &[Case] = &[
@@ -302,29 +302,29 @@ fn circles_of_modules_are_found() {
     ];
     for (parent, files, expected) in cases {
         let files: Vec<(String, String)> = files.iter().map(|(path, text)| ((*path).into(), (*text).into())).collect();
-        assert_eq!(circles(parent, &files), *expected, "{files:?}");
+        assert_eq!(cycles(parent, &files), *expected, "{files:?}");
     }
 }
 
 /// The floor of each crate in the picture, by the crate's folder.
-fn floors() -> BTreeMap<&'static str, u32> {
+fn layers() -> BTreeMap<&'static str, u32> {
     let (_, section) = ARCHITECTURE.split_once("## The crates").expect("the section");
     let picture = section.split("```").nth(1).expect("the picture");
-    let mut floors = BTreeMap::new();
-    let mut floor = None;
+    let mut layers = BTreeMap::new();
+    let mut layer = None;
     for line in picture.trim().lines() {
         let mut words = line.split_whitespace();
         if line.starts_with("floor ") {
-            floor = words.nth(1).and_then(|number| number.parse().ok());
+            layer = words.nth(1).and_then(|number| number.parse().ok());
         }
-        floors.insert(words.next().expect("a crate's folder"), floor.expect("a floor's number"));
+        layers.insert(words.next().expect("a crate's folder"), layer.expect("a floor's number"));
     }
 
-    floors
+    layers
 }
 
-fn floor(name: &str) -> Option<u32> {
-    floors().get(name).copied()
+fn layer(name: &str) -> Option<u32> {
+    layers().get(name).copied()
 }
 
 /// Returns an error text if `name` may not depend on `dependency`. A crate of the workspace is named by its folder.
@@ -354,7 +354,7 @@ fn offence(name: &str, dependency: &str) -> Option<String> {
         return Some(format!("{name} -> {dependency}: {name} uses the standard library only"));
     }
 
-    match (floor(name), floor(dependency)) {
+    match (layer(name), layer(dependency)) {
         (Some(own), Some(other)) if other >= own => {
             Some(format!("{name} (floor {own}) -> {dependency} (floor {other})"))
         }
@@ -425,7 +425,7 @@ fn unsafe_lines(text: &str) -> Vec<usize> {
 
 /// Finds circles among the child modules of `parent`, and returns their edges as `a -> b` (`a` uses `b`). `files` has
 /// the path below the parent's directory and the text of each source file. Only uses that begin with `crate::` count.
-fn circles(parent: &str, files: &[(String, String)]) -> Vec<String> {
+fn cycles(parent: &str, files: &[(String, String)]) -> Vec<String> {
     let module = |path: &str| path.split('/').next().unwrap_or_default().trim_end_matches(".rs").to_owned();
     let modules: BTreeSet<String> = files.iter().map(|(path, _)| module(path)).collect();
     let prefix = format!("{parent}::");

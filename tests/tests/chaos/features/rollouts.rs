@@ -16,12 +16,12 @@ const NO_IMAGE: &str = "no-image";
 /// The proxy's script reads these words from the start of its version.
 const HARMS: [&str; 5] = ["wrong-upstream", "wrong-upstream", "crash", "late-crash", NO_IMAGE];
 
-pub struct Release {
+pub struct Rollout {
     version: String,
 }
 
-impl Release {
-    pub async fn begin(run: &mut Run, user: &User, round: u32) -> Release {
+impl Rollout {
+    pub async fn begin(run: &mut Run, user: &User, round: u32) -> Rollout {
         let sort = if run.rng.bool() { GOOD } else { run.rng.choice(HARMS).expect("a harm") };
         // CI has time for only one round, and the load has good releases too.
         let sort = if round == 1 { HARMS[0] } else { sort };
@@ -31,7 +31,7 @@ impl Release {
         let patch = json!({"spec": {"handover": handover, "container": {"image": image, "args": [version]}}});
         user.run(&format!("patch sidecar proxy -p {patch}")).await;
         run.journal.note(format_args!("the proxy {version} is released, with {handover:?}"));
-        Release { version }
+        Rollout { version }
     }
 
     /// Returns the version that all pods must have now. `stable` is the one from before the release.
