@@ -20,8 +20,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 pub const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// Validity of the certificates of nodes.
 pub const MONTH: Duration = Duration::from_secs(30 * 86_400);
-/// Validity of a certificate that is issued for 1970 and must hold by every clock. Only for keys that stay in the
-/// memory of one process.
+/// Validity of a certificate that starts in 1970 and must be valid whatever the clock says. Only for keys that never
+/// leave one process's memory.
 pub const MILLENNIUM: Duration = Duration::from_secs(365_000 * 86_400);
 /// Validity of the CA's own certificate: 100 years, because all certificates of the cluster would expire with it.
 const CA_VALIDITY_DAYS: u32 = 36_500;
@@ -40,7 +40,7 @@ pub enum CaError {
     /// The certificate signing request is invalid.
     #[error("the certificate signing request is invalid: {0}")]
     Request(String),
-    /// A certificate could not be made.
+    /// A certificate could not be generated.
     #[error("make a certificate for {whom}: {source}")]
     Make {
         /// The name in the certificate.
@@ -56,7 +56,7 @@ pub struct CertificateAuthority {
     pub(crate) issuer: Issuer<'static, KeyPair>,
 }
 
-/// The names and the lifetime that the authority writes into a certificate.
+/// The names and the lifetime that the CA writes into a certificate.
 #[derive(Debug, Clone)]
 pub struct Subject {
     /// The name of the user that the certificate identifies.
@@ -80,7 +80,7 @@ pub struct KeyAndCertificate {
 }
 
 impl CertificateAuthority {
-    /// Makes a new authority.
+    /// Creates a new CA.
     ///
     /// # Errors
     /// When the random generator or the key's algorithm fails.
@@ -90,7 +90,7 @@ impl CertificateAuthority {
         CertificateAuthority::with_key(name, key, now)
     }
 
-    /// Makes an authority whose key follows from its name and from `cluster_key`, the PEM key of the cluster's CA.
+    /// Creates a CA whose key is derived from its name and from `cluster_key`, the PEM key of the cluster CA.
     pub(crate) fn derived(cluster_key: &str, name: &str, now: SystemTime) -> Result<CertificateAuthority, CaError> {
         let secret = KeyPair::from_pem(cluster_key).map_err(CaError::Files)?.serialize_der();
         let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), name.as_bytes());
@@ -98,7 +98,7 @@ impl CertificateAuthority {
         CertificateAuthority::with_key(name, key, now)
     }
 
-    /// Makes an authority with this name and key.
+    /// Creates a CA with this name and key.
     fn with_key(name: &str, key: KeyPair, now: SystemTime) -> Result<CertificateAuthority, CaError> {
         let failed = |source| CaError::Make { whom: name.to_owned(), source };
         let mut params = CertificateParams::default();
@@ -109,13 +109,14 @@ impl CertificateAuthority {
             vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
         set_validity(&mut params, now, DAY * CA_VALIDITY_DAYS);
 
-        // Clients in Go check the CA's dates, and nobody can replace a CA that was made while the clock was ahead.
+        // Go clients check the CA's validity period, and a CA created while the clock was ahead could never be
+        // replaced.
         params.not_before = rcgen::date_time_ymd(1970, 1, 1);
         let certificate = params.self_signed(&key).map_err(failed)?.pem();
         Ok(CertificateAuthority { certificate, issuer: Issuer::new(params, key) })
     }
 
-    /// Reads an authority from the PEM of its certificate and its key.
+    /// Reads a CA from the PEM of its certificate and its key.
     ///
     /// # Errors
     /// When the certificate or the key is invalid.
@@ -125,13 +126,13 @@ impl CertificateAuthority {
         Ok(CertificateAuthority { certificate: certificate.to_owned(), issuer })
     }
 
-    /// The authority's certificate, as PEM.
+    /// The CA's certificate, as PEM.
     #[must_use]
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// The authority's private key, as PEM.
+    /// The CA's private key, as PEM.
     #[must_use]
     pub fn key(&self) -> String {
         self.issuer.key().serialize_pem()
@@ -149,7 +150,7 @@ impl CertificateAuthority {
     }
 
     /// Issues a certificate for the public key of a certificate signing request. The certificate has the contents of
-    /// `subject`. The authority ignores the names that the request asks for.
+    /// `subject`. The names in the request are ignored.
     ///
     /// # Errors
     /// When the request is invalid or not signed by its own key.
@@ -157,8 +158,8 @@ impl CertificateAuthority {
         self.sign_after(request, subject, now, SystemTime::UNIX_EPOCH)
     }
 
-    /// As [`CertificateAuthority::sign`]. The certificate counts as issued after `revocation`, also if that time is in the future.
-    /// Its validity depends only on `now`.
+    /// As [`CertificateAuthority::sign`]. The certificate counts as issued after `revocation`, even if that time is in
+    /// the future. Its validity depends only on `now`.
     ///
     /// # Errors
     /// As [`CertificateAuthority::sign`].
@@ -178,7 +179,7 @@ impl CertificateAuthority {
 }
 
 /// Returns a new private key and a certificate signing request for it, both as PEM. The request contains no names,
-/// because the authority chooses them.
+/// because the CA chooses them.
 ///
 /// # Errors
 /// When the random generator or the key's algorithm fails.
@@ -223,7 +224,7 @@ fn parse_request(pem: &str) -> Result<CertificateSigningRequestParams, CaError> 
     CertificateSigningRequestParams::from_der(&der).map_err(|error| invalid(error.to_string()))
 }
 
-/// Makes a serial number: the time of issue in microseconds since 1970, followed by 8 random bytes. The API server
+/// Generates a serial number: the time of issue in microseconds since 1970, followed by 8 random bytes. The API server
 /// reads the time to find out whether a certificate was issued before a revocation.
 fn serial(now: SystemTime) -> SerialNumber {
     let mut random = [0; 8];

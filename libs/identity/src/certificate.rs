@@ -1,4 +1,4 @@
-//! Reads certificates: the user that a certificate identifies, and how long it is valid.
+//! Parses X.509 certificates to find the user that they identify and their validity period.
 
 use std::time::{Duration, SystemTime};
 
@@ -68,7 +68,7 @@ impl Certificate {
         self.not_after - self.not_after.duration_since(self.not_before).unwrap_or_default() / 3
     }
 
-    /// Whether the owner should renew the certificate: it is old, or a clock that was ahead has dated it.
+    /// Whether the certificate is due for renewal, because it is old or was issued by a clock that was ahead.
     #[must_use]
     pub fn is_due(&self, now: SystemTime) -> bool {
         !(self.not_before..self.renew_at()).contains(&now)

@@ -1,4 +1,4 @@
-//! Makes the keys that all API servers of a cluster share, and names their files.
+//! Generates the keys that all API servers of a cluster share, and defines their file names.
 
 use std::time::SystemTime;
 
@@ -11,14 +11,14 @@ use crate::{authority::CertificateAuthority, tls::TlsError, token::TokenKey};
 pub const CA_CERTIFICATE: &str = "ca.pem";
 /// The file with the CA's private key.
 pub const CA_KEY: &str = "ca-key.pem";
-/// The file with the keys that encrypt Secrets in the store.
+/// The file with the keys that encrypt Secrets in the datastore.
 pub const SECRETS_KEYS: &str = "secrets.key";
 /// The file with the key that signs the tokens of service accounts.
 pub const TOKEN_KEY: &str = "tokens.key";
 /// The file that holds the contents of the four files above as JSON, in the format of `minictl store snapshot`.
 pub const BACKUP: &str = "backup.keys";
 
-/// Makes the keys of a new cluster.
+/// Generates the keys of a new cluster.
 ///
 /// # Errors
 /// When the system's random number generator fails.
@@ -35,7 +35,7 @@ pub fn generate(now: SystemTime) -> Result<SharedFiles, TlsError> {
     })
 }
 
-/// The content of [`BACKUP`], and of the file `SNAPSHOT.keys` beside a snapshot of the store.
+/// The content of [`BACKUP`], and of the file `SNAPSHOT.keys` next to a datastore snapshot.
 #[must_use]
 pub fn backup(keys: &SharedFiles) -> String {
     let texts = files(keys).into_iter().map(|(name, text)| (name.to_owned(), text.into()));

@@ -30,7 +30,7 @@ pub fn own_address() -> Option<IpAddr> {
     std::fs::read_to_string(OWN_ADDRESS_FILE).ok()?.trim().parse().ok()
 }
 
-/// Makes a channel to an `https://` address. The channel connects when the first call is made. `set_up` sets the
+/// Creates a channel to an `https://` address. The channel connects when the first call is made. `set_up` sets the
 /// endpoint's timeouts and HTTP/2 window sizes. `server_name` is the name in the server's certificate, if that name
 /// differs from the host in `address`.
 ///
@@ -124,8 +124,8 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Behind 1:1 NAT, the address `own` belongs to a router, which may not send a machine's packets back to that machine.
-/// So a server of this machine is reached by loopback. Other ports of the router may lead to other machines.
+/// Behind 1:1 NAT, the address `own` belongs to a router that may not support hairpinning, so a local server is reached
+/// over loopback. Other ports of the router may forward to other machines.
 async fn connect(host: &str, port: u16, own: Option<IpAddr>) -> io::Result<TcpStream> {
     if own.is_some_and(|own| host.parse() == Ok(own) && UdpSocket::bind((own, 0)).is_err())
         && let Ok(stream) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await
@@ -137,7 +137,7 @@ async fn connect(host: &str, port: u16, own: Option<IpAddr>) -> io::Result<TcpSt
 
 const NO_TLS_MESSAGE: &str = "the server does not speak TLS at this port: use http://, or the port of --secure-listen";
 
-/// Adds advice for the user to the error of a TLS handshake.
+/// Adds a hint for the user to a TLS handshake error.
 fn with_advice(error: io::Error) -> io::Error {
     let advice = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => return io::Error::other(NO_TLS_MESSAGE),

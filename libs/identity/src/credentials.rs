@@ -1,4 +1,4 @@
-//! The credentials of a client: which servers it trusts, and how it logs in.
+//! The credentials of a client: which servers it trusts, and how it authenticates.
 
 use std::sync::Arc;
 
@@ -35,16 +35,16 @@ impl std::fmt::Debug for Secret {
 }
 
 impl Credentials {
-    /// The credentials of a client without a login.
+    /// The credentials of an anonymous client.
     #[must_use]
     pub fn none(trust: Trust) -> Credentials {
         Credentials { trust, server_name: None, own: None, token: None }
     }
 
-    /// The credentials of a kubeconfig's login.
+    /// The credentials from a kubeconfig.
     ///
     /// # Errors
-    /// When the login's certificate or key is invalid.
+    /// When the client certificate or key is invalid.
     pub fn of(login: &Login) -> Result<Credentials, TlsError> {
         Ok(Credentials {
             trust: login.trust.clone(),
@@ -54,8 +54,8 @@ impl Credentials {
         })
     }
 
-    /// Makes a channel to an `https://` address. The channel connects when the first call is made. It does not add the
-    /// bearer token to requests. `set_up` sets the endpoint's timeouts and HTTP/2 window sizes.
+    /// Creates a channel to an `https://` address. The channel connects when the first call is made. It does not add
+    /// the bearer token to requests. `set_up` sets the endpoint's timeouts and HTTP/2 window sizes.
     ///
     /// # Errors
     /// When the address or the trusted CA certificates are invalid.

@@ -1,13 +1,14 @@
-//! Makes the certificates with which an API server passes requests on to the server of an APIService.
+//! Issues the front-proxy client certificates that an API server uses to proxy requests to an aggregated API server
+//! (APIService).
 //!
-//! That server believes the user's name in the headers of a request if the request has a certificate of the *front
-//! proxy's* CA. So this CA must not be the cluster's CA, which also signs for nodes and users.
+//! That server trusts the user name in the request headers if the client certificate is signed by the front-proxy CA.
+//! So this CA must differ from the cluster CA, which also signs for nodes and users.
 
 use std::time::{Duration, SystemTime};
 
 use crate::authority::{CaError, CertificateAuthority, KeyAndCertificate, Subject};
 
-/// The name in the client certificate, as in clusters that kubeadm has made.
+/// The common name of the client certificate, as in kubeadm clusters.
 pub const CLIENT: &str = "front-proxy-client";
 /// The name of the CA. Servers of all versions must agree on it.
 const CA_NAME: &str = "minipod front proxy";

@@ -1,6 +1,7 @@
-//! Join tokens: one text with which a new machine finds the cluster, recognises it, and proves that it may join.
+//! Join tokens: a single string with which a new machine finds the cluster, verifies its identity, and proves that it
+//! may join.
 //!
-//! The text is `ID.SECRET:FINGERPRINT@HOST:PORT[,HOST:PORT…]`. The part `ID.SECRET` is a *bootstrap token*, as in
+//! The format is `ID.SECRET:FINGERPRINT@HOST:PORT[,HOST:PORT…]`. The part `ID.SECRET` is a *bootstrap token*, as in
 //! Kubernetes. `FINGERPRINT` is the SHA-256 of the certificate of the cluster's CA.
 
 use std::{fmt, str::FromStr};
@@ -33,7 +34,7 @@ pub struct JoinToken {
     pub servers: Vec<String>,
 }
 
-/// Why a text is not a valid token.
+/// Why a string is not a valid token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The text is not a join token.
@@ -45,7 +46,7 @@ pub enum TokenError {
 }
 
 impl BootstrapToken {
-    /// Makes a new token; `None` if the system's random number generator fails.
+    /// Generates a new token; `None` if the system's random number generator fails.
     #[must_use]
     pub fn generate() -> Option<BootstrapToken> {
         let random = SystemRandom::new();
@@ -53,7 +54,8 @@ impl BootstrapToken {
         while letters.len() < ID_LENGTH + SECRET_LENGTH {
             let mut bytes = [0; 32];
             random.fill(&mut bytes).ok()?;
-            // All 36 letters must be equally likely. So only 252 values of a byte are used, which is a multiple of 36.
+            // All 36 characters must be equally likely. So only 252 values of a byte are used, which is a multiple of
+            // 36.
             let indices = bytes.iter().filter(|byte| **byte < 252).map(|byte| usize::from(*byte) % ALPHABET.len());
             letters.extend(indices.filter_map(|index| ALPHABET.get(index)).map(|letter| char::from(*letter)));
         }

@@ -1,20 +1,22 @@
-//! Users of the API, their logins and their rights.
+//! Authentication and authorization for the API: users, certificates, tokens and RBAC.
 //!
-//! - [`user`]: the caller of a request, and the names that Kubernetes reserves for parts of a cluster.
-//! - [`rbac`]: roles and their bindings, and the decision whether a user may do something.
-//! - [`authority`]: the cluster's CA, which issues certificates. [`certificate`] reads them.
-//! - [`tls`]: the configuration of TLS for servers and clients of the API.
-//! - [`reload`]: certificates in files that an operator may replace at any time.
+//! - [`user`]: the caller of a request, and the names that Kubernetes reserves for cluster components.
+//! - [`rbac`]: roles, bindings and authorization decisions.
+//! - [`authority`]: the cluster CA, which issues certificates. [`certificate`] parses them, and `user_certificate`
+//!   signs CertificateSigningRequests.
+//! - [`tls`]: TLS configuration for API servers and clients.
+//! - [`reload`]: reloads certificate files that an operator may replace at any time.
 //! - [`cluster_keys`]: the keys that all API servers of a cluster share.
-//! - [`members`]: the certificates of API servers as members of the embedded store.
-//! - [`front_proxy`]: the certificates of API servers as clients of the servers of APIServices.
-//! - [`credentials`]: the certificate or token of a client. [`connect`] makes gRPC channels with TLS, also
-//!   through a [`proxy`].
-//! - [`join`]: tokens with which new machines join a cluster.
-//! - [`token`]: the tokens with which service accounts log in.
-//! - [`kubeconfig`]: files with the addresses of a cluster and the credentials of a user.
+//! - [`members`]: peer certificates for the members of the embedded datastore.
+//! - [`front_proxy`]: client certificates for requests to aggregated API servers.
+//! - [`credentials`]: a client's certificate or token. [`connect`] opens gRPC channels with TLS, optionally through a
+//!   [`proxy`].
+//! - [`join`]: tokens that let new machines join a cluster.
+//! - [`token`]: ServiceAccount tokens.
+//! - [`kubeconfig`]: reads and writes kubeconfig files.
 //!
-//! The API server uses this crate to authenticate and authorize callers. Clients and daemons use it to log in.
+//! The API server uses this crate to authenticate and authorize callers. Clients and daemons use it to present their
+//! credentials.
 #![forbid(unsafe_code)]
 
 pub mod authority;
@@ -34,17 +36,17 @@ pub mod token;
 pub mod user;
 pub mod user_certificate;
 
-/// A key of gRPC metadata. The API server adds it when it refuses a node whose certificate is revoked because the Node
-/// object was deleted. The node's agent then ends its pods.
+/// A gRPC metadata key. The API server adds it when it refuses a node whose certificate is revoked because the Node
+/// object was deleted. The node's agent then stops its pods.
 pub const NODE_REMOVED: &str = "minipod-node-removed";
-/// A key of gRPC metadata. The API server adds it when it refuses a client that uses the secure port without TLS.
+/// A gRPC metadata key. The API server adds it when it refuses a client that uses the secure port without TLS.
 pub const USE_TLS: &str = "minipod-use-tls";
-/// The API server adds this metadata to its answers to lists if it has a port that needs neither TLS nor a login. The
-/// value is the address of that port.
+/// A gRPC metadata key. The API server adds it to list responses if it has a port without TLS or authentication. The
+/// value is that port's address.
 pub const OPEN_PORT: &str = "minipod-open-port";
-/// A key of gRPC metadata whose value is a warning for the user. An answer can have several warnings.
+/// A gRPC metadata key whose value is a warning for the user. A response can have several.
 pub const WARNING: &str = "minipod-warning";
-/// The header with the name under which a caller of gRPC owns the fields that it writes.
+/// The header with a gRPC caller's field manager name.
 pub const FIELD_MANAGER: &str = "minipod-field-manager";
 /// The header with the user that a caller wants to act as.
 pub const IMPERSONATE_USER: &str = "impersonate-user";

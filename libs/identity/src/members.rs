@@ -1,27 +1,28 @@
-//! Makes the certificates with which API servers recognise each other as members of the embedded store.
+//! Issues the peer certificates with which API servers authenticate each other as members of the embedded datastore.
 //!
-//! The store accepts every certificate that the members' authority has signed. So that authority must not be the
-//! cluster's CA, which also signs certificates for nodes and users. The key of the members' authority is derived from
-//! the CA's key. Thus every API server can compute it, and no additional secret has to be distributed or saved.
+//! The datastore accepts any certificate signed by the peer CA, so that CA must differ from the cluster CA, which also
+//! signs for nodes and users. The peer CA's key is derived from the cluster CA's key. Every API server can compute it,
+//! and no additional secret has to be distributed or backed up.
 
 use std::time::SystemTime;
 
 use crate::authority::{CaError, CertificateAuthority, KeyAndCertificate, MILLENNIUM, Subject};
 
-/// The name of the members' authority. It is also an input of the key derivation, so servers of all versions must use
-/// the same name.
+/// The name of the peer CA. It is also an input of the key derivation, so servers of all versions must use the same
+/// name.
 const CA_NAME: &str = "minipod joined members";
 
 /// The certificates of one member.
 pub struct MemberCertificates {
     /// The member's own certificate.
     pub own: KeyAndCertificate,
-    /// The certificate of the members' authority, as PEM.
+    /// The certificate of the peer CA, as PEM.
     pub authority: String,
 }
 
-/// Issues the certificate of a member that others reach at `host`. `cluster_key` is the PEM key of the cluster's CA.
-/// A member makes its certificate at each start and never renews it, so the certificate is valid by every clock.
+/// Issues the certificate of a member that others reach at `host`. `cluster_key` is the PEM key of the cluster's CA. A
+/// member generates its certificate at each start and never renews it, so the certificate is valid whatever the clock
+/// says.
 ///
 /// # Errors
 /// When the key or the host is invalid.

@@ -1,4 +1,4 @@
-//! The proxy of a kubeconfig's `proxy-url`. It only carries the bytes: TLS goes from the client to the API server.
+//! Connects through a kubeconfig's `proxy-url`. The proxy only tunnels bytes: TLS is end to end.
 
 use std::{error::Error, io, str::FromStr};
 
@@ -122,7 +122,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_proxy_is_asked_for_the_server() {
-        // Each step has the bytes that the proxy expects, and its answer.
+        // Each step has the bytes that the proxy expects, and its response.
         type Steps = &'static [(&'static [u8], &'static [u8])];
         let http: Steps = &[(
             b"CONNECT api:7 HTTP/1.1\r\nHost: api:7\r\nProxy-Authorization: Basic bWU6YUBi\r\n\r\n",

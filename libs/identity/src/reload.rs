@@ -11,10 +11,10 @@ use std::{
 
 use crate::tls::TlsError;
 
-/// Makes a value from the texts of the files, which it gets in the order of their paths.
+/// Builds a value from the file contents, given in the order of their paths.
 type Build<T> = Box<dyn Fn(&[String]) -> Result<T, TlsError> + Send + Sync>;
 
-/// A value that is made from files, and made again when their content changes.
+/// A value that is built from files and rebuilt when they change.
 pub struct Reloaded<T> {
     paths: Vec<PathBuf>,
     build: Build<T>,
@@ -22,9 +22,9 @@ pub struct Reloaded<T> {
 }
 
 struct State<T> {
-    /// The texts of the last read, valid or not; `None` if that read failed.
+    /// The contents of the last read, valid or not; `None` if that read failed.
     texts: Option<Vec<String>>,
-    /// The value that was built from the most recent valid texts.
+    /// The value that was built from the most recent valid contents.
     value: T,
 }
 
@@ -45,10 +45,10 @@ pub enum LoadError {
 }
 
 impl<T: Clone> Reloaded<T> {
-    /// Reads the files, and calls `build` with their texts in the same order.
+    /// Reads the files, and calls `build` with their contents in the same order.
     ///
     /// # Errors
-    /// When a file cannot be read, or `build` refuses the texts.
+    /// When a file cannot be read, or `build` refuses the contents.
     pub fn new(
         paths: Vec<PathBuf>,
         build: impl Fn(&[String]) -> Result<T, TlsError> + Send + Sync + 'static,
@@ -79,7 +79,7 @@ impl<T: Clone> Reloaded<T> {
     }
 }
 
-/// Shows only the paths, because the texts contain a private key.
+/// Shows only the paths, because the files contain a private key.
 impl<T> fmt::Debug for Reloaded<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.paths.fmt(f)

@@ -61,7 +61,8 @@ pub struct BoundObjects {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<ObjectId>,
     pub serviceaccount: ObjectId,
-    /// For a token without an expiry: its SHA-256, which the API server adds. The token ends when `secret` loses it.
+    /// For a non-expiring token, its SHA-256, added by the API server. The token is revoked once `secret` stops
+    /// containing it.
     #[serde(skip)]
     pub digest: Option<[u8; 32]>,
 }
@@ -83,7 +84,7 @@ pub enum TokenError {
     /// The token has expired.
     #[error("the token has expired; get a new one: minictl create token NAME")]
     Expired,
-    /// The token was made while the clock was ahead, or the clock is behind now.
+    /// The token was issued while the clock was ahead, or the clock is behind now.
     #[error("the token is not valid yet; correct the API server's clock, or get a new one: minictl create token NAME")]
     NotYetValid,
     /// The token is for other services.
@@ -103,7 +104,7 @@ pub struct TokenKey {
 }
 
 impl TokenKey {
-    /// Makes a new private key, and returns it as PEM.
+    /// Generates a new private key, and returns it as PEM.
     ///
     /// # Errors
     /// When the system's random number generator fails.
@@ -125,7 +126,7 @@ impl TokenKey {
         Ok(TokenKey { pair, id })
     }
 
-    /// Makes a signed token with these claims; `None` if the system's random number generator fails.
+    /// Signs a token with these claims; `None` if the system's random number generator fails.
     #[must_use]
     pub fn sign(&self, claims: &Claims) -> Option<String> {
         let head = json!({"alg": "ES256", "kid": self.id, "typ": "JWT"}).to_string();
@@ -153,7 +154,8 @@ impl TokenKey {
             return Err(TokenError::Expired);
         }
 
-        // Such a token would last much longer than its owner has asked. A pod's token still ends with its pod.
+        // Such a token would last much longer than requested. A pod-bound token still becomes invalid when its pod is
+        // deleted.
         if claims.exp.is_some() && claims.kubernetes.pod.is_none() && is_from_future(claims.nbf, now_s) {
             return Err(TokenError::NotYetValid);
         }

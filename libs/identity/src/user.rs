@@ -11,7 +11,7 @@ pub struct User {
     pub groups: Vec<String>,
     /// The uid of a service account; empty for other users.
     pub uid: String,
-    /// More facts for webhooks and policies, such as the pod of a token. Roles do not look at them.
+    /// Extra attributes for webhooks and policies, such as a token's pod. RBAC ignores them.
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
@@ -19,11 +19,11 @@ pub struct User {
 pub const MASTERS: &str = "system:masters";
 /// The group of the nodes' agents.
 pub const NODES: &str = "system:nodes";
-/// The group of every caller with a login.
+/// The group of all authenticated callers.
 pub const AUTHENTICATED: &str = "system:authenticated";
-/// The group of every caller without a login.
+/// The group of all unauthenticated callers.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// The name of a caller without a login.
+/// The user name of an unauthenticated caller.
 pub const ANONYMOUS: &str = "system:anonymous";
 /// The user name of the schedulers.
 pub const SCHEDULER: &str = "system:kube-scheduler";
@@ -37,7 +37,7 @@ pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 const NODE_PREFIX: &str = "system:node:";
 
 impl User {
-    /// A caller with a login. Every such caller is in the group [`AUTHENTICATED`] too.
+    /// An authenticated caller. Every such caller is in the group [`AUTHENTICATED`] too.
     #[must_use]
     pub fn new(name: impl Into<String>, groups: impl IntoIterator<Item = String>) -> User {
         let mut groups: Vec<String> = groups.into_iter().collect();
@@ -47,7 +47,7 @@ impl User {
         User { name: name.into(), groups, ..User::default() }
     }
 
-    /// A caller without a login.
+    /// An unauthenticated caller.
     #[must_use]
     pub fn anonymous() -> User {
         User { name: ANONYMOUS.to_owned(), groups: vec![UNAUTHENTICATED.to_owned()], ..User::default() }

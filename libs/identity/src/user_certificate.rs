@@ -1,4 +1,4 @@
-//! Issues the certificates that users ask for with a CertificateSigningRequest.
+//! Issues the certificates that users request with a CertificateSigningRequest.
 //!
 //! A certificate gets only the key, the user and the groups of its request. So no extension of a request can make it
 //! the certificate of a server or of a CA.
@@ -13,7 +13,7 @@ use yasna::models::ObjectIdentifier;
 
 use crate::authority::{self, CaError, CertificateAuthority, Subject, YEAR};
 
-/// The prefix of all users and groups to which minipod itself gives rights.
+/// The prefix of all users and groups to which minipod itself grants permissions.
 const RESERVED: &str = "system:";
 /// A certificate's validity begins this long before the time of issue, as in Kubernetes.
 const CLOCK_SKEW: Duration = Duration::from_secs(300);
@@ -23,7 +23,7 @@ const ORGANIZATION: &[u64] = &[2, 5, 4, 10];
 /// The position of the subject among the signed fields of a certificate (RFC 5280, section 4.1).
 const SUBJECT_POSITION: usize = 5;
 
-/// A request that its own key has signed, for names that a user may have.
+/// A certificate signing request with a valid signature and permitted user and group names.
 pub struct UserRequest {
     user: String,
     groups: Vec<String>,
@@ -57,7 +57,7 @@ impl UserRequest {
     /// Issues the client certificate, as PEM. It is valid for `lifetime`, and for a year at most.
     ///
     /// # Errors
-    /// When the authority's key cannot sign.
+    /// When the CA's key cannot sign.
     pub fn sign(
         &self,
         authority: &CertificateAuthority,
@@ -101,7 +101,7 @@ fn allowed_name(attribute: &AttributeTypeAndValue) -> Result<String, String> {
         return Err(format!("found the name {shown:?}: want no user or group that begins with {RESERVED:?}"));
     }
 
-    // The server of an APIService gets the names in headers of HTTP, which lose the blanks at their ends.
+    // Aggregated API servers receive the names in HTTP headers, which drop leading and trailing whitespace.
     if name.is_empty() || name.trim() != name || name.contains(char::is_control) {
         return Err(format!("found the name {shown:?}: want a text without control characters or blanks at its ends"));
     }

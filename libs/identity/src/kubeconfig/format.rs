@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The extension of a cluster that lists all its API servers. Other clients ignore it.
+/// The cluster extension that lists all API servers. Other clients ignore it.
 ///
-/// An equal CA is no proof that two entries are one cluster: a copy that was restored from a snapshot has it too.
+/// A shared CA does not prove that two entries are the same cluster: a copy restored from a snapshot has it too.
 pub(super) const SERVERS: &str = "minipod.dev/servers";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -39,7 +39,7 @@ pub enum KubeconfigError {
     Content {
         /// The file.
         path: PathBuf,
-        /// The reason, with the wrong field and what would be right.
+        /// The reason, with the invalid field and the expected value.
         why: String,
     },
 }
@@ -62,7 +62,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// A login without credentials.
+    /// Connection settings without credentials.
     #[must_use]
     pub fn anonymous(server: &str, trust: Trust) -> Login {
         let server = server.to_owned();
@@ -86,7 +86,7 @@ pub struct Impersonation {
     pub groups: Vec<String>,
 }
 
-/// All that a context of a kubeconfig says.
+/// All settings of a kubeconfig context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResolvedContext {
     /// The context's own server, and the credentials.
@@ -171,7 +171,7 @@ impl Kubeconfig {
         Ok(all)
     }
 
-    /// Lets the relative paths start from the directory of `file`.
+    /// Resolves relative paths against the directory of `file`.
     fn anchor_paths(&mut self, file: &Path) {
         let of_clusters = self.clusters.iter_mut().map(|entry| &mut entry.cluster.certificate_authority);
         let of_users = self.users.iter_mut().map(|entry| &mut entry.user);

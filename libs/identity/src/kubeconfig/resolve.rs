@@ -1,5 +1,5 @@
 //! Turns a context of a kubeconfig into the settings of a client. A field that the client cannot honour is an error,
-//! because the client must not act with more rights, or by another way, than the file asks for.
+//! because the client must not act with more permissions, or connect by another route, than the file specifies.
 
 use std::path::Path;
 
@@ -13,10 +13,10 @@ use super::{
 use crate::{authority::KeyAndCertificate, tls::Trust};
 
 impl Kubeconfig {
-    /// The login of `context`, or of the current context if `context` is `None`. `path` is the path of the kubeconfig
-    /// file. Relative paths in the kubeconfig start from that file's directory.
+    /// The server and credentials of `context`, or of the current context if `context` is `None`. `path` is the path of
+    /// the kubeconfig file. Relative paths in the kubeconfig start from that file's directory.
     ///
-    /// A [`Login`] has no proxy. Its user connects directly, as daemons of version 0.1.1 did, and a warning says so.
+    /// A [`Login`] has no proxy. The client connects directly, as daemons of version 0.1.1 did, and a warning says so.
     ///
     /// # Errors
     /// As [`Kubeconfig::resolve`]. Also when the context has `as`, which a [`Login`] cannot hold.
@@ -37,7 +37,7 @@ impl Kubeconfig {
         Ok(resolved.login)
     }
 
-    /// All that a context says, as in [`Kubeconfig::login`]. `token` replaces the credentials of the context's user.
+    /// All settings of a context, as in [`Kubeconfig::login`]. `token` replaces the credentials of the context's user.
     ///
     /// # Errors
     /// When the context does not exist, is incomplete, names a file that cannot be read, or has a field that minipod
@@ -98,7 +98,7 @@ impl Kubeconfig {
         Ok(resolved)
     }
 
-    /// The cluster and the namespace of a context, without a look at its user.
+    /// The cluster and the namespace of a context, ignoring its user.
     ///
     /// # Errors
     /// When the context or its cluster does not exist or is invalid.
@@ -150,7 +150,7 @@ impl Kubeconfig {
     }
 }
 
-/// The entry with a name. Two entries are an error, because other clients would take the second one.
+/// Finds the entry with this name. Duplicates are an error, because other clients would use the second one.
 fn only<T>(
     mut found: impl Iterator<Item = T>,
     what: &str,
@@ -179,8 +179,8 @@ fn impersonation(user: &UserFields) -> Result<Option<Impersonation>, &'static st
     }
 }
 
-/// The servers of the extension [`SERVERS`]. The list counts only if it has the entry's own server. Otherwise the user
-/// has pointed the entry elsewhere, perhaps at another cluster.
+/// The servers of the extension [`SERVERS`]. The list is used only if it contains the entry's own server. Otherwise the
+/// user has pointed the entry elsewhere, perhaps at another cluster.
 fn listed_servers(cluster: &ClusterFields) -> Result<Vec<String>, String> {
     let Some(found) = cluster.extensions.iter().find(|extension| extension.name == SERVERS) else {
         return Ok(Vec::new());
@@ -196,7 +196,7 @@ fn listed_servers(cluster: &ClusterFields) -> Result<Vec<String>, String> {
     Ok(list.servers)
 }
 
-/// The second address of `https://HOST` without a port. That means 6443 for minipod's clients, and 443 for kubectl.
+/// The fallback address for `https://HOST` without a port. minipod's clients default to 6443, but kubectl to 443.
 fn at_port_443(server: &str) -> Option<String> {
     let host = server.strip_prefix("https://")?.trim_end_matches('/');
     // Colons inside the brackets of an IPv6 address do not begin a port.

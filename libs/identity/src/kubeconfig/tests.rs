@@ -1,3 +1,5 @@
+//! Tests of reading, resolving, merging and writing kubeconfig files.
+
 use super::*;
 
 fn pem(text: &str) -> KeyAndCertificate {

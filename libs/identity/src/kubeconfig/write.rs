@@ -1,5 +1,5 @@
-//! Makes kubeconfig files. A file has one user, and a cluster and a context for each API server, because kubectl knows
-//! only one server for a cluster. The first context is the current one.
+//! Generates kubeconfig files. A file has one user, and a cluster and a context for each API server, because kubectl
+//! knows only one server for a cluster. The first context is the current one.
 
 use minipod_proto::base64;
 use sha2::{Digest, Sha256};
@@ -35,22 +35,22 @@ impl Kubeconfig {
         .named("")
     }
 
-    /// A file for a user who logs in with a token. All contexts get `namespace` as their namespace. Its names differ
-    /// from those of every other file.
+    /// A file for a user who authenticates with a token. All contexts get `namespace` as their namespace. Its entry
+    /// names are unique to this file.
     #[must_use]
     pub fn with_token(servers: &[String], authority: &str, user: &str, token: String, namespace: &str) -> Kubeconfig {
         let login = UserFields { token, ..UserFields::default() };
         KubeconfigBuilder { servers, cluster: cluster_with_ca(authority), user, login, namespace }.distinct()
     }
 
-    /// A kubeconfig that contains only this login. Its names differ from those of every other file.
+    /// A kubeconfig with only this server and these credentials. Its entry names are unique to this file.
     #[must_use]
     pub fn of_login(login: &Login) -> Kubeconfig {
         let login = login.clone();
         Kubeconfig::of_context(&ResolvedContext { login, other_servers: Vec::new(), impersonation: None, proxy: None })
     }
 
-    /// A kubeconfig that says what `context` says. Its names differ from those of every other file.
+    /// A kubeconfig equivalent to `context`. Its entry names are unique to this file.
     #[must_use]
     pub fn of_context(context: &ResolvedContext) -> Kubeconfig {
         let login = &context.login;

@@ -1,5 +1,5 @@
-//! Cluster roles that collect the rules of other cluster roles. `admin`, `edit` and `view` are such roles. Such a role
-//! has an *aggregation rule*: label selectors that choose its *sources*, the roles whose rules it collects.
+//! Aggregated ClusterRoles, such as `admin`, `edit` and `view`. The label selectors in a role's `aggregationRule`
+//! choose its *sources*, the roles whose rules it collects.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,7 +1,7 @@
 //! The cluster roles and bindings that every cluster has. Names, labels and rules are those of Kubernetes 1.36, without
-//! the features that are off there by default, and without the roles of its single controllers.
+//! the features that are off there by default, and without the roles of its individual controllers.
 //!
-//! The roles for people are `view`, `edit`, `admin` and `cluster-admin`. The first three collect the rules of roles
+//! The user-facing roles are `view`, `edit`, `admin` and `cluster-admin`. The first three aggregate the rules of roles
 //! with labels such as `rbac.authorization.k8s.io/aggregate-to-edit: "true"`.
 //!
 //! # minipod's own resources
@@ -13,7 +13,7 @@
 //! | `pods/copy` | `create` | copies files into containers and out of them | `edit`, `admin` |
 //! | `schedulings` | `get` | explains why a pod is pending | `view`, `edit`, `admin` |
 //! | `schedulings` | `fit` | predicts the nodes for pods that do not exist yet | `edit`, `admin` |
-//! | `schedulings` | `update` | answers the questions of `get` and `fit` | `system:kube-scheduler` |
+//! | `schedulings` | `update` | responds to `get` and `fit` queries | `system:kube-scheduler` |
 //! | `backups` | `list` | lists the backups of a namespace | `view`, `edit`, `admin` |
 //! | `backups` | `get`, `delete` | reads the objects of a backup; deletes it | `edit`, `admin` |
 //! | `backuppasswords` | `export` | shows the password of a namespace's repository | `admin` |
@@ -22,8 +22,8 @@
 //! | `images` | `get` | saves images to a file | |
 //! | `images` | `create` | loads and pulls images | |
 //! | `images` | `delete` | removes images, by name or because no pod uses them | |
-//! | `inspections` | `get` | reads the store and the nodes' kernels for `minictl check` | |
-//! | `stores` | `get` | shows the members of the store and their status | |
+//! | `inspections` | `get` | reads the datastore and the nodes' kernels for `minictl check` | |
+//! | `stores` | `get` | shows the members of the datastore and their status | |
 //! | `stores` | `create` | makes a snapshot | |
 //! | `stores` | `update` | adds and removes members | |
 //! | `jointokens` | `create`, `list`, `delete` | manages the tokens with which machines join | |
@@ -108,7 +108,7 @@ const VIEW: &[Rule] = &[
     On("list", MINIPOD, "backups"),
 ];
 
-/// Rules of `edit` in addition to `view`. Reading Secrets and entering containers are not part of `view`, because both
+/// Rules of `edit` in addition to `view`. Reading Secrets and exec into containers are not part of `view`, because both
 /// reveal the tokens of the namespace's service accounts.
 const EDIT: &[Rule] = &[
     On(READ_WRITE, CORE, "pods/attach pods/exec pods/portforward pods/proxy secrets services/proxy"),
@@ -140,8 +140,8 @@ const ADMIN: &[Rule] = &[
     On("export", MINIPOD, "backuppasswords"),
 ];
 
-/// Rules of nodes. No binding refers to this role: the authorizer of nodes allows these requests only for the node's
-/// own objects.
+/// Rules of nodes. No binding refers to this role: the node authorizer allows these requests only for the node's own
+/// objects.
 const NODE: &[Rule] = &[
     On("create", AUTHENTICATION, "tokenreviews"),
     On("create", AUTHORIZATION, "localsubjectaccessreviews subjectaccessreviews"),
@@ -225,7 +225,7 @@ const KUBELET_API_ADMIN: &[Rule] = &[
     On("*", CORE, "nodes/configz nodes/healthz nodes/log nodes/metrics nodes/pods nodes/proxy nodes/stats"),
 ];
 
-/// The autoscalers ask metrics adapters as this service account.
+/// The autoscalers query metrics adapters as this service account.
 const AUTOSCALER: &str = "system:serviceaccount:kube-system:horizontal-pod-autoscaler";
 const ADAPTER_METRICS: &[Rule] = &[On(READ, "custom.metrics.k8s.io", "*"), On(READ, "external.metrics.k8s.io", "*")];
 
@@ -262,8 +262,8 @@ const VOLUME_PROVISIONER: &[Rule] = &[
 const VOLUME_SCHEDULER: &[Rule] =
     &[On(READ_UPDATE, CORE, "persistentvolumeclaims persistentvolumes"), On(READ, STORAGE, "storageclasses")];
 
-/// The default roles that have their own rules. Each entry has the role's name, the name of the role that collects its
-/// rules (empty if there is none), and the rules.
+/// The default roles that have their own rules. Each entry has the role's name, the name of the role that aggregates
+/// its rules (empty if there is none), and the rules.
 const ROLES: &[(&str, &str, &[Rule])] = &[
     (EXTERNAL_IPS, "", &[On("use", MINIPOD, "externalips")]),
     ("system:aggregate-to-admin", "admin", ADMIN),
@@ -280,7 +280,7 @@ const ROLES: &[(&str, &str, &[Rule])] = &[
 ];
 
 /// Default roles that version 0.1.1 lacked, each with the group or account of its default binding (empty: none).
-/// [`super::due_defaults`] decides whether a cluster gets them.
+/// [`super::applicable_defaults`] decides whether a cluster gets them.
 pub(super) const LATER_ROLES: &[(&str, &str, &[Rule])] = &[
     (
         "system:certificates.k8s.io:kube-apiserver-client-approver",
@@ -304,11 +304,10 @@ pub(super) const LATER_ROLES: &[(&str, &str, &[Rule])] = &[
     ("system:volume-scheduler", "", VOLUME_SCHEDULER),
 ];
 
-/// The roles that collect rules. In each pair, the first role is such a collector, and the second role in turn collects
-/// the rules of the first. An empty second name means that no role does.
+/// The aggregated roles, each with the role that it in turn aggregates to (empty if none).
 const AGGREGATED_ROLES: &[(&str, &str)] = &[("admin", ""), ("edit", "admin"), ("view", "edit")];
 
-/// The default roles and bindings. `admin`, `edit` and `view` come with their collected rules filled in.
+/// The default roles and bindings. `admin`, `edit` and `view` come with their aggregated rules filled in.
 #[must_use]
 pub fn defaults() -> ClusterObjects {
     let mut roles = vec![ClusterRole::new("cluster-admin", everything().into())];
@@ -359,7 +358,7 @@ pub fn defaults() -> ClusterObjects {
     ClusterObjects { roles, bindings }
 }
 
-/// The binding that lets everybody who may write a Service give it `externalIPs`, as version 0.1.1 did. It is no
+/// The binding that lets everybody who may write a Service give it `externalIPs`, as version 0.1.1 did. It is not a
 /// default binding: a cluster gets it once, at its upgrade.
 #[must_use]
 pub fn external_ips_for_all() -> ClusterRoleBinding {
@@ -371,7 +370,7 @@ fn same_name(name: &str, subjects: Vec<Subject>) -> ClusterRoleBinding {
     ClusterRoleBinding::new(name, name, subjects)
 }
 
-/// The label that makes the role `collector` collect a role's rules. No label if `collector` is empty.
+/// The label that aggregates a role's rules into `collector`. No label if `collector` is empty.
 fn aggregate_to_label(collector: &str) -> BTreeMap<String, String> {
     let label = || (format!("rbac.authorization.k8s.io/aggregate-to-{collector}"), "true".to_owned());
     (!collector.is_empty()).then(label).into_iter().collect()

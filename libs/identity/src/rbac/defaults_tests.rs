@@ -1,3 +1,5 @@
+//! Tests of the permissions that the default RBAC roles and bindings grant.
+
 use super::{
     super::{
         Objects, Policy, RoleBinding, RoleRef,
@@ -8,8 +10,8 @@ use super::{
 };
 use crate::User;
 
-/// The answers for a user who has one of these roles in the namespace `own` through a RoleBinding. `own`: allowed
-/// there. `-`: denied there. Everything is denied in other namespaces and at the cluster scope.
+/// The expected decisions for a user who has one of these roles in the namespace `own` through a RoleBinding. `own`:
+/// allowed there. `-`: denied there. Everything is denied in other namespaces and at the cluster scope.
 const PEOPLE: &str = "
     request                                       view edit admin cluster-admin
     get pods                                      own  own  own   own
@@ -70,7 +72,7 @@ const PEOPLE: &str = "
     list nodes                                    -    -    -     own
 ";
 
-/// The answers for a user who has the role in the whole cluster: allowed or denied in every namespace.
+/// The expected decisions for a user who has the role in the whole cluster: allowed or denied in every namespace.
 const CLUSTER: &[(&str, &str, &str)] = &[
     (
         "cluster-admin",
@@ -140,7 +142,7 @@ const CLUSTER: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// The answers of the default bindings, at the cluster scope.
+/// The expected decisions for the default bindings, at the cluster scope.
 const BOUND: &[(&str, &str, &str)] = &[
     ("system:anonymous", "get /version, get /livez, get /readyz", "get /api, get /metrics, list pods"),
     ("eve", "get /api, create selfsubjectaccessreviews.authorization.k8s.io", "get /metrics, list pods, get secrets"),

@@ -1,7 +1,7 @@
-//! Writes the reason for a denied request: who asked, what they asked for, and how an administrator can allow it.
+//! Builds the message for a request that RBAC denied: the caller, the action, and how an administrator can allow it.
 //!
-//! A reason names only the default roles for people. Another role may belong to a program, and grant much more than its
-//! name says.
+//! The message suggests only the default user-facing roles. Other roles may belong to a controller and grant much more
+//! than their names imply.
 
 use std::borrow::Cow;
 
@@ -13,9 +13,9 @@ use super::{
 };
 use crate::user::{ANONYMOUS, SERVICE_ACCOUNT, User};
 
-/// The role that allows everything. A reason names it, but never advises to bind it.
+/// The role that allows everything. Messages mention it, but never suggest binding it.
 const CLUSTER_ADMIN: &str = "cluster-admin";
-/// The default roles for people, the least powerful first.
+/// The default user-facing roles, least privileged first.
 const USER_FACING_ROLES: [&str; 5] = [EXTERNAL_IPS, "view", "edit", "admin", CLUSTER_ADMIN];
 
 /// A denied request.
@@ -25,7 +25,8 @@ struct Denial<'a> {
     action: String,
     /// Empty for the whole cluster.
     namespace: &'a str,
-    /// The flags of `minictl create role` for a role that allows the request. `None` if the request needs all rights.
+    /// The flags of `minictl create role` for a role that allows the request. `None` if the request needs all
+    /// permissions.
     rule_flags: Option<String>,
 }
 
@@ -39,7 +40,8 @@ pub(super) fn request(policy: &Policy, request: &Request) -> String {
     };
 
     let target = qualified(request.group, &resource);
-    // No rule with names allows a creation. The name `*` stands for a right that a rule cannot limit to names.
+    // A rule with `resourceNames` never allows a create. The name `*` marks a permission that cannot be limited by
+    // name.
     let is_creation = request.verb.ends_with("create") && request.subresource.is_empty();
     let only = match request.name {
         name if name.is_empty() || name == "*" || is_creation => String::new(),
@@ -109,14 +111,14 @@ impl Denial<'_> {
         format!("{denied}; {names}{advice}")
     }
 
-    /// The commands that make a role for this request, and give it to the user.
+    /// The commands that create a role for this request and bind it to the user.
     fn own_role(&self) -> Option<String> {
         let flags = self.rule_flags.as_ref()?;
         let (kind, scope) = self.scope();
         Some(format!("minictl create {kind} NAME {flags}{scope} && {}", self.binding(&format!("--{kind}=NAME"))))
     }
 
-    /// The command that gives a role to the user. `role` is the flag that names the role.
+    /// The command that binds a role to the user. `role` is the flag that names the role.
     fn binding(&self, role: &str) -> String {
         let subject = match self.user.name.strip_prefix(SERVICE_ACCOUNT) {
             Some(account) => format!("--serviceaccount={}", shell_quote(account)),
@@ -135,7 +137,7 @@ impl Denial<'_> {
     }
 }
 
-/// Whether a text consists only of characters that need no quotes in a message.
+/// Whether a string consists only of characters that need no quotes in a message.
 fn is_plain(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/@*".contains(&byte))
 }
@@ -145,7 +147,7 @@ fn quote_if_needed(text: &str) -> Cow<'_, str> {
     if is_plain(text) { text.into() } else { format!("{text:?}").into() }
 }
 
-/// Quotes the text as one word for a shell. A text with control characters becomes `…`.
+/// Quotes the text as one word for a shell. A string with control characters becomes `…`.
 #[must_use]
 pub fn shell_quote(text: &str) -> Cow<'_, str> {
     if is_plain(text) && !text.contains('*') {

@@ -1,6 +1,6 @@
-//! Prevents privilege escalation: users may grant only rights that they have themselves. As in Kubernetes, there are
-//! two exceptions. The verb `escalate` on a role lets a user write any rules into it, and the verb `bind` lets a user
-//! bind it.
+//! Prevents privilege escalation: users may grant only permissions that they have themselves. As in Kubernetes, there
+//! are two exceptions. The verb `escalate` on a role lets a user write any rules into it, and the verb `bind` lets a
+//! user bind it.
 //!
 //! The API server runs these checks before it stores a role or a binding, after [`Policy::authorize`] has allowed the
 //! write.
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::user::{MASTERS, User};
 
-/// Maximum number of missing rules that an error names.
+/// Maximum number of missing rules that an error lists.
 const MAX_RULES: usize = 10;
 
 /// Why a user may not write a role or a binding.
@@ -27,7 +27,7 @@ pub enum EscalationError {
         format_rules(.missing)
     )]
     Missing {
-        /// The user, as the message names them.
+        /// The user, formatted for the message.
         who: String,
         /// The rules that the user lacks.
         missing: Vec<PolicyRule>,
@@ -37,10 +37,10 @@ pub enum EscalationError {
         resource: &'static str,
     },
     /// The role has an aggregation rule, which can collect the rules of any other cluster role. So only a user with all
-    /// rights may write the role.
+    /// permissions may write the role.
     #[error("{who} cannot write a cluster role with an aggregationRule: this needs the rights of cluster-admin")]
     Aggregation {
-        /// The user, as the message names them.
+        /// The user, formatted for the message.
         who: String,
     },
     /// A user without the verb `bind` can only bind a role that exists.
@@ -90,7 +90,7 @@ impl Policy {
     ///
     /// # Errors
     /// The role has rules that the user does not have. Or the old or new role has an aggregation rule, and the user
-    /// lacks the rights of `cluster-admin`.
+    /// lacks the permissions of `cluster-admin`.
     pub fn may_write_cluster_role(
         &self,
         user: &User,
@@ -157,7 +157,7 @@ pub(super) fn everything() -> [PolicyRule; 2] {
 }
 
 /// Whether the metadata is equal apart from owner references and finalizers. An update of only these fields grants
-/// nothing. The garbage collector must be able to make such an update without having the role's rights.
+/// nothing. The garbage collector must be able to make such an update without having the role's permissions.
 fn only_gc_fields_differ(old: &ObjectMeta, new: &ObjectMeta) -> bool {
     let owner_references = new.owner_references.clone();
     let finalizers = new.finalizers.clone();

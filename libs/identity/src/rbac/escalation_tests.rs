@@ -1,3 +1,5 @@
+//! Tests of RBAC privilege escalation prevention.
+
 use super::{
     super::{
         AggregationRule, ClusterObjects, ClusterRoleBinding, Objects, RoleBinding, Subject, defaults, testing::rule,
@@ -6,7 +8,7 @@ use super::{
 };
 
 /// - `eve` may edit in `web`, and write roles and bindings there.
-/// - `ann` has all rights, but is not in `system:masters`.
+/// - `ann` has all permissions, but is not in `system:masters`.
 /// - `rob` may give the role `view` to others in `web`, and change the role `special` there without having its rules.
 fn policy() -> Policy {
     let mut cluster: ClusterObjects = defaults();

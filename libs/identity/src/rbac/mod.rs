@@ -2,15 +2,15 @@
 //!
 //! - [`types`]: Role, ClusterRole, RoleBinding and ClusterRoleBinding, as in `rbac.authorization.k8s.io/v1`.
 //! - [`validate`]: whether such an object may be stored.
-//! - [`policy`]: [`Policy`], a snapshot of all these objects that answers requests.
+//! - [`policy`]: [`Policy`], a snapshot of all these objects that authorizes requests.
 //! - [`escalation`]: whether a user may write a role or a binding. Nobody grants more than they have.
-//! - [`aggregate`](mod@aggregate): the rules of cluster roles that collect the rules of others.
+//! - [`aggregate`](mod@aggregate): the rules of cluster roles that aggregate the rules of others.
 //! - [`defaults`](mod@defaults): the roles and bindings that every cluster has. A table there says which role has which
 //!   of minipod's own resources.
 //! - [`reconcile`](mod@reconcile): which default objects a cluster lacks.
 //!
 //! Everything here is pure. The API server reads the objects, builds a new [`Policy`] whenever an object changes, and
-//! asks the policy about each request.
+//! evaluates it for each request.
 
 pub mod aggregate;
 pub mod defaults;

@@ -44,7 +44,7 @@ pub struct PathRequest<'a> {
     pub path: &'a str,
 }
 
-/// The answer to a request.
+/// The result of authorizing a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum Decision {
@@ -52,7 +52,7 @@ pub enum Decision {
     Allowed,
     /// No role of the user allows the request.
     Denied {
-        /// Says who asked, what they asked for, and which default roles would allow it.
+        /// Describes the caller, the action, and the default roles that would allow it.
         reason: String,
     },
 }
@@ -138,7 +138,7 @@ impl Policy {
         policy
     }
 
-    /// Decides on a request. Use [`Policy::allows`] if you do not need the reason for a denial.
+    /// Authorizes a request. Use [`Policy::allows`] if you do not need the reason for a denial.
     pub fn authorize(&self, request: &Request) -> Decision {
         if self.allows(request) {
             Decision::Allowed
@@ -147,7 +147,7 @@ impl Policy {
         }
     }
 
-    /// Decides on a request for a path.
+    /// Authorizes a non-resource request.
     pub fn authorize_path(&self, request: &PathRequest) -> Decision {
         if self.allows_path(request) {
             Decision::Allowed

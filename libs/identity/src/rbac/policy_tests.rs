@@ -1,3 +1,5 @@
+//! Tests of RBAC authorization decisions and denial messages.
+
 use super::{
     super::{
         ClusterObjects, ClusterRole, ClusterRoleBinding, Role, RoleBinding, defaults,
@@ -127,7 +129,7 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
         Role::new("other", "nothing-to-do-with-web", vec![rule("get - pods -")]),
     ];
 
-    // The role of a program. It allows the request for nodes below, and must not be advised.
+    // A controller's role. It allows the request for nodes below, but must not be suggested.
     objects.cluster.roles.push(ClusterRole::new("ingress", vec![rule("list - nodes,secrets -")]));
     let policy = Policy::new(&objects);
     let eve = user("eve", &[]);

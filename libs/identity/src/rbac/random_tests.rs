@@ -1,4 +1,4 @@
-//! Compares [`Policy`] with a slow and obvious implementation, on random roles, bindings and requests.
+//! Compares [`Policy`] with a naive reference implementation, on random roles, bindings and requests.
 
 use std::collections::BTreeSet;
 

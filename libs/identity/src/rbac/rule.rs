@@ -1,7 +1,7 @@
 //! Matches one rule against a request, and finds the rules of one list that another list does not cover.
 //!
-//! A *right* is one verb on one resource, named object or path. The rule `get,list pods` has two rights. A list of
-//! rules *covers* a rule if it allows each of that rule's rights.
+//! A *permission* is one verb on one resource, named object or path. The rule `get,list pods` has two permissions. A
+//! list of rules *covers* a rule if it allows each of that rule's permissions.
 
 use std::{collections::BTreeMap, fmt, mem};
 
@@ -10,7 +10,7 @@ use super::{
     types::{ALL, PolicyRule},
 };
 
-/// Maximum number of rights in a rule that [`missing`] checks one by one. A larger rule counts as missing unless a
+/// Maximum number of permissions in a rule that [`missing`] checks one by one. A larger rule counts as missing unless a
 /// single rule covers it. Without the limit, a rule with a thousand verbs, resources and names would keep the API
 /// server busy.
 const MAX_PERMISSIONS: usize = 10_000;
@@ -64,14 +64,14 @@ impl PolicyRule {
                 .all(|path| self.non_resource_urls.iter().any(|own| path_covers(own, path)))
     }
 
-    /// Number of single rights in the rule.
+    /// The number of individual permissions in the rule.
     fn permission_count(&self) -> usize {
         let objects = [self.resources.len(), self.resource_names.len().max(1)];
         let objects = objects.into_iter().fold(self.api_groups.len(), usize::saturating_mul);
         objects.saturating_add(self.non_resource_urls.len()).saturating_mul(self.verbs.len())
     }
 
-    /// Splits the rule into one rule for each of its rights.
+    /// Splits the rule into one rule for each of its permissions.
     fn break_down(&self) -> Vec<PolicyRule> {
         let one = |text: &String| vec![text.clone()];
         let names: Vec<Vec<String>> = if self.resource_names.is_empty() {
@@ -105,7 +105,7 @@ impl PolicyRule {
     }
 }
 
-/// The rights in `wanted` that no rule in `own` covers. Similar rights are merged into one rule.
+/// The permissions in `wanted` that no rule in `own` covers. Similar permissions are merged into one rule.
 pub(super) fn missing(own: &[&PolicyRule], wanted: &[PolicyRule]) -> Vec<PolicyRule> {
     let covered = |rule: &PolicyRule| own.iter().any(|own| own.covers(rule));
     let mut missing = Vec::new();
@@ -167,7 +167,7 @@ pub(super) fn qualified(group: &str, resource: &str) -> String {
     format!("{resource}{dot}{group}{subresource}")
 }
 
-/// In words, as in `get,list pods,deployments.apps` or `get secrets named a`.
+/// Formats the rule, as in `get,list pods,deployments.apps` or `get secrets named a`.
 impl fmt::Display for PolicyRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.verbs.join(","), self.targets().join(","))?;

@@ -1,4 +1,4 @@
-//! Rules and requests as short texts, for tests.
+//! A compact string notation for RBAC rules and requests, for tests.
 
 use super::{PathRequest, Policy, PolicyRule, Request};
 use crate::User;

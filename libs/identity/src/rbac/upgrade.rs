@@ -22,7 +22,7 @@ pub fn applicable_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) 
     for (name, ..) in LATER_ROLES {
         match stored(name) {
             Some(role) if role.metadata.labels.contains_key(BOOTSTRAPPING_LABEL) => continue,
-            // A user has made a role with this name.
+            // A user has created a role with this name.
             Some(_) => {}
             None => {
                 let Some(binding) = first_binding(existing, name) else { continue };

@@ -1,3 +1,5 @@
+//! Tests of role and binding validation.
+
 use minipod_proto::{problem::Problems, v1::LabelSelector};
 
 use super::{super::testing::rule, *};
@@ -6,7 +8,7 @@ fn text(problems: Vec<Problem>) -> String {
     Problems::from(problems).to_string()
 }
 
-/// A change of an object, and the problems that it makes.
+/// A mutation of an object, and the validation errors that it causes.
 type Case<T> = (fn(&mut T), &'static str);
 
 /// Changes a valid object, and compares the problems.

@@ -1,5 +1,4 @@
-//! Configures TLS for servers and clients of the API. A process can replace its certificate without a restart. An
-//! *authority* is a certificate authority (CA).
+//! Configures TLS for API servers and clients. A process can replace its certificate without a restart.
 
 #[cfg(test)]
 mod tests;
@@ -39,16 +38,15 @@ use crate::{Certificate, authority::KeyAndCertificate};
 /// Why certificates cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A text is not valid PEM, or has no certificate or key.
+    /// The input is not valid PEM, or has no certificate or key.
     #[error("{what}: {why}")]
     Pem {
-        /// The kind of text: `certificate`, `key` or `CA certificate`.
+        /// The kind of input: `certificate`, `key` or `CA certificate`.
         what: &'static str,
         /// The reason.
         why: String,
     },
-    /// Any other problem. For example, the key does not belong to the certificate, or the system's authorities cannot
-    /// be used.
+    /// Any other problem. For example, the key does not belong to the certificate, or the system's CAs cannot be used.
     #[error("{0}")]
     Unusable(String),
 }
@@ -67,7 +65,7 @@ impl OwnCertificate {
         Ok(Arc::new(OwnCertificate(RwLock::new(Arc::new(certified(pem)?)))))
     }
 
-    /// As [`OwnCertificate::new`], for a login at an API server. Such a certificate may also have X.509 version 1.
+    /// As [`OwnCertificate::new`], for a user's client certificate. Such a certificate may also have X.509 version 1.
     ///
     /// # Errors
     /// As [`OwnCertificate::new`].
@@ -122,7 +120,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// Makes rustls judge certificates by the same clock as the rest of the program.
+/// Makes rustls validate certificates against the same clock as the rest of the process.
 #[derive(Debug)]
 struct WallClock;
 
@@ -166,7 +164,7 @@ fn roots(pem: &str) -> Result<Arc<RootCertStore>, TlsError> {
     Ok(Arc::new(roots))
 }
 
-/// The SHA-256 of an authority's certificate, by which a machine recognises the cluster that it joins.
+/// The SHA-256 of a CA certificate, by which a machine recognises the cluster that it joins.
 ///
 /// # Errors
 /// When the text has no certificate.
@@ -183,7 +181,7 @@ pub fn fingerprint(authority: &str) -> Result<[u8; 32], TlsError> {
 /// message with the reason, instead of only TLS's "bad certificate".
 #[derive(Debug)]
 pub struct ClientCertificates {
-    /// Checks certificates of version 3.
+    /// The standard verifier, for X.509 v3 certificates.
     usual: Arc<dyn ClientCertVerifier>,
     authorities: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -198,7 +196,7 @@ pub enum ClientCertificateError {
     /// The certificate is not valid yet. One of the clocks is wrong.
     #[error("the client's certificate is not valid yet; compare the clocks of both machines, or get a new login")]
     NotYetValid,
-    /// Another authority has issued the certificate.
+    /// The certificate was issued by another CA.
     #[error("the client's certificate was not issued by this cluster's CA; use a kubeconfig of this cluster")]
     OtherAuthority,
     /// Any other reason.
@@ -207,7 +205,7 @@ pub enum ClientCertificateError {
 }
 
 impl ClientCertificates {
-    /// Accepts certificates of the authorities in this PEM text.
+    /// Accepts certificates issued by the CAs in this PEM text.
     ///
     /// # Errors
     /// When the text has no certificate.
@@ -265,8 +263,8 @@ impl ClientCertVerifier for ClientCertificates {
         false
     }
 
-    /// The server does not tell clients which authorities it accepts. With such a list, a client written in Go would
-    /// withhold a certificate of another authority. Its user would then read "no login" instead of the real reason.
+    /// The server does not tell clients which CAs it accepts. With such a list, a client written in Go would withhold a
+    /// certificate from another CA. Its user would then read "no login" instead of the real reason.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -309,7 +307,7 @@ impl ClientCertVerifier for ClientCertificates {
     }
 }
 
-/// TLS for a server that speaks HTTP/2 and HTTP/1.1. With [`ClientCertificates`], clients may show a certificate.
+/// TLS for a server that speaks HTTP/2 and HTTP/1.1. With [`ClientCertificates`], clients may present a certificate.
 ///
 /// # Errors
 /// When the TLS versions cannot be used.
@@ -327,7 +325,7 @@ pub fn server(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) ->
     Ok(Arc::new(config))
 }
 
-/// Like [`server`], but the handshake fails unless the client shows a valid certificate of one of the authorities.
+/// Like [`server`], but the handshake fails unless the client presents a valid certificate from one of these CAs.
 ///
 /// # Errors
 /// When the PEM text has no certificate.
@@ -340,11 +338,11 @@ pub fn strict_server(own: Arc<OwnCertificate>, authorities: &str) -> Result<Arc<
 /// The servers that a client trusts.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Trust {
-    /// Servers with a certificate of an authority in this PEM text, or with a certificate that is itself in the text.
+    /// Servers with a certificate from a CA in this PEM text, or with a certificate that is itself in the text.
     Authorities(String),
-    /// Servers whose authority has this [`fingerprint`]. The server sends the authority's certificate.
+    /// Servers whose CA has this [`fingerprint`]. The server sends the CA certificate.
     Fingerprint([u8; 32]),
-    /// Servers with a certificate of an authority that this machine trusts.
+    /// Servers with a certificate from a CA that this machine trusts.
     System,
     /// Every server, whatever its certificate. An attacker between client and server can read and change all traffic.
     Everybody,
@@ -364,7 +362,7 @@ impl fmt::Debug for Trust {
 /// TLS for a client that speaks HTTP/2. `own` is the client's certificate, if the client has one.
 ///
 /// # Errors
-/// When the authorities cannot be read.
+/// When the CA certificates cannot be read.
 pub fn client(trust: &Trust, own: Option<Arc<OwnCertificate>>) -> Result<Arc<ClientConfig>, TlsError> {
     let config =
         ClientConfig::builder_with_details(provider(), Arc::new(WallClock)).with_safe_default_protocol_versions();

@@ -1,3 +1,5 @@
+//! Tests of TLS certificate verification, using in-memory handshakes.
+
 use std::time::Duration;
 
 use minipod_proto::base64;
@@ -14,7 +16,7 @@ fn issue(authority: &CertificateAuthority, hosts: &[&str]) -> KeyAndCertificate 
     authority.issue(&subject, SystemTime::now()).expect("a certificate")
 }
 
-/// Does a handshake in memory, and returns the certificates that the server has got.
+/// Does a handshake in memory, and returns the certificates that the server received.
 fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Result<Vec<CertificateDer<'static>>, Error> {
     let mut from = Connection::from(ClientConnection::new(client, "server".try_into().expect("a name"))?);
     let mut to = Connection::from(ServerConnection::new(server)?);

@@ -1,4 +1,5 @@
-//! Verifies the certificates of servers for a client that does not simply trust the machine's authorities.
+//! Verifies server certificates against given CAs, pinned certificates or a CA fingerprint, instead of the system's
+//! CAs.
 
 use std::sync::Arc;
 
@@ -21,10 +22,10 @@ use super::verifier_of;
 /// The certificates that a [`ServerVerifier`] accepts.
 #[derive(Debug)]
 pub(super) enum Accepted {
-    /// Those that `authorities` accepts, and those in `pinned`, as programs in Go do. `openssl req -x509` marks a
-    /// self-signed certificate as an authority's, and webpki refuses a server with such a certificate.
+    /// Those that `authorities` accepts, and those in `pinned`, as Go clients do. `openssl req -x509` marks a
+    /// self-signed certificate as a CA, and webpki refuses a server with such a certificate.
     Issued { authorities: Arc<WebPkiServerVerifier>, pinned: Vec<CertificateDer<'static>> },
-    /// Those of the authority with this fingerprint.
+    /// Those issued by the CA with this fingerprint.
     Fingerprint([u8; 32]),
     /// Every certificate.
     All,

@@ -1,5 +1,5 @@
-//! Users' certificates of X.509 version 1, which have no extensions. `openssl x509 -req` makes them up to OpenSSL 3.1,
-//! and Kubernetes accepts them. webpki reads only version 3, so this file gives it the bare keys and signatures.
+//! Supports X.509 v1 client certificates, which have no extensions. `openssl x509 -req` generates them up to OpenSSL
+//! 3.1, and Kubernetes accepts them. webpki reads only version 3, so this file gives it the bare keys and signatures.
 
 use rustls::{
     CertificateError, DigitallySignedStruct, Error,
@@ -32,7 +32,7 @@ impl<'a> Version1<'a> {
         self.0.public_key().raw.into()
     }
 
-    /// Checks that the certificate is valid now, and that one of the authorities has signed it directly.
+    /// Checks that the certificate is valid now, and that one of the CAs has signed it directly.
     pub fn check(
         &self,
         authorities: &[CertificateDer<'_>],
@@ -41,7 +41,7 @@ impl<'a> Version1<'a> {
     ) -> Result<(), Error> {
         let has_signed = |authority: &CertificateDer<'_>| {
             let Ok((_, authority)) = X509Certificate::from_der(authority) else { return false };
-            // This code cannot apply an authority's limits on names.
+            // This code cannot enforce a CA's name constraints.
             matches!(authority.name_constraints(), Ok(None))
                 && authority.subject().as_raw() == self.0.issuer().as_raw()
                 && is_signed(

@@ -13,7 +13,7 @@ pub const GROUP: &str = "authentication.k8s.io";
 /// verbs without effect, and an upgrade must not grant anything.
 pub const ENABLE_ANNOTATION: &str = "minipod.dev/constrained-impersonation";
 
-/// The kind of identity that a user takes.
+/// The kind of identity that a user impersonates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// The node to which the token of a service account is bound.
@@ -22,7 +22,7 @@ pub enum Mode {
     ArbitraryNode,
     /// A service account.
     ServiceAccount,
-    /// Any other user, with groups, a uid and extra facts.
+    /// Any other user, with groups, a uid and extra attributes.
     UserInfo,
 }
 
@@ -78,7 +78,7 @@ impl ClusterRole {
     }
 }
 
-/// The rules of a role without its dormant verbs.
+/// A role's rules, without constrained impersonation verbs that the annotation has not enabled.
 pub(super) fn rules_in_effect(meta: &ObjectMeta, rules: &[PolicyRule]) -> Vec<PolicyRule> {
     let mut rules = rules.to_vec();
     if has_inactive_verbs(meta, &rules) {
@@ -90,7 +90,7 @@ pub(super) fn rules_in_effect(meta: &ObjectMeta, rules: &[PolicyRule]) -> Vec<Po
     rules
 }
 
-/// The cluster roles without their dormant verbs, so that no aggregated role collects these.
+/// The cluster roles without their inactive verbs, so that no aggregated role collects these.
 pub(super) fn cluster_roles_in_effect(roles: &[ClusterRole]) -> Cow<'_, [ClusterRole]> {
     if !roles.iter().any(|role| has_inactive_verbs(&role.metadata, role.own_rules())) {
         return Cow::Borrowed(roles);
@@ -115,7 +115,7 @@ mod tests {
 
     const AS_ACCOUNT: &str = "impersonate:serviceaccount serviceaccounts.authentication.k8s.io";
 
-    /// A policy in which the user eve has these rules in the namespace `a`. `way` is the kind of role that she has.
+    /// A policy in which the user eve has these rules in the namespace `a`. `role_kind` is the kind of her role.
     fn policy(role_kind: &str, rules: &[&str], is_annotated: bool) -> Policy {
         let mut source = ClusterRole::new("source", rules.iter().map(|text| rule(text)).collect());
         source.metadata.annotations.extend(is_annotated.then(|| (ENABLE_ANNOTATION.to_owned(), "true".to_owned())));
