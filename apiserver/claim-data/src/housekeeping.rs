@@ -113,8 +113,8 @@ pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: 
     for seen in claims {
         let claim = cluster.claim(seen.namespace(), seen.name())?;
         let has_directory = matches!(claim.directory(), Directory::At(_)) && !claim.is_lost();
-        let is_whole = has_directory && claim.node().is_some_and(|node| is_reachable(cluster.cache(), node));
-        for spare in surplus(&claim.data(), target, is_whole) {
+        let has_live_directory = has_directory && claim.node().is_some_and(|node| is_reachable(cluster.cache(), node));
+        for spare in surplus(&claim.data(), target, has_live_directory) {
             if is_reachable(cluster.cache(), &spare.node) {
                 remove(cluster, &claim, &spare).await.map_err(|error| error.context("delete an older copy"))?;
             }

@@ -206,12 +206,14 @@ fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, t
     }
 
     let has_directory = matches!(claim.directory(), Directory::At(_));
-    let is_whole = has_directory && !claim.is_lost() && claim.node().is_some_and(|node| is_reachable(view, node));
-    let cleanup_ms = data.spares.iter().filter_map(|spare| cleanup_at_ms(view, spare, is_whole, timers)).min();
+    let has_live_directory =
+        has_directory && !claim.is_lost() && claim.node().is_some_and(|node| is_reachable(view, node));
+    let cleanup_ms =
+        data.spares.iter().filter_map(|spare| cleanup_at_ms(view, spare, has_live_directory, timers)).min();
     let mut jobs = Vec::from_iter(cleanup_ms.map(|due_ms| (Action::Tidy, due_ms)));
     jobs.extend((!data.untold_losses.is_empty()).then_some((Action::TellLosses, 0)));
 
-    if is_whole {
+    if has_live_directory {
         jobs.extend(renew_at_ms(claim, &data, timers.now_ms).map(|due_ms| (Action::RenewStandby, due_ms)));
         if data.policy.is_some_and(|policy| policy.move_on_drain) && is_drained(view, claim.node().unwrap_or_default())
         {
@@ -236,12 +238,12 @@ fn renew_at_ms(claim: &Claim, data: &DataRecord, now_ms: i64) -> Option<i64> {
     Some(copy.map_or(0, |copy| copy.time_ms() + pause_ms))
 }
 
-/// When a spare copy needs the next step. `is_whole` says whether the claim's own directory is known to be there.
-pub fn cleanup_at_ms(view: &dyn ClusterView, spare: &Spare, is_whole: bool, timers: Timers) -> Option<i64> {
+/// When a spare copy needs the next step. `has_live_directory` says whether the claim's own directory is known to be there.
+pub fn cleanup_at_ms(view: &dyn ClusterView, spare: &Spare, has_live_directory: bool, timers: Timers) -> Option<i64> {
     let is_node_reachable = is_reachable(view, &spare.node);
     if is_node_reachable && needs_retiring(spare) {
         return Some(0);
     }
     let can_remove = is_node_reachable || view.get(Kind::Node, &spare.node).is_none();
-    next_step_ms(spare, timers).filter(|_| can_remove && (is_whole || !may_be_last(spare)))
+    next_step_ms(spare, timers).filter(|_| can_remove && (has_live_directory || !may_be_last(spare)))
 }

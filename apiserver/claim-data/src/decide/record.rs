@@ -77,8 +77,8 @@ pub fn record_restore(claim: &mut Claim, hold: &Hold) {
 }
 
 /// The spare copies that have to go before a change. `target` is the node that gets a new copy; an undo has none.
-/// `is_whole` says whether the claim's own directory is known to be there.
-pub fn surplus(data: &DataRecord, target: Option<&str>, is_whole: bool) -> Vec<Spare> {
+/// `has_live_directory` says whether the claim's own directory is known to be there.
+pub fn surplus(data: &DataRecord, target: Option<&str>, has_live_directory: bool) -> Vec<Spare> {
     let replaced = surplus_of_replaced(data);
     let all = data.spares.iter().filter(|spare| match spare.role {
         Role::Partial => Some(&*spare.node) != target,
@@ -87,7 +87,7 @@ pub fn surplus(data: &DataRecord, target: Option<&str>, is_whole: bool) -> Vec<S
         Role::Unused => true,
         Role::SetAside => false,
     });
-    all.filter(|spare| is_whole || !may_be_last(spare)).cloned().collect()
+    all.filter(|spare| has_live_directory || !may_be_last(spare)).cloned().collect()
 }
 
 /// The replaced copies beyond the limit. The copy for an undo stays first. Then comes the oldest one that a restore has

@@ -72,13 +72,13 @@ pub fn run_attempt(
 
         let outcome = match begin(&*destination, &*environment, &mut plan).await {
             Ok(all) => {
-                let making = BackupAttempt {
+                let attempt = BackupAttempt {
                     destination: Arc::clone(&destination),
                     environment,
                     plan: plan.clone(),
                     was_interrupted,
                 };
-                save(Arc::new(making), &all).await
+                save(Arc::new(attempt), &all).await
             }
             Err(error) => error.into(),
         };
@@ -102,16 +102,16 @@ async fn begin(
     environment.begin(plan.status.clone()).await.map(|()| all)
 }
 
-async fn save(making: Arc<BackupAttempt>, all: &[Manifest]) -> AttemptOutcome {
-    let earlier = making.earlier(all).cloned();
-    let mut outcome = match making.plan.metadata.namespace.as_str() {
+async fn save(attempt: Arc<BackupAttempt>, all: &[Manifest]) -> AttemptOutcome {
+    let earlier = attempt.earlier(all).cloned();
+    let mut outcome = match attempt.plan.metadata.namespace.as_str() {
         "" if earlier.as_ref().is_some_and(is_complete) => {
             AttemptOutcome { manifest: earlier, ..AttemptOutcome::default() }
         }
-        "" => cluster_backup::save(&making, earlier).await,
-        namespace => namespace_backup::save(&making, namespace, UNLIMITED).await,
+        "" => cluster_backup::save(&attempt, earlier).await,
+        namespace => namespace_backup::save(&attempt, namespace, UNLIMITED).await,
     };
-    if let Err(error) = expiry::apply(&making).await {
+    if let Err(error) = expiry::apply(&attempt).await {
         outcome.warnings.push(("BackupCleanupFailed", format!("old backups are not deleted: {}", error.message())));
     }
 

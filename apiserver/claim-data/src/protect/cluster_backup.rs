@@ -19,7 +19,7 @@ const STORE_AFTER: Duration = Duration::from_secs(60);
 const RETRY_EVERY: Duration = Duration::from_secs(900);
 
 struct ClusterBackup<'a> {
-    making: &'a Arc<BackupAttempt>,
+    attempt: &'a Arc<BackupAttempt>,
     /// How long the attempt waits for a namespace.
     timeout: Duration,
     running: JoinSet<(String, AttemptOutcome)>,
@@ -31,16 +31,16 @@ struct ClusterBackup<'a> {
 }
 
 /// `earlier` is the manifest of an earlier attempt.
-pub(super) async fn save(making: &Arc<BackupAttempt>, earlier: Option<Manifest>) -> AttemptOutcome {
+pub(super) async fn save(attempt: &Arc<BackupAttempt>, earlier: Option<Manifest>) -> AttemptOutcome {
     let (running, parts, to_retry) = Default::default();
     let mut cluster_backup =
-        ClusterBackup { making, timeout: namespace_timeout(making), running, parts, to_retry, stored: earlier };
+        ClusterBackup { attempt, timeout: namespace_timeout(attempt), running, parts, to_retry, stored: earlier };
     for namespace in cluster_backup.namespaces() {
         cluster_backup
             .parts
             .insert(namespace.clone(), JobError::Wait("its backup has not ended yet".to_owned()).into());
         cluster_backup.start(namespace);
-        cluster_backup.next_part(&mut making.destination.timer(HEAD_START)).await;
+        cluster_backup.next_part(&mut attempt.destination.timer(HEAD_START)).await;
     }
 
     cluster_backup.wait(STORE_AFTER).await;
@@ -76,10 +76,10 @@ pub(super) async fn save(making: &Arc<BackupAttempt>, earlier: Option<Manifest>)
 }
 
 /// A schedule waits for its namespaces until its next time, and at least as long as a backup may take.
-fn namespace_timeout(making: &BackupAttempt) -> Duration {
-    let now = making.destination.now();
-    let Some(next) = next_time(&making.plan, now) else { return UNLIMITED };
-    let overdue = making.plan.overdue_at().zip(making.plan.status.due_at);
+fn namespace_timeout(attempt: &BackupAttempt) -> Duration {
+    let now = attempt.destination.now();
+    let Some(next) = next_time(&attempt.plan, now) else { return UNLIMITED };
+    let overdue = attempt.plan.overdue_at().zip(attempt.plan.status.due_at);
     let allowed_seconds = overdue.map_or(0, |(overdue, due)| overdue.seconds - due.seconds);
     Duration::from_secs((next.seconds - now.seconds).max(allowed_seconds).unsigned_abs()).min(UNLIMITED)
 }
@@ -91,24 +91,24 @@ impl ClusterBackup<'_> {
             let lacking = stored.missing.iter().filter_map(|key| key.strip_suffix('/'));
             return lacking.map(str::to_owned).chain(stored.namespaces.iter().cloned()).collect();
         }
-        let all = self.making.destination.view().list(Kind::Namespace, "");
-        all.iter().map(|object| object.key()).filter(|name| !self.making.plan.spec.excludes(name, "")).collect()
+        let all = self.attempt.destination.view().list(Kind::Namespace, "");
+        all.iter().map(|object| object.key()).filter(|name| !self.attempt.plan.spec.excludes(name, "")).collect()
     }
 
     fn start(&mut self, namespace: String) {
-        let making = Arc::clone(self.making);
+        let attempt = Arc::clone(self.attempt);
         let timeout = self.timeout;
         self.running.spawn(async move {
-            let exists = making.destination.view().get(Kind::Namespace, &namespace).is_some();
+            let exists = attempt.destination.view().get(Kind::Namespace, &namespace).is_some();
             let outcome =
-                if exists { namespace_backup::save(&making, &namespace, timeout).await } else { Default::default() };
+                if exists { namespace_backup::save(&attempt, &namespace, timeout).await } else { Default::default() };
             (namespace, outcome)
         });
     }
 
     /// Waits until all namespaces have ended, but not for longer than this.
     async fn wait(&mut self, time: Duration) {
-        let mut deadline = self.making.destination.timer(time);
+        let mut deadline = self.attempt.destination.timer(time);
         while self.next_part(&mut deadline).await {}
     }
 
@@ -129,7 +129,7 @@ impl ClusterBackup<'_> {
     }
 
     fn manifest(&self, lacking_images: images::MissingImages) -> Manifest {
-        let mut cluster_backup = self.making.manifest("");
+        let mut cluster_backup = self.attempt.manifest("");
         for (namespace, outcome) in &self.parts {
             let Some(part) = &outcome.manifest else {
                 let prefix = format!("{namespace}/");
@@ -143,7 +143,7 @@ impl ClusterBackup<'_> {
                 }
 
                 // A namespace that is gone before the store is saved does not belong into the backup.
-                if self.stored.is_none() && self.making.destination.view().get(Kind::Namespace, namespace).is_none() {
+                if self.stored.is_none() && self.attempt.destination.view().get(Kind::Namespace, namespace).is_none() {
                     continue;
                 }
 
@@ -171,18 +171,18 @@ impl ClusterBackup<'_> {
 
     /// Writes a manifest of the namespaces that have ended, unless it would say nothing new. The first has the store.
     async fn save_store(&mut self) -> JobResult<()> {
-        let new = self.manifest(images::unsaved(self.making.destination.view(), self.stored.as_ref()));
+        let new = self.manifest(images::unsaved(self.attempt.destination.view(), self.stored.as_ref()));
         if let Some(old) = &self.stored
             && (&old.namespaces, &old.missing, old.is_partial) == (&new.namespaces, &new.missing, new.is_partial)
         {
             return Ok(());
         }
 
-        let locked = self.making.destination.lock("", UNLIMITED).await?;
+        let locked = self.attempt.destination.lock("", UNLIMITED).await?;
         locked.call(Repository::repair_index).await?;
         let written = match self.stored {
             Some(_) => locked.call(move |repository| repository.amend(&new)).await,
-            None => self.making.environment.finish(&locked, new).await,
+            None => self.attempt.environment.finish(&locked, new).await,
         };
 
         locked.free_space().await;
@@ -192,7 +192,7 @@ impl ClusterBackup<'_> {
 
     /// Adds the images to a stored backup that lacks some. Returns the failures that another attempt may get past.
     async fn save_images(&mut self) -> JobResult<Vec<JobError>> {
-        let destination = &self.making.destination;
+        let destination = &self.attempt.destination;
         let stored = self.stored.as_ref();
         let lacking = images::unsaved(destination.view(), stored);
         if stored.is_none() || lacking.is_empty() {
@@ -200,7 +200,7 @@ impl ClusterBackup<'_> {
         }
 
         let locked = destination.lock("", UNLIMITED).await?;
-        let saved = images::save(destination.view(), &self.making.environment, &locked).await?;
+        let saved = images::save(destination.view(), &self.attempt.environment, &locked).await?;
         if saved.lacking != lacking {
             let new = self.manifest(saved.lacking);
             let blobs = saved.blobs;

@@ -15,23 +15,23 @@ use crate::decide::{content::claims_of, restore::source_namespace, retention::ex
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Deletes the backups that a schedule no longer keeps. It runs after each attempt, also after a failed one.
-pub(super) async fn apply(making: &BackupAttempt) -> JobResult<()> {
-    let plan = &making.plan;
+pub(super) async fn apply(attempt: &BackupAttempt) -> JobResult<()> {
+    let plan = &attempt.plan;
     if plan.spec.schedule.is_empty() {
         return Ok(());
     }
 
-    let mut pinned = BTreeSet::from([making.name().to_owned(), plan.status.restored_from.clone()]);
+    let mut pinned = BTreeSet::from([attempt.name().to_owned(), plan.status.restored_from.clone()]);
     if !plan.metadata.namespace.is_empty() {
-        return expire(making, &plan.metadata.namespace, pinned, UNLIMITED).await;
+        return expire(attempt, &plan.metadata.namespace, pinned, UNLIMITED).await;
     }
 
     // The whole goes before its parts, so that no listed backup lacks a part.
-    let namespaces = making.destination.namespaces().await?;
-    let mut outcome = expire(making, "", pinned.clone(), UNLIMITED).await;
-    pinned.extend(making.destination.backups("").await?.into_iter().map(|cluster_backup| cluster_backup.name));
+    let namespaces = attempt.destination.namespaces().await?;
+    let mut outcome = expire(attempt, "", pinned.clone(), UNLIMITED).await;
+    pinned.extend(attempt.destination.backups("").await?.into_iter().map(|cluster_backup| cluster_backup.name));
     for namespace in namespaces {
-        let expired = expire(making, &namespace, pinned.clone(), LOCK_TIMEOUT).await;
+        let expired = expire(attempt, &namespace, pinned.clone(), LOCK_TIMEOUT).await;
         outcome = outcome.and(expired.map_err(|error| error.context(&format!("namespace {namespace}"))));
     }
 
@@ -39,12 +39,12 @@ pub(super) async fn apply(making: &BackupAttempt) -> JobResult<()> {
 }
 
 async fn expire(
-    making: &BackupAttempt,
+    attempt: &BackupAttempt,
     namespace: &str,
     mut pinned: BTreeSet<String>,
     timeout: Duration,
 ) -> JobResult<()> {
-    let destination = &*making.destination;
+    let destination = &*attempt.destination;
     let locked = destination.lock(namespace, timeout).await?;
     let all = locked.call(Repository::backups).await?;
     for restore in
@@ -56,7 +56,7 @@ async fn expire(
     }
 
     let claims = if namespace.is_empty() { Vec::new() } else { claims_of(destination.view(), namespace) };
-    let names = expired(&making.plan, &all, &claims, &pinned);
+    let names = expired(&attempt.plan, &all, &claims, &pinned);
     if names.is_empty() {
         return Ok(());
     }

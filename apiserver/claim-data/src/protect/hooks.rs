@@ -15,7 +15,7 @@ use super::{
 
 #[derive(Clone)]
 pub(super) struct Hooks {
-    making: Arc<BackupAttempt>,
+    attempt: Arc<BackupAttempt>,
     namespace: String,
     /// The claims that the attempt saves.
     pending: BTreeSet<String>,
@@ -38,14 +38,14 @@ struct HookPods {
 }
 
 impl Hooks {
-    pub fn new(making: &Arc<BackupAttempt>, namespace: &str) -> Hooks {
+    pub fn new(attempt: &Arc<BackupAttempt>, namespace: &str) -> Hooks {
         Hooks {
-            making: Arc::clone(making),
+            attempt: Arc::clone(attempt),
             namespace: namespace.to_owned(),
             pending: BTreeSet::new(),
             settled: BTreeSet::new(),
             // The interrupted attempt may have left an application in its mode for backups.
-            is_armed: making.was_interrupted,
+            is_armed: attempt.was_interrupted,
             warnings: Vec::new(),
             woken: WokenWorkloads::default(),
         }
@@ -56,14 +56,14 @@ impl Hooks {
     }
 
     pub fn has_before(&self) -> bool {
-        self.making.plan.spec.hooks.iter().any(|hook| self.is_here(hook))
+        self.attempt.plan.spec.hooks.iter().any(|hook| self.is_here(hook))
     }
 
     /// Returns the claims whose hook has failed. Fails if it is not known which claims a failure concerns.
     pub async fn before(&mut self) -> JobResult<BTreeMap<String, JobError>> {
         let mut failed = BTreeMap::new();
-        let making = Arc::clone(&self.making);
-        for (index, hook) in making.plan.spec.hooks.iter().enumerate() {
+        let attempt = Arc::clone(&self.attempt);
+        for (index, hook) in attempt.plan.spec.hooks.iter().enumerate() {
             let path = format!("spec.hooks[{index}]");
             let HookPods { pods, failed_wakes } = match self.pods(hook).await {
                 Ok(found) => found,
@@ -100,7 +100,7 @@ impl Hooks {
 
     /// An application that is scaled down, or that cannot wake, must not end the scheduled backups of its namespace.
     fn continue_without_pod(&mut self, error: JobError) -> JobResult<()> {
-        if self.making.plan.spec.schedule.is_empty() {
+        if self.attempt.plan.spec.schedule.is_empty() {
             return Err(error);
         }
         self.warnings.push(error.message().to_owned());
@@ -118,13 +118,13 @@ impl Hooks {
     }
 
     async fn run_after(&mut self) -> Vec<String> {
-        if self.making.was_interrupted {
+        if self.attempt.was_interrupted {
             self.settled.clear();
         }
 
         let mut failures = Vec::new();
-        let making = Arc::clone(&self.making);
-        for (index, hook) in making.plan.spec.after_hooks.iter().enumerate() {
+        let attempt = Arc::clone(&self.attempt);
+        for (index, hook) in attempt.plan.spec.after_hooks.iter().enumerate() {
             let path = format!("spec.afterHooks[{index}]");
             match self.pods(hook).await {
                 Ok(HookPods { pods, failed_wakes }) => {
@@ -141,7 +141,7 @@ impl Hooks {
     }
 
     fn is_here(&self, hook: &Hook) -> bool {
-        !self.making.plan.metadata.namespace.is_empty() || hook.namespace == self.namespace
+        !self.attempt.plan.metadata.namespace.is_empty() || hook.namespace == self.namespace
     }
 
     /// Wakes the pods that sleep.
@@ -154,8 +154,8 @@ impl Hooks {
             LabelSelector::from_message(&hook.selector).map_err(|error| JobError::Fail(error.to_string()))?;
         let needs_hook = |pod: &Pod| uses_any(pod, &self.pending) || !uses_any(pod, &self.settled);
         let SleepingPods { has_stopped, failed_wakes } =
-            self.woken.wake(&self.making, &self.namespace, &selector, &needs_hook).await;
-        let selected = self.making.destination.view().select(Kind::Pod, &self.namespace, &selector);
+            self.woken.wake(&self.attempt, &self.namespace, &selector, &needs_hook).await;
+        let selected = self.attempt.destination.view().select(Kind::Pod, &self.namespace, &selector);
         let mut pods: Vec<Pod> = selected.iter().filter_map(|object| object.as_pod().cloned()).collect();
         if pods.is_empty() && !has_stopped {
             return Err(JobError::Retry(format!("no running pod has the labels {selector}")));
@@ -170,7 +170,7 @@ impl Hooks {
 
     async fn run(&self, hook: &Hook, path: &str, pod: &Pod) -> JobResult<()> {
         let ran = match is_running(pod) {
-            true => self.making.environment.run_hook(hook, pod).await,
+            true => self.attempt.environment.run_hook(hook, pod).await,
             false => Err(JobError::Retry("the pod does not run".to_owned())),
         };
         ran.map_err(|error| error.context(&format!("{path} in pod {}", pod.name())))
@@ -180,7 +180,7 @@ impl Hooks {
 impl Drop for Hooks {
     /// A plan that is deleted during its backup has no next attempt that would run the hooks after the backup.
     fn drop(&mut self) {
-        let BackupAttempt { destination, plan, .. } = &*self.making;
+        let BackupAttempt { destination, plan, .. } = &*self.attempt;
         if std::mem::take(&mut self.is_armed)
             && !crate::decide::plan::exists(destination.view(), plan)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()

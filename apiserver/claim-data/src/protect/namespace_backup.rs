@@ -19,7 +19,7 @@ const STILL_TOO_SLOW: &str = "its pods were frozen for longer than spec.maxPause
                               20 hours leave it out. Raise that limit to try again sooner";
 
 struct NamespaceBackup<'a> {
-    making: &'a BackupAttempt,
+    attempt: &'a BackupAttempt,
     namespace: &'a str,
     /// The copies of this attempt, and those that an earlier one has made.
     copies: Vec<ClaimCopy>,
@@ -30,10 +30,10 @@ struct NamespaceBackup<'a> {
 }
 
 /// Waits at most `patience` for another job in the namespace's repository.
-pub(super) async fn save(making: &Arc<BackupAttempt>, namespace: &str, timeout: Duration) -> AttemptOutcome {
+pub(super) async fn save(attempt: &Arc<BackupAttempt>, namespace: &str, timeout: Duration) -> AttemptOutcome {
     let (copies, results, outcome) = Default::default();
-    let mut part = NamespaceBackup { making, namespace, copies, results, is_over_limit: false, outcome };
-    let mut hooks = Hooks::new(making, namespace);
+    let mut part = NamespaceBackup { attempt, namespace, copies, results, is_over_limit: false, outcome };
+    let mut hooks = Hooks::new(attempt, namespace);
     if let Err(error) = part.save(&mut hooks, timeout).await {
         part.fail_all_claims(error).await;
     }
@@ -43,12 +43,12 @@ pub(super) async fn save(making: &Arc<BackupAttempt>, namespace: &str, timeout: 
 
 impl NamespaceBackup<'_> {
     async fn save(&mut self, hooks: &mut Hooks, timeout: Duration) -> JobResult<()> {
-        let BackupAttempt { destination, environment, plan, .. } = self.making;
+        let BackupAttempt { destination, environment, plan, .. } = self.attempt;
         environment.permit(self.namespace)?;
         let mut locked = destination.lock(self.namespace, timeout).await?;
         let all = locked.call(|repository| repository.repair_index().and_then(|()| repository.backups())).await?;
         let mut content = BackupContent::of(destination.view(), &plan.spec, self.namespace);
-        let earlier = self.making.earlier(&all);
+        let earlier = self.attempt.earlier(&all);
 
         if let Some(earlier) = earlier {
             // An attempt that could not open the repository has told these claims of a failure.
@@ -92,7 +92,7 @@ impl NamespaceBackup<'_> {
 
     /// Leaves only the groups that this attempt has to save. Returns the names of the other claims.
     fn retain_pending(&mut self, content: &mut BackupContent) -> BTreeSet<String> {
-        let plan = &self.making.plan;
+        let plan = &self.attempt.plan;
         if !plan.spec.claims.is_empty() {
             self.outcome.failures.extend(content.absent.values().cloned().map(JobError::Fail));
         }
@@ -104,9 +104,9 @@ impl NamespaceBackup<'_> {
     }
 
     async fn save_group(&mut self, into: &LockedRepository, group: &ClaimGroup, earlier: &[Manifest]) {
-        let making = self.making;
-        let job = ClaimsJob { into, backup: making.name(), claims: &group.claims, earlier };
-        match making.environment.save_claims(job).await {
+        let attempt = self.attempt;
+        let job = ClaimsJob { into, backup: attempt.name(), claims: &group.claims, earlier };
+        match attempt.environment.save_claims(job).await {
             Ok(saved) => {
                 let number = self.copies.iter().map(|copy| copy.group + 1).max().unwrap_or(0);
                 self.copies.extend(saved.into_iter().map(|copy| ClaimCopy { group: number, ..copy }));
@@ -125,7 +125,7 @@ impl NamespaceBackup<'_> {
 
     /// A lasting fault that a team has caused is only a warning for the cluster's schedule. The claims report it.
     fn count(&mut self, error: JobError, is_caused_by_tenant: bool) {
-        let plan = &self.making.plan;
+        let plan = &self.attempt.plan;
         match is_caused_by_tenant && plan.metadata.namespace.is_empty() && !plan.spec.schedule.is_empty() {
             true => self.outcome.tolerated.push(error),
             false => self.outcome.failures.push(error),
@@ -140,7 +140,7 @@ impl NamespaceBackup<'_> {
 
     /// Tells each claim that is not saved, because its team may not see the plan.
     async fn fail_all_claims(&mut self, error: JobError) {
-        let BackupAttempt { destination, plan, .. } = self.making;
+        let BackupAttempt { destination, plan, .. } = self.attempt;
         let mut content = BackupContent::of(destination.view(), &plan.spec, self.namespace);
         if let Some(stored) = &self.outcome.manifest {
             content.retain_missing(stored);
@@ -161,16 +161,16 @@ impl NamespaceBackup<'_> {
         }
 
         // The remains of a namespace that is being deleted must not pass for its newest whole backup.
-        let namespace = self.making.destination.view().get(Kind::Namespace, self.namespace);
+        let namespace = self.attempt.destination.view().get(Kind::Namespace, self.namespace);
         let is_going = namespace.is_none_or(|object| object.meta().deletion_timestamp.is_some());
-        let is_chosen = !self.making.plan.spec.claims.is_empty();
+        let is_chosen = !self.attempt.plan.spec.claims.is_empty();
         let manifest = Manifest {
             is_partial: self.outcome.manifest.as_ref().map_or(is_chosen || is_going, |earlier| earlier.is_partial),
             claims: std::mem::take(&mut self.copies),
             missing: lacks.keys().cloned().collect(),
             left_out: lacks.values().cloned().chain(content.notes).collect(),
             reasons: lacks,
-            ..self.making.manifest(self.namespace)
+            ..self.attempt.manifest(self.namespace)
         };
         let earlier = self.outcome.manifest.as_ref();
         let is_known = earlier.is_some_and(|old| old.claims == manifest.claims && old.missing == manifest.missing);
@@ -185,7 +185,7 @@ impl NamespaceBackup<'_> {
                 let manifest = Manifest { objects: old.objects, lacks_kinds: old.lacks_kinds, ..manifest };
                 locked.call(move |repository| repository.amend(&manifest)).await?
             }
-            None => self.making.environment.finish(locked, manifest).await?,
+            None => self.attempt.environment.finish(locked, manifest).await?,
         };
         for name in written.missing.iter().filter(|name| !expected.contains(name)) {
             let problem = "its snapshot names blocks that the repository lacks: run minictl backup verify";

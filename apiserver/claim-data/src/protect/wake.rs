@@ -31,19 +31,19 @@ impl WokenWorkloads {
     /// Wakes each workload with a selected pod for which `needs_hook` holds. It tries each workload only once.
     pub async fn wake(
         &mut self,
-        making: &BackupAttempt,
+        attempt: &BackupAttempt,
         namespace: &str,
         selector: &LabelSelector,
         needs_hook: &(dyn Fn(&Pod) -> bool + Sync),
     ) -> SleepingPods {
-        let view = making.destination.view();
+        let view = attempt.destination.view();
         let is_selected = |pod: &Pod| selector.matches(&pod.meta().labels);
         let mut wakes = Vec::new();
         for workload in consumers::workloads_with_sleep(view, namespace) {
             let name = name_of(&workload);
             let wanted = templates::pods_of(&workload).into_iter().find(|pod| is_selected(pod) && needs_hook(pod));
             if let Some(pod) = wanted.filter(|_| !self.0.contains_key(&name)) {
-                wakes.push(async move { (name, making.environment.wake(&pod).await) });
+                wakes.push(async move { (name, attempt.environment.wake(&pod).await) });
             }
         }
         self.0.extend(join_all(wakes).await);
