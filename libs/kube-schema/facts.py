@@ -13,7 +13,7 @@ import sys
 import urllib.request
 
 API, TOKEN, ETCD = sys.argv[1:]
-# The folders in etcd that are not named as their resource.
+# The etcd key prefixes that differ from their resource name.
 FOLDERS = {
     "apiservices": "apiregistration.k8s.io/apiservices",
     "customresourcedefinitions": "apiextensions.k8s.io/customresourcedefinitions",
@@ -30,9 +30,9 @@ COMPUTED = """imagePullPolicy pullPolicy emptyDir rollingUpdate internalTrafficP
     policyTypes metrics policies conditions""".split()
 # These get no constant default either. With one for `optional`, stored templates would get another hash.
 LEFT_OUT = "ExactDeviceRequest.count DeviceSubRequest.count DeviceTaint.timeAdded FileKeySelector.optional".split()
-# The server ends if the name of an APIService has no dot.
+# The server exits if the name of an APIService has no dot.
 NAME = "v1.probe"
-# The server is the caller's own, and has made its certificate itself.
+# The server is the caller's own, and has a self-signed certificate.
 OPENER = urllib.request.build_opener(urllib.request.HTTPSHandler(context=ssl._create_unverified_context()))
 ZEROS = {"string": "", "integer": 0, "boolean": False}
 

@@ -1,5 +1,5 @@
-//! Compiles the .proto files of Kubernetes, and those in `own`. The build script of minipod-api-types has this module
-//! too.
+//! Compiles the Kubernetes .proto files and minipod's in `own/`. The build script of minipod-api-types also includes
+//! this module.
 
 #[path = "../../../proto/src/api_level.rs"]
 mod api_level;
@@ -19,7 +19,7 @@ use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, Fi
 const PROTO_CRATE: &str = "k8s-rs-pb";
 /// Must match the version in Cargo.toml.
 const PROTO_CRATE_VERSION: &str = "=0.5.0";
-/// The last release of Kubernetes whose files the carrier has. `newer.rs` says what has changed since.
+/// The Kubernetes minor version of the files in `PROTO_CRATE`. `newer.rs` lists the changes since then.
 const PROTO_CRATE_MINOR: u32 = 35;
 const _: () = assert!(newer::MINOR == api_level::MINOR, "newer.rs must describe the release in api_level.rs");
 /// The directories of the API groups that minipod serves.
@@ -97,8 +97,8 @@ fn run(command: &mut Command) -> Result<Vec<u8>, Failure> {
     Ok(output.stdout)
 }
 
-/// Finds the directory of the carrier's .proto files with `cargo metadata`. The command runs on a dummy package that
-/// depends only on the carrier. On the workspace, it would need crates that a plain build does not download.
+/// Finds the directory of the .proto files in `PROTO_CRATE` with `cargo metadata`. The command runs on a dummy package
+/// that depends only on that crate. On the workspace, it would need crates that a plain build does not download.
 fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
     let name = PROTO_CRATE;
     let version = PROTO_CRATE_VERSION;

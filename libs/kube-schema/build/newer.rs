@@ -1,5 +1,5 @@
-//! The changes of Kubernetes' API since the release whose .proto files the carrier has. When a carrier has the files of
-//! a later release, delete the changes that those files contain.
+//! Kubernetes API changes that are newer than the .proto files in the `k8s-rs-pb` crate. When upgrading that crate,
+//! delete the changes that its files contain.
 
 use super::{Definition, Failure, FieldDefinition};
 
@@ -13,7 +13,7 @@ const PROMOTED: &str = "ApplyConfiguration JSONPatch MutatingAdmissionPolicy Mut
     MutatingAdmissionPolicyBindingList MutatingAdmissionPolicyBindingSpec MutatingAdmissionPolicyList \
     MutatingAdmissionPolicySpec Mutation";
 
-/// A message that is gone, with each field of its type.
+/// A removed message. Fields of this type are removed too.
 const REMOVED: &str = "api.core.v1.WorkloadReference";
 
 /// New messages with their descriptions.
@@ -68,7 +68,7 @@ apimachinery.pkg.apis.meta.v1.ShardInfo
   selector 1 one string: The selector of the request.
 ";
 
-/// Turns the carrier's messages into those of the release `MINOR`.
+/// Updates the messages from `k8s-rs-pb` to Kubernetes version `MINOR`.
 pub fn apply(upstream: Vec<Definition>) -> Result<Vec<Definition>, Failure> {
     let mut messages: Vec<Definition> = upstream.into_iter().filter_map(carry_over).collect();
     for (name, comment) in MESSAGES {

@@ -1,7 +1,8 @@
-//! Compares an object with its schema. Finds unknown fields, wrong types, values that are not allowed, and required
+//! Validates an object against its schema. Finds unknown fields, wrong types, values that are not allowed, and required
 //! fields that are missing.
 //!
-//! The object is JSON and the schema is Kubernetes' whole one. Manifests have their own checker in `minipod-proto`.
+//! The object is JSON and the schema is the full Kubernetes schema. Manifests have their own checker in
+//! `minipod-proto`.
 
 use minipod_proto::{
     base64,
@@ -30,7 +31,7 @@ pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
     collector.problems
 }
 
-/// Removes the fields that `message` does not define, and records each of them as a problem in `trail`.
+/// Removes the fields that `message` does not define, and records each of them as a problem in `collector`.
 pub fn remove_unknown(collector: &mut ProblemCollector, message: &'static Message, json: &mut Json) {
     let Json::Object(fields) = json else { return };
     fields.retain(|name, value| {
@@ -86,8 +87,8 @@ fn object(collector: &mut ProblemCollector, message: &'static Message, json: &Js
         });
     }
 
-    // Fields in a status are never required, because controllers write a status piece by piece. Lists and maps are
-    // never required, because protobuf cannot tell an empty one from a missing one.
+    // Fields in a status are never required, because controllers write a status incrementally. Lists and maps are never
+    // required, because protobuf cannot tell an empty one from a missing one.
     for field in message.members.iter().filter(|field| field.facts.is_required && field.shape == Shape::One) {
         let is_set = fields.get(field.name).is_some_and(|value| value != "" || MAY_BE_EMPTY.contains(&field.name));
         collector.field(field.name, |collector| {

@@ -11,8 +11,8 @@ use crate::{
     text,
 };
 
-/// The problems of an object of a built-in kind. They never show a text of the object but times and quantities,
-/// because the object may be a Secret.
+/// Finds the decoding errors in an object of a built-in kind. Messages never include string values other than
+/// timestamps and quantities, because the object may be a Secret.
 #[must_use]
 pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
     let mut collector = ProblemCollector::default();
@@ -30,7 +30,7 @@ pub fn metadata_problems(json: &Json) -> Vec<Problem> {
     collector.problems
 }
 
-/// The nulls in the server-side apply of a custom resource where its OpenAPI schema wants a text, a number or a
+/// Finds nulls in the server-side apply of a custom resource where its OpenAPI schema expects a string, a number or a
 /// boolean. Other writes drop such a field, but an apply would own it.
 #[must_use]
 pub fn null_scalars(schema: &Json, json: &Json) -> Vec<Problem> {
@@ -77,7 +77,7 @@ fn value(collector: &mut ProblemCollector, field: &Field, json: &Json) {
     let is_int32 = json.as_i64().is_some_and(|number| i32::try_from(number).is_ok());
     let wanted = match (field.value, json) {
         (Type::Message(name), _) => {
-            // In a definition, a field such as `items` has a schema, or else a list or a boolean.
+            // In a CustomResourceDefinition, a field such as `items` has a schema, or else a list or a boolean.
             let (name, has_other_types) = match name.split_once("JSONSchemaPropsOr") {
                 Some((package, _)) => (Message::named(&format!("{package}JSONSchemaProps")), true),
                 None => (Message::named(name), false),
@@ -126,7 +126,7 @@ fn wrong_type(collector: &mut ProblemCollector, json: &Json, wanted: &str) {
     collector.problem(format!("cannot unmarshal {found}: want {wanted}"));
 }
 
-/// Go knows no lower case letters in a time, no space, and no leap second.
+/// Go rejects timestamps with lowercase letters, a space or a leap second.
 fn is_time(text: &str) -> bool {
     text.parse::<Time>().is_ok() && !text.contains(['t', 'z', ' ']) && text.get(17..19) != Some("60")
 }
@@ -135,7 +135,7 @@ fn decimals(time: &str) -> usize {
     time.split_once('.').map_or(0, |(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count())
 }
 
-/// Whether a text has the syntax of a quantity. Validation looks at its size later.
+/// Whether a string has the syntax of a quantity. Validation looks at its size later.
 fn is_quantity(text: &str) -> bool {
     const SUFFIXES: [&str; 16] = ["", "n", "u", "m", "k", "M", "G", "T", "P", "E", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
     let text = text.trim();

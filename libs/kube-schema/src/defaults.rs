@@ -19,7 +19,7 @@ use crate::{
 
 type Fields = Map<String, Json>;
 
-/// Sets the defaults and removes the unset fields in a document of one of Kubernetes' kinds. A second call changes
+/// Sets the defaults and removes the unset fields in a JSON-encoded object of a built-in kind. A second call changes
 /// nothing.
 pub fn apply(document: &mut Document) {
     let Some(kind) = document.kind_of().filter(|kind| *kind != Kind::Custom) else { return };
@@ -29,7 +29,7 @@ pub fn apply(document: &mut Document) {
     document.set_content(content);
 }
 
-/// As [`apply`], for a parsed document. `content` has the object's fields without apiVersion, kind and metadata.
+/// As [`apply`], for a parsed object. `content` has the object's fields without apiVersion, kind and metadata.
 pub fn apply_to_json(kind: Kind, meta: &mut ObjectMeta, content: &mut Json) {
     let Some(message) = Message::of(kind) else { return };
     normalize(message, content, true);
@@ -66,7 +66,7 @@ fn normalize(message: &'static Message, json: &mut Json, sets_defaults: bool) {
                     *value = time.to_string().into();
                 }
             }
-            // The metadata of a template stays as it is, because it counts for the template's hash.
+            // The metadata of a template stays as it is, because it is part of the template's hash.
             (_, Type::Time, Json::String(text)) if message.name != OBJECT_META => {
                 if let Ok(time) = text.parse::<Time>() {
                     *value = time.to_string().into();
@@ -178,7 +178,7 @@ fn workload(kind: &str, fields: &mut Fields) {
     add_missing(spec, defaults);
 }
 
-/// Rounds amounts of CPU up to thousandths. Other amounts keep their fractions, which count for a template's hash.
+/// Rounds CPU quantities up to millicores. Other quantities keep their fractions, which are part of a template's hash.
 fn round_cpu(resources: &mut Fields) {
     for amount in resources.values_mut().filter_map(|amounts| amounts.get_mut("cpu")) {
         let given = amount.as_str().map_or_else(|| amount.to_string(), str::to_owned);
@@ -188,7 +188,7 @@ fn round_cpu(resources: &mut Fields) {
     }
 }
 
-/// Derives the default limits and requests of containers from the other amounts of a LimitRange.
+/// Derives the default limits and requests of containers from the other quantities of a LimitRange.
 fn container_limits(item: &mut Fields) {
     for (list, source) in [("default", "max"), ("defaultRequest", "default"), ("defaultRequest", "min")] {
         if let Some(amounts) = item.get(source).cloned()

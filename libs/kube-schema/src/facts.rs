@@ -1,4 +1,6 @@
-//! Reads the lines of `facts.txt`. The build scripts of this crate and of minipod-api-types have this module too.
+//! Parses `facts.txt`, which holds the field properties (*facts*) that the Kubernetes .proto files lack: required
+//! fields, defaults, allowed values and whether zero is a value. The build scripts of this crate and of
+//! minipod-api-types also include this module.
 
 /// `facts.py` learns only from stored objects. So `request-facts.txt` lists the fields that are pointers in Go, in the
 /// bodies that are never stored.
@@ -17,7 +19,7 @@ pub(crate) struct FieldFacts {
     pub allowed: &'static str,
 }
 
-/// The names of the message and of the field, and the facts.
+/// Parses a line into the message name, the field name and the field's properties.
 ///
 /// # Panics
 /// When the line has an unknown word. The build script reads all lines, so such a word fails the build.

@@ -1,5 +1,5 @@
 //! Adds the empty members that Go writes for every object, such as the `resources` of a container. Webhooks and
-//! policies rely on them: a patch adds `resources/limits` without asking whether `resources` is there.
+//! policies rely on them: a patch adds `resources/limits` without checking whether `resources` is there.
 
 use minipod_proto::{Kind, v1::Object};
 use serde_json::{Value as Json, json};
@@ -25,7 +25,7 @@ const NULL_LISTS: [(Kind, &str, &str); 3] = [
     (Kind::HorizontalPodAutoscaler, "/status", "currentMetrics"),
 ];
 
-/// Sets an empty or missing list of [`NULL_LISTS`] to null in an object of an answer.
+/// Sets an empty or missing list of [`NULL_LISTS`] to null in a response object.
 pub fn add_null_lists(object: &mut Object) {
     let Some(document) = object.as_document_mut() else { return };
     let own_kind = document.kind_of();

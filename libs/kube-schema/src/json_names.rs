@@ -1,5 +1,5 @@
-//! The differences between the fields in the .proto files and those in JSON. The build script of minipod-api-types has
-//! this module too.
+//! The differences between the fields in the .proto files and those in JSON. The build script of minipod-api-types also
+//! includes this module.
 
 /// Fields that JSON flattens: the fields of their message appear directly in the parent object. The .proto files do not
 /// mark them.

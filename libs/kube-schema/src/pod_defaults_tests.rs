@@ -1,4 +1,4 @@
-//! Compares the defaults of a PodSpec in a Pod with those in a template.
+//! Tests that a PodSpec gets matching defaults in a Pod and in a pod template.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ fn in_template(spec: &Json) -> Json {
     json!(serde_json::from_value::<PodSpec>(content["spec"]["template"]["spec"].take()).expect("a PodSpec"))
 }
 
-/// Each plain value as `PATH=VALUE`.
+/// Each scalar value as `PATH=VALUE`.
 fn leaves(path: &str, json: &Json) -> BTreeSet<String> {
     match json {
         Json::Object(fields) => {

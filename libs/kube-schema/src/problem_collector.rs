@@ -1,7 +1,8 @@
-//! Collects the problems that a walk through a JSON value finds, each with the path of its field.
+//! Collects validation errors, each with its field path, while walking a JSON value.
 //!
-//! The names in a path come from the request, so a `Trail` cuts them. Its messages say "found ...: want ...". Rules
-//! that must answer in Kubernetes' words use `validation/field.rs` for JSON, and `Walk` in `minipod-proto` for types.
+//! Field names come from the request, so long ones are truncated. Messages have the form "found ...: want ...". Rules
+//! that must match Kubernetes' wording use `validation/field.rs` for JSON, and `minipod_proto::validate` for typed
+//! objects.
 
 use std::fmt::{Display, Write as _};
 
@@ -50,7 +51,7 @@ impl ProblemCollector {
         }
     }
 
-    /// Records that the current field has a wrong value. `wanted` describes a right one.
+    /// Records that the current field has an invalid value. `wanted` describes a valid one.
     pub fn found(&mut self, value: &Json, wanted: impl Display) {
         let shown = match value {
             Json::Null => "nothing".to_owned(),
@@ -61,7 +62,7 @@ impl ProblemCollector {
         self.problem(format!("found {shown}: want {wanted}"));
     }
 
-    /// Records that the field at `path`, relative to the current path, has a wrong value, unless `is_right` is true.
+    /// Records that the field at `path`, relative to the current path, has an invalid value, unless `is_right` is true.
     pub fn expect(&mut self, is_right: bool, path: &str, value: &Json, wanted: impl Display) {
         if !is_right {
             self.field(path, |collector| collector.found(value, wanted));

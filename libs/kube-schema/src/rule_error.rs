@@ -1,8 +1,9 @@
-//! The error of the rules by which objects are written. It is in this crate, so that those rules need no store.
+//! The error returned by the per-kind rules for API writes. It is defined here so that those rules do not depend on the
+//! datastore.
 
 use minipod_proto::problem::Problem;
 
-/// The reason why the rules of a kind refuse a write. The API server turns it into the error of its answer.
+/// Why a kind's rules reject a write. The API server converts it to an error response.
 #[derive(Debug, thiserror::Error)]
 pub enum RuleError {
     /// The object or the request is invalid.

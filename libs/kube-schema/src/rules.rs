@@ -1,5 +1,5 @@
-//! Validates a document: by its schema, and by the rules of its kind that a schema cannot state. The API server's
-//! strategy of the kind has the immutable fields.
+//! Validates JSON-encoded objects (`Document`) against their schema and against the kind-specific rules that a schema
+//! cannot express. Immutable fields are checked by the API server's per-kind write strategy.
 
 use minipod_proto::{
     Kind,
@@ -12,9 +12,8 @@ use serde_json::{Value as Json, json};
 
 use crate::{Message, ProblemCollector, check, defaults, template, text, validation};
 
-/// Finds the problems of the document `new`, whose defaults must already be applied. `old` is the stored document that
-/// `new` replaces; its problems do not count in fields that stay the same. If `new` violates the schema, only those
-/// problems are returned.
+/// Validates `new`, whose defaults must already be applied. `old` is the stored object that it replaces; existing
+/// errors in unchanged fields are ignored (ratcheting). If `new` violates the schema, only those errors are returned.
 #[must_use]
 pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
     problems_by(Rules::All, old, new)
@@ -29,9 +28,9 @@ pub fn basic_problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
 /// The rules that an object must follow besides its schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Rules {
-    /// A workload can create its pods. No version has stored an object that breaks this rule. A controller is held only
-    /// to this rule, because it copies parts of stored objects, such as the Job of a CronJob, and these may be older
-    /// than the other rules.
+    /// Only checks that a workload can create its pods, which every minipod version has enforced. Controllers are held
+    /// to this level, because they copy parts of stored objects, such as a CronJob's Job template, that may predate the
+    /// other rules.
     Basic,
     /// All rules of the kind.
     All,
@@ -82,7 +81,7 @@ fn without_stored(
     found
 }
 
-/// An earlier version may have stored a document with fewer defaults.
+/// An earlier version may have stored an object with fewer defaults.
 fn with_defaults(stored: &Document) -> Json {
     let mut stored = stored.clone();
     defaults::apply(&mut stored);
@@ -111,7 +110,7 @@ pub fn at<'a>(json: &'a Json, path: &str) -> &'a Json {
 /// The selector of a workload, or of a webhook.
 ///
 /// # Errors
-/// When the value is no valid selector.
+/// When the value is not a valid selector.
 pub fn selector(json: &Json) -> Result<LabelSelector, String> {
     let message: v1::LabelSelector = serde_json::from_value(json.clone()).map_err(|error| error.to_string())?;
     LabelSelector::from_message(&message).map_err(|error| error.to_string())

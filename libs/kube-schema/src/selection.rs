@@ -1,4 +1,4 @@
-//! Says whether a Service selects the pods that a workload would make.
+//! Checks whether a Service selects the pods that a workload would create.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use minipod_proto::Kind;
 pub use minipod_proto::templates::{POD_INDEX, POD_NAME};
 use serde_json::Value as Json;
 
-/// Whether a Service's selector fits a pod of the workload with this kind, name and pod template.
+/// Whether a Service's selector matches a pod of the workload with this kind, name and pod template.
 #[must_use]
 pub fn selects(selector: &BTreeMap<String, String>, kind: Kind, name: &str, template: &Json) -> bool {
     let is_set = kind == Kind::StatefulSet;

@@ -1,7 +1,8 @@
-//! Compares objects by their meaning, as Kubernetes does.
+//! Compares objects semantically, like `equality.Semantic` in Kubernetes.
 //!
-//! One meaning has many spellings: `1Gi` and `1073741824`, a field with its default and an absent one, a claim template
-//! with and without `kind`. A Go client changes the spelling of an object that it only reads and writes back.
+//! One value can have many representations: `1Gi` and `1073741824`, a defaulted field and an absent one, a volume claim
+//! template with and without `kind`. A Go client changes the representation just by reading an object and writing it
+//! back.
 
 use minipod_proto::{
     Kind,
@@ -16,9 +17,9 @@ use crate::{
     table::{Field, Message, Shape, Type},
 };
 
-/// Gives each part of `new` that means the same as in `stored` the stored spelling. So such an update changes no
-/// immutable field, raises no generation, rolls no workload and restarts no container. For documents, see
-/// [`preserve_content_representation`].
+/// Restores the stored representation of each part of `new` that is semantically equal to `stored`. Such an update then
+/// does not change immutable fields, bump the generation, trigger a rollout or restart containers. For JSON-encoded
+/// objects, see [`preserve_content_representation`].
 pub fn preserve_representation(stored: &Object, new: &mut Object) {
     match (&stored.kind, &mut new.kind) {
         (Some(object::Kind::Pod(stored)), Some(object::Kind::Pod(new))) => {
@@ -32,7 +33,7 @@ pub fn preserve_representation(stored: &Object, new: &mut Object) {
             }
         }
         (Some(object::Kind::PersistentVolumeClaim(stored)), Some(object::Kind::PersistentVolumeClaim(new))) => {
-            // Reading JSON loses an empty class.
+            // Deserializing JSON loses an explicitly empty `storageClassName`.
             let empty_class = new.spec.as_ref().and_then(|spec| spec.empty_storage_class_name.clone());
             restore_unchanged_spec("api.core.v1.PersistentVolumeClaimSpec", &stored.spec, &mut new.spec);
             if let Some(spec) = &mut new.spec {
@@ -43,7 +44,7 @@ pub fn preserve_representation(stored: &Object, new: &mut Object) {
     }
 }
 
-/// As [`preserve_representation`], for the parsed content of a document.
+/// As [`preserve_representation`], for the parsed content of a JSON-encoded object.
 pub fn preserve_content_representation(kind: Kind, stored: &Json, new: &mut Json) {
     if let Some(message) = Message::of(kind) {
         restore_unchanged(message, stored, new);
@@ -67,7 +68,8 @@ fn restore_unchanged_spec<T: Clone + PartialEq + Serialize + DeserializeOwned>(m
 }
 
 fn restore_unchanged(message: &'static Message, stored: &Json, new: &mut Json) {
-    // A template that has changed keeps the client's spelling. A rollback needs that to get the hash of its revision.
+    // A template that has changed keeps the client's representation. A rollback needs that to get the hash of its
+    // revision.
     if message.short_name() == "PodTemplateSpec" {
         return;
     }
@@ -86,7 +88,7 @@ fn restore_unchanged(message: &'static Message, stored: &Json, new: &mut Json) {
     }
 }
 
-/// Respells the unchanged parts of a field that has changed.
+/// Restores the stored representation of the unchanged parts of a changed field.
 fn restore_unchanged_parts(field: &Field, stored: &Json, new: &mut Json) {
     let respell_value = |stored: &Json, new: &mut Json| {
         if is_same_value(field, stored, new) {
@@ -114,7 +116,7 @@ fn restore_unchanged_parts(field: &Field, stored: &Json, new: &mut Json) {
     }
 }
 
-/// Whether two objects of a kind mean the same at a path such as `spec.selector`.
+/// Whether two objects of a kind are semantically equal at a path such as `spec.selector`.
 #[must_use]
 pub fn is_same_at(kind: Kind, path: &str, left: &Json, right: &Json) -> bool {
     Message::of(kind).is_none_or(|message| is_same_below(message, path, left, right))
@@ -163,7 +165,7 @@ fn is_same_value(field: &Field, left: &Json, right: &Json) -> bool {
             ours.keys().chain(theirs.keys().filter(|name| !ours.contains_key(*name))).all(|name| {
                 match message.field(name) {
                     Some(field) => is_same_field(field, &left[name], &right[name]),
-                    // Protobuf drops the type of an object within another.
+                    // Protobuf drops the TypeMeta of an embedded object.
                     None if matches!(name.as_str(), "apiVersion" | "kind") => message.field("metadata").is_some(),
                     None => left[name] == right[name],
                 }

@@ -1,5 +1,5 @@
-//! Reads the table of messages and fields that the build script has written. The table is text and is parsed at its
-//! first use, so that it costs no memory in a process that does not need it.
+//! Reads the build script's table of Kubernetes messages and their fields. The table is text and is parsed at its first
+//! use, so that it costs no memory in a process that does not need it.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -23,7 +23,7 @@ pub struct Message {
     pub(crate) name: &'static str,
     /// The fields in protobuf.
     pub(crate) fields: Vec<Field>,
-    /// The fields in JSON: like `fields`, but with those in `INLINE` flattened. Only these have their facts set.
+    /// The fields in JSON: like `fields`, but with those in `INLINE` flattened. Only these have `facts` set.
     pub(crate) members: Vec<Field>,
     /// Whether server-side apply replaces the object as a whole.
     pub(crate) is_atomic: bool,

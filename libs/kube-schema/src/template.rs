@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 use crate::elements;
 
-/// `claims` is the list of a StatefulSet's claim templates, or null.
+/// `claims` is a StatefulSet's `volumeClaimTemplates`, or null.
 pub(crate) fn pod_of(template: &Json, claims: &Json) -> Result<Object, Problems> {
     let meta = &template["metadata"];
     let mut spec = template["spec"].clone();
@@ -18,7 +18,7 @@ pub(crate) fn pod_of(template: &Json, claims: &Json) -> Result<Object, Problems>
 
     for list in ["containers", "initContainers"] {
         for container in spec.get_mut(list).and_then(Json::as_array_mut).into_iter().flatten() {
-            // A template may have a blank where a tool fills in the image later. A pod may not.
+            // A template may have whitespace where a tool fills in the image later. A pod may not.
             if container["image"].as_str().is_some_and(|image| image != image.trim()) {
                 container["image"] = "placeholder".into();
             }

@@ -1,4 +1,5 @@
-//! Makes the patch of `kubectl apply` from the last applied manifest, the new manifest and the object on the server:
+//! Computes the three-way merge patch of `kubectl apply` from the last applied manifest, the new manifest and the
+//! object on the server:
 //!
 //! - A field whose value differs from the new manifest gets the manifest's value.
 //! - A field that the last manifest had, and the new manifest lacks, is removed.

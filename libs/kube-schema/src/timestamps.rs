@@ -1,4 +1,4 @@
-//! Mends stored objects that Go's types cannot decode. One such object makes every typed list of its kind fail.
+//! Repairs stored timestamps that Go's types cannot decode. One such object makes every typed list of its kind fail.
 
 use minipod_proto::{
     Kind,
@@ -8,7 +8,7 @@ use minipod_proto::{
 use crate::managed_fields::ManagedFields;
 
 /// Brings the times of a stored Lease, and those in any object's `managedFields`, into a form that Go can decode. It
-/// parses JSON only for a Lease or when it has found a wrong time.
+/// parses JSON only for a Lease or when it has found an invalid timestamp.
 pub fn repair_timestamps(object: &mut Object) {
     if let Some(lease) = object.as_document_mut().filter(|document| document.kind_of() == Some(Kind::Lease)) {
         crate::defaults::apply(lease);

@@ -1,7 +1,7 @@
-//! Warns of the fields that minipod stores and does not act on.
+//! Warns about fields that minipod stores but does not act on.
 //!
-//! `testdata/fields.txt` has a verdict for each other field of the specs that minipod acts on, such as the file that
-//! reads it.
+//! `testdata/fields.txt` classifies all other spec fields of the supported kinds, for example by the file that reads
+//! them.
 
 #[cfg(test)]
 mod tests;
@@ -14,8 +14,8 @@ use serde_json::Value as Json;
 
 use crate::{elements, text};
 
-/// The warnings for the writer of an object. A field gets a warning only if its value asks for something that minipod
-/// does not do.
+/// The warnings for a client that writes an object. A field gets a warning only if its value requests something that
+/// minipod does not do.
 #[must_use]
 pub fn warnings(kind: Kind, object: &Json) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -54,16 +54,16 @@ fn may_need_warning(spec: &PodSpec) -> bool {
 /// Fields that have no effect for the same reason.
 struct WarningRule {
     kind: Kind,
-    /// A path passes through all elements of a list. A final `*` stands for the rest of a key.
+    /// Field paths. A path descends into every list element. A trailing `*` matches the rest of a key.
     paths: &'static [&'static str],
-    /// Whether the value of a field asks for something. The second parameter is the object that has the field.
+    /// Whether the value requests unsupported behavior. The second parameter is the field's parent object.
     warn_if: fn(&Json, &Json) -> bool,
     reason: &'static str,
     advice: &'static str,
 }
 
 impl WarningRule {
-    /// The places of the row's fields in an object of `kind`, which may have them in a template.
+    /// The paths of this rule's fields in an object of `kind`, which may have them in a template.
     fn paths_in(&self, kind: Kind) -> impl Iterator<Item = String> {
         self.paths.iter().filter_map(move |&path| match (self.kind, kind) {
             (Kind::Pod, Kind::PodTemplate) => Some(format!("template.{path}")),
@@ -93,7 +93,8 @@ impl WarningRule {
     }
 }
 
-/// Kubernetes gives the groups of custom resources this priority. Only a higher one asks for an earlier place.
+/// Kubernetes gives the groups of custom resources this priority. Only a higher one requests an earlier position in
+/// discovery.
 const CUSTOM_GROUP_PRIORITY: i64 = 1_000;
 /// With this annotation, Kubernetes lets the pods of a service account use only the Secrets that the account lists.
 const MOUNTABLE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";

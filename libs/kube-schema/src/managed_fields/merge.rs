@@ -1,4 +1,5 @@
-//! Merges an applied object into the stored one, and removes what its client no longer applies.
+//! The merge step of server-side apply: merges the applied object into the stored one, and removes the fields that the
+//! manager has stopped applying.
 
 use std::collections::{HashMap, HashSet};
 

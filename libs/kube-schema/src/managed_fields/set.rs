@@ -1,4 +1,4 @@
-//! Sets of fields, and the functions that compute them from objects.
+//! The field sets of server-side apply, and the functions that compute them from objects.
 //!
 //! A *step* leads from a value to a part of it. Steps are written as in Kubernetes' `fieldsV1`: `f:NAME` for a member
 //! of an object, `k:{"name":"web"}` for an element of a list with keys, and `v:VALUE` for an element of a set.

@@ -1,5 +1,5 @@
 //! Describes kinds in OpenAPI 3. `kubectl explain` prints these descriptions. `kubectl apply` learns from them how
-//! lists are merged, and that the server checks the fields. [`v2`] converts them for kubectl before 1.27.
+//! lists are merged, and that the server validates fields. [`v2`] converts them for kubectl before 1.27.
 
 pub mod v2;
 

@@ -1,4 +1,4 @@
-//! Turns a document of OpenAPI 3 into one of OpenAPI 2, which kubectl before 1.27 needs for `explain`, `diff` and
+//! Converts an OpenAPI 3 document to OpenAPI 2, which kubectl before 1.27 needs for `explain`, `diff` and
 //! `--dry-run=server`. kubectl reads it only as protobuf. The field numbers are those of gnostic's `OpenAPIv2.proto`.
 
 use serde_json::{Map, Value as Json, json};

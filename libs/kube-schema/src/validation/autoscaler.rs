@@ -1,4 +1,4 @@
-//! The rules of HorizontalPodAutoscalers.
+//! Validation of HorizontalPodAutoscalers.
 
 use minipod_proto::names;
 

@@ -1,4 +1,4 @@
-//! The rules of the small kinds that describe the cluster itself.
+//! Validation of APIServices, CertificateSigningRequests, IPAddresses, ServiceCIDRs, Leases and RuntimeClasses.
 
 use std::{collections::HashSet, net::IpAddr};
 
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::elements;
 
-/// The uses of a key that a CertificateSigningRequest can ask for, separated by commas.
+/// The key usages allowed in a CertificateSigningRequest, separated by commas.
 const KEY_USAGES: &str = "any,cert sign,client auth,code signing,content commitment,crl sign,data encipherment,\
     decipher only,digital signature,email protection,encipher only,ipsec end system,ipsec tunnel,ipsec user,\
     key agreement,key encipherment,microsoft sgc,netscape sgc,ocsp signing,s/mime,server auth,signing,timestamping";

@@ -1,4 +1,4 @@
-//! The rules of Endpoints and EndpointSlices.
+//! Validation of Endpoints and EndpointSlices.
 
 use std::collections::HashSet;
 
@@ -70,7 +70,7 @@ fn slice_address(address_type: &str, address: &Field) {
     address.check(has_family, format_args!("must be an {address_type} address, as addressType says"));
 }
 
-/// Any other address would lead to a program of the client's own node, such as its nameserver.
+/// Requires a routable address. Any other would reach a process on the client's own node, such as its DNS server.
 fn reachable(address: &Field) {
     if let Some(why) = address.ip().and_then(formats::unreachable) {
         address.invalid(why);

@@ -15,7 +15,7 @@ use crate::{Message, elements, text};
 
 /// A value, its path, and the list that gets its problems. The value has the type of its schema, or is null.
 ///
-/// The checks of a form, such as [`Field::port`], accept a field that is not set.
+/// Format checks, such as [`Field::port`], accept a field that is not set.
 pub(super) struct Field<'a> {
     pub json: &'a Json,
     path: String,
@@ -139,7 +139,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// The field must be set, and not to the empty text.
+    /// The field must be set, and not to the empty string.
     pub fn require(&self, advice: impl Display) -> &Self {
         if !self.is_set() || self.is("") {
             self.with_reason(Reason::Required, advice);
@@ -160,7 +160,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// No earlier call with `seen` must have had the same key.
+    /// Reports a duplicate if `seen` already contains the key.
     pub fn unique<K: Eq + Hash>(&self, seen: &mut HashSet<K>, key: K) {
         if !seen.insert(key) {
             self.record(Problem::duplicate(&self.path, self.json));

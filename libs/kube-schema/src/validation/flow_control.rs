@@ -1,4 +1,4 @@
-//! The rules of FlowSchemas and PriorityLevelConfigurations.
+//! Validation of FlowSchemas and PriorityLevelConfigurations.
 
 use minipod_proto::names;
 

@@ -1,4 +1,4 @@
-//! The forms of names and addresses that only documents have. `minipod_proto::names` has the others.
+//! Name and address formats that only JSON-encoded kinds use. `minipod_proto::names` has the others.
 
 use std::net::IpAddr;
 
@@ -45,7 +45,7 @@ pub(super) fn host_pattern(text: &str) -> Check {
     }
 }
 
-/// The name of a resource that a container can ask for.
+/// The name of a resource that a container can request.
 pub(super) fn container_resource(text: &str) -> Check {
     names::qualified_name(text)?;
     if text.contains('/') || text.starts_with("hugepages-") || matches!(text, "cpu" | "memory" | "ephemeral-storage") {
@@ -54,7 +54,7 @@ pub(super) fn container_resource(text: &str) -> Check {
     Err("must be a standard resource for containers, such as cpu, or have a domain, as in example.com/gpu")
 }
 
-/// Why other machines cannot reach a program at this address; `None` if they can.
+/// Why other machines cannot reach a server at this address; `None` if they can.
 pub(super) fn unreachable(ip: IpAddr) -> Option<&'static str> {
     let is_link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local() || matches!(ip.octets(), [224, 0, 0, _]),
@@ -96,7 +96,7 @@ impl Cidr {
     }
 }
 
-/// Counts the indexes in a text such as `1,3-5`. `None` unless they ascend and are below `completions`.
+/// Counts the indexes in a string such as `1,3-5`. `None` unless they ascend and are below `completions`.
 pub(super) fn count_indexes(text: &str, completions: i64) -> Option<i64> {
     let mut count = 0;
     let mut lowest = 0;

@@ -1,4 +1,4 @@
-//! The rules of Ingresses and IngressClasses. An ingress controller copies hosts and paths into its configuration, and
+//! Validation of Ingresses and IngressClasses. An ingress controller copies hosts and paths into its configuration, and
 //! relies on these rules.
 
 use minipod_proto::{names, problem::Reason};

@@ -1,4 +1,4 @@
-//! The rules of Jobs and CronJobs. The strategies in minipod-apiserver-kinds check a Job's generated selector and a
+//! Validation of Jobs and CronJobs. The strategies in minipod-apiserver-kinds check a Job's generated selector and a
 //! CronJob's schedule.
 
 use std::collections::HashSet;
@@ -7,9 +7,9 @@ use minipod_proto::{names, problem::Reason};
 
 use super::{field::Field, formats, workload};
 
-/// The most completions of an indexed Job, and the most pods that it runs at once.
+/// The maximum completions and parallelism of an Indexed Job.
 const MAX_INDEXES: i64 = 100_000;
-/// The most rules of a policy, and the most patterns of a rule.
+/// The maximum number of rules per policy, and of patterns per rule.
 const MAX_RULES: usize = 20;
 
 pub(super) fn job(object: &Field) {

@@ -1,4 +1,4 @@
-//! The rules of ResourceQuotas and LimitRanges.
+//! Validation of ResourceQuotas and LimitRanges.
 
 use std::collections::HashSet;
 

@@ -1,5 +1,5 @@
-//! Kubernetes' rules for the kinds that are stored as JSON, one file for each family of kinds. The rules rely on the
-//! schema: an object has its defaults, the right types and its required fields.
+//! Kubernetes' validation rules for the kinds that are stored as JSON, one file for each family of kinds. The rules
+//! rely on the schema: an object has its defaults, the right types and its required fields.
 
 mod autoscaler;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The rules of NetworkPolicies.
+//! Validation of NetworkPolicies.
 
 use minipod_proto::problem::Reason;
 

@@ -1,4 +1,4 @@
-//! The rules of Services. The write chain checks whether their addresses and ports are free.
+//! Validation of Services. The API server checks separately whether their addresses and ports are free.
 
 use std::{collections::HashSet, net::Ipv4Addr};
 
@@ -11,9 +11,10 @@ use super::{
 };
 use crate::elements;
 
-/// The most combinations of an external IP and a port in one Service. Each is a rule on every node.
+/// The maximum number of combinations of an external IP and a port in one Service. Each is a firewall rule on every
+/// node.
 const EXTERNAL_PORTS: usize = 4_096;
-/// The most source ranges of one Service. Every node loads them again when the number of endpoints changes.
+/// The maximum number of source ranges per Service. Every node loads them again when the number of endpoints changes.
 const SOURCE_RANGES: usize = 4_096;
 const ONLY_FOR_BALANCERS: &str = "may only be used when `type` is 'LoadBalancer'";
 

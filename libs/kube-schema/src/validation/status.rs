@@ -1,4 +1,4 @@
-//! The rules for a status that a client writes.
+//! Validation of status updates.
 
 use std::collections::HashSet;
 
@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use super::{field::Field, formats};
 use crate::{elements, text};
 
-/// All numbers at the top of a status count something.
+/// Validates the top-level numbers of a status, which are all counters.
 pub(super) fn counters(old: &Json, status: &Field) {
     for (name, _) in status.entries().into_iter().filter(|(_, value)| value.number().is_some()) {
         let count = status.get(name);
@@ -38,7 +38,7 @@ fn has_condition(conditions: &Json, name: &str) -> bool {
     elements(conditions).iter().any(|condition| condition["type"] == name && condition["status"] == "True")
 }
 
-/// These rules keep a Job that another controller manages in the states that programs expect.
+/// These rules keep a Job that another controller manages in the states that clients expect.
 pub(super) fn job(old: &Json, object: &Field) {
     let status = object.get("status");
     let spec = object.get("spec");

@@ -1,4 +1,4 @@
-//! Plays `testdata/validation.txt`, and checks the defaults that depend on other fields.
+//! Runs the cases in `testdata/validation.txt`, and checks the defaults that depend on other fields.
 
 use minipod_proto::{manifest, problem::Reason, v1::Document};
 use serde_json::json;
@@ -17,7 +17,7 @@ fn merge(target: &mut Json, patch: Json) {
     }
 }
 
-/// A document with its defaults, made of merge patches in YAML.
+/// A defaulted object, built from merge patches in YAML.
 fn document(kind: &str, patches: &[&str]) -> Document {
     let mut json = json!({"kind": kind, "metadata": {"name": "a"}});
     for patch in patches {

@@ -1,4 +1,4 @@
-//! The rules of the workloads that keep pods running, and of the templates of all workloads.
+//! Validation of the workloads that keep pods running, and of the templates of all workloads.
 
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ pub(super) fn pod_template(template: &Field) {
     }
 }
 
-/// The rules that all workloads share but Jobs.
+/// The rules shared by all workloads except Jobs.
 pub(super) fn replicated(kind: Kind, spec: &Field) {
     if kind != Kind::DaemonSet {
         spec.get("replicas").at_least(0);
@@ -89,7 +89,7 @@ pub(super) fn replicated(kind: Kind, spec: &Field) {
     runtime_class(spec);
 }
 
-/// The rules for pods miss an empty name, because the type of a pod does not tell it from none.
+/// Pod validation misses an empty `runtimeClassName`, because the typed Pod cannot distinguish it from an absent one.
 pub(super) fn runtime_class(spec: &Field) {
     let class = spec.get("template.spec.runtimeClassName");
     class.check(!class.is(""), "want the name of a RuntimeClass, or leave the field out");

@@ -19,7 +19,7 @@ use crate::{
 };
 
 const DOCS: &str = "docs/reference/kubernetes-differences.md";
-/// A field is not read by a file with one of these in its path.
+/// Files with one of these in their path do not count as reading a field.
 const NO_READERS: [&str; 7] =
     ["test", "valid", "defaults", "ineffective", "libs/columns", "apiserver/kinds", "minictl"];
 /// The test reads the table when it runs, so that a change of the table needs no new build.
@@ -28,7 +28,7 @@ static CLASSIFICATIONS: LazyLock<String> = LazyLock::new(|| read("libs/kube-sche
 /// One field of one line in `fields.txt`.
 struct Classification {
     word: &'static str,
-    /// A file, a program or a case.
+    /// The FILE, PROGRAM or CASE argument of the line.
     argument: &'static str,
     message: &'static str,
     field: &'static str,
@@ -88,7 +88,7 @@ fn active_kinds() -> impl Iterator<Item = (Kind, &'static Message)> {
     kinds.map(|kind| (kind, Message::of(kind).expect("a message")))
 }
 
-/// Adds the fields that need a verdict to `found`.
+/// Adds the fields that need a classification to `found`.
 fn collect(message: &'static Message, read_fields: &BTreeSet<String>, found: &mut BTreeMap<String, &'static Field>) {
     let is_kind = active_kinds().any(|(_, of_kind)| of_kind.name == message.name);
     for field in &message.members {
@@ -115,7 +115,7 @@ fn fields_to_classify() -> BTreeMap<String, &'static Field> {
 #[test]
 fn every_field_is_classified_and_every_classification_has_a_field() {
     let fields = fields_to_classify();
-    // `values` and `ignored` only add to another verdict.
+    // `values` and `ignored` only add to another classification.
     let classified = keys_with(&["read", "write", "refused", "foreign", "reported", "pod", "data", "warned", "noted"]);
     let unclassified: Vec<_> = fields.keys().filter(|key| !classified.contains(*key)).collect();
     let mut without_field: Vec<_> = classifications().iter().map(Classification::key).collect();
@@ -178,7 +178,7 @@ fn the_readers_of_a_field_name_its_allowed_values() {
             unnamed.retain(|value| !names.mentions(value));
         }
 
-        // One value can be the case that remains.
+        // One value may be handled by a fallback branch.
         if unnamed.len() > 1 {
             failures.push(format!("{key}: {unnamed:?}"));
         }
@@ -264,7 +264,7 @@ fn warnings_cover_the_fields_classified_as_warned() {
             let mut message = Message::of(row.kind);
             let mut last = String::new();
 
-            // The fields of metadata and the keys of a map have no verdicts.
+            // The fields of metadata and the keys of a map are not classified.
             for name in path.split('.').take_while(|name| *name != "metadata") {
                 let parent = message.unwrap_or_else(|| panic!("{path} is too long"));
                 let field = parent.field(name).unwrap_or_else(|| panic!("{} has no {path}", row.kind));
@@ -301,7 +301,7 @@ fn only_a_value_that_asks_for_something_gets_a_warning() {
 
     for row in WARNING_RULES {
         let cases = row.paths.iter().filter(|path| seen.contains(&(row.kind, **path))).count();
-        // Only a case shows that `may_ask` knows a path.
+        // Only a test case proves that `may_need_warning` covers a path.
         let least = if row.kind == Kind::Pod { row.paths.len() } else { 1 };
         assert!(cases >= least, "too few cases for {:?}", row.paths);
     }

@@ -1,4 +1,4 @@
-//! Finds the fields that the product code of a Rust file reads.
+//! Scans a Rust source file for the fields that its non-test code reads, to verify `testdata/fields.txt`.
 
 use std::collections::HashSet;
 
@@ -32,19 +32,19 @@ impl SourceNames {
     }
 }
 
-/// The same for a name in JSON and in Rust.
+/// Normalizes a name, so that its JSON and Rust forms compare equal.
 fn plain(name: &str) -> String {
     name.trim_matches('"').replace('_', "").to_ascii_lowercase()
 }
 
-/// The text before the first block that only tests have.
+/// The source before the first test-only block.
 fn without_tests(source: &str) -> &str {
     let opens_block = |rest: &str| rest.lines().next().is_some_and(|line| line.ends_with('{'));
     let mut marks = source.match_indices("\n#[cfg(test)]\n");
     marks.find(|(start, mark)| opens_block(&source[start + mark.len()..])).map_or(source, |(start, _)| &source[..start])
 }
 
-/// The words, strings and signs of the code. A string keeps its quotes.
+/// The words, strings and punctuation of the code. A string keeps its quotes.
 fn tokens(mut rest: &str) -> Vec<&str> {
     let is_of_word = |sign: char| sign.is_ascii_alphanumeric() || sign == '_';
     let mut tokens = Vec::new();
