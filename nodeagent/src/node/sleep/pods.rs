@@ -179,7 +179,7 @@ impl IdleTracker {
         for TrackedPod { config, phase, .. } in self.pods.values() {
             let is_idle = !matches!(phase, Phase::Awake(_));
             watched.all.insert(config.address);
-            watched.resting.extend(is_idle.then_some(config.address));
+            watched.idle.extend(is_idle.then_some(config.address));
             watched.frozen.extend((is_idle && config.depth == Depth::Freeze).then_some(config.address));
         }
         watched
@@ -288,8 +288,8 @@ mod tests {
         let (mut tracker, status, now) = one_pod();
         assert_eq!(check(&mut tracker, AFTER / 4, now), 0);
         let now = now + AFTER * 3 / 4;
-        assert_eq!((tracker.next_check(), tracker.watched().resting.len()), (Some(now), 0));
-        assert_eq!((check(&mut tracker, AFTER, now), tracker.watched().resting.len()), (0, 1));
+        assert_eq!((tracker.next_check(), tracker.watched().idle.len()), (Some(now), 0));
+        assert_eq!((check(&mut tracker, AFTER, now), tracker.watched().idle.len()), (0, 1));
         assert_eq!(check(&mut tracker, AFTER, now), 1);
 
         tracker.mark_idle("a", Ok(None), now);
@@ -317,7 +317,7 @@ mod tests {
     fn use_at_any_step_keeps_a_pod_awake() {
         let (mut tracker, status, now) = one_pod();
         check(&mut tracker, AFTER, now);
-        assert_eq!((check(&mut tracker, Duration::ZERO, now), tracker.watched().resting.len()), (0, 0));
+        assert_eq!((check(&mut tracker, Duration::ZERO, now), tracker.watched().idle.len()), (0, 0));
 
         let now = now + AFTER;
         assert_eq!([check(&mut tracker, AFTER, now), check(&mut tracker, AFTER, now)], [0, 1]);
