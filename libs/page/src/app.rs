@@ -1,4 +1,4 @@
-//! The view of an app.
+//! The dashboard view of an app, which is a workload that no other workload owns.
 
 use maud::{Markup, html};
 
@@ -8,7 +8,7 @@ use crate::{
     AppAddress, AppClaim, AppView, DeletedPod, LabeledValue, PageFrame, PageRoute, PodTile, ViewPart, frame, problems,
 };
 
-/// The view of an app.
+/// Renders the view of an app.
 pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
     let app = &view.name;
     let target = view.name.in_command();
@@ -50,7 +50,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
     frame::framed(frame, &app.name, &[(PageRoute::Namespace(app.namespace.clone()), &app.namespace)], content)
 }
 
-/// A part that is left out if its list is empty.
+/// A section that is omitted if its list is empty.
 fn optional<T>(
     id: &str,
     title: &str,

@@ -1,4 +1,4 @@
-//! The document, and the header and the notices around each view.
+//! The dashboard's HTML shell, and the header and notices around each view.
 
 use maud::{DOCTYPE, Markup, html};
 
@@ -6,13 +6,13 @@ use crate::text::{self, cut};
 use crate::widgets::{command, state};
 use crate::{Health, PageFrame, PageRoute};
 
-/// Four tiles. The style has the same picture for the header.
+/// The favicon: four tiles. The CSS has the same image for the header.
 const ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16' \
     fill='%231f8a5b'%3E%3Crect width='9' height='9' rx='2'/%3E%3Crect x='11' y='4' width='5' height='5' \
     rx='1.5'/%3E%3Crect x='4' y='11' width='5' height='5' rx='1.5'/%3E%3Crect x='11' y='11' width='5' height='5' \
     rx='1.5'/%3E%3C/svg%3E";
 
-/// The document that every address answers with. It has no data: the script puts a view into `#view`.
+/// The HTML document served for every route. It has no data: the script puts a view into `#view`.
 pub fn shell() -> String {
     let document = html! {
         (DOCTYPE)
@@ -51,7 +51,7 @@ pub fn shell() -> String {
     document.into_string()
 }
 
-/// The children of `#view`. `trail` has the views above this one, without the cluster's.
+/// Renders the children of `#view`. `breadcrumbs` lists the parent views, except the cluster view.
 pub(crate) fn framed(frame: &PageFrame, title: &str, breadcrumbs: &[(PageRoute, &str)], content: Markup) -> String {
     let view = html! {
         header.top id="top" {
@@ -85,18 +85,18 @@ pub(crate) fn framed(frame: &PageFrame, title: &str, breadcrumbs: &[(PageRoute, 
     text::with_visible_controls(&view.into_string())
 }
 
-/// The reason why an address has no view.
+/// Why a URL has no view to show.
 #[derive(Debug, Clone)]
 pub enum PageNotice {
-    /// The first answer has not come yet.
+    /// The first response has not arrived yet.
     Loading,
     /// The object, such as `deployment shop/web`, does not exist.
     NotFound(String),
-    /// The login may not read the object.
+    /// The user may not read the object.
     NotAllowed(String),
     /// The reason why the object could not be read.
     Failed(String),
-    /// The address names no view.
+    /// The URL matches no view.
     WrongAddress,
 }
 

@@ -1,14 +1,17 @@
-//! The HTML of `minictl ui`. This crate has no I/O and no clock, and knows no type of the API.
+//! Renders the HTML of the `minictl ui` dashboard. This crate does no I/O, reads no clock and uses no API types.
 //!
-//! `minictl` fills a [`ClusterView`], an [`AppView`] or a [`PodView`]. A function of this crate turns it into the
-//! children of `#view` in the [`shell`]. The [`SCRIPT`] fetches them again and again, and updates the document.
+//! `minictl` fills a [`ClusterView`], an [`AppView`] or a [`PodView`], and this crate renders it as the children of
+//! `#view` in the [`shell`]. The [`SCRIPT`] polls for that HTML and updates the DOM.
 //!
-//! - Users' text stays text: maud escapes each value, and `text.rs` makes control characters visible.
+//! `model` has the input data, and `cluster`, `app` and `pod` render the three views. `frame`, `problems` and `widgets`
+//! are shared components. `route` builds URLs, and `text` sanitizes and formats values.
+//!
+//! - User input is never markup: maud escapes each value, and `text.rs` makes control characters visible.
 //! - Each list has a limit, so the size of a view does not grow with the cluster.
-//! - The HTML has no inline style and no inline script. Sizes are attributes of SVG, or steps that the style knows.
-//! - An element with `data-key` or `id` keeps its place in the document across updates.
+//! - There are no inline styles or scripts. Sizes are SVG attributes or predefined CSS classes.
+//! - An element with `data-key` or `id` keeps its DOM node across updates.
 //!
-//! To look at the design without a cluster, write the samples of the tests into a folder, and open them in a browser:
+//! To preview the design without a cluster, write the test samples to a directory and open them in a browser:
 //! `MINIPOD_PAGE_SAMPLES=/tmp/samples cargo test -p minipod-page samples`.
 
 mod app;

@@ -1,4 +1,4 @@
-//! The list of problems, at the top of each view.
+//! The list of problems (persistent failures, as in `minictl problems`) at the top of each dashboard view.
 
 use maud::{Markup, html};
 
@@ -6,10 +6,10 @@ use crate::text::{self, cut};
 use crate::widgets::{MAX_ITEMS, command, more, section, state};
 use crate::{Health, ProblemRow};
 
-/// Further problems are folded, so that the rest of the view stays on the first screen.
+/// Problems beyond this number are collapsed, so that the rest of the view stays on the first screen.
 const UNFOLDED: usize = 5;
 
-/// The problems, the critical ones first. `left_out` counts further problems that `rows` lacks.
+/// The problems, the critical ones first. `left_out` counts additional problems that `rows` lacks.
 pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
     rows.sort_by_key(|row| !row.is_critical);
     let all = rows.len().saturating_add(left_out);
@@ -29,7 +29,7 @@ pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
     }
 }
 
-/// The part of an app's or a pod's view. It is left out without a problem.
+/// The problems section of an app or pod view. Omitted if there are none.
 pub(crate) fn of_object(rows: &[ProblemRow], namespace: &str) -> Markup {
     let same_command = format!("minictl problems -n {}", text::word(namespace));
     html! { @if !rows.is_empty() { (section("problems", "Problems", &same_command, list(rows.iter().collect(), 0))) } }

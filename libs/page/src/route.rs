@@ -1,4 +1,4 @@
-//! The addresses of the views.
+//! The URLs of the dashboard views.
 
 use std::fmt::Write as _;
 
@@ -6,21 +6,21 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::AppName;
 
-/// The characters that a value in a query does not keep.
+/// The characters that are percent-encoded in query values.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
-/// The address of a view.
+/// The URL of a view.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PageRoute {
     /// The whole cluster.
     Cluster,
-    /// The share of one namespace in the cluster's view.
+    /// The cluster view, filtered to one namespace.
     Namespace(String),
-    /// The share of one node in the cluster's view.
+    /// The cluster view, filtered to one node.
     Node(String),
     /// An app.
     App(AppName),
-    /// A pod, which may be gone.
+    /// A pod, which may have been deleted.
     Pod {
         /// The namespace.
         namespace: String,
@@ -36,12 +36,12 @@ pub enum PageRoute {
 }
 
 impl PageRoute {
-    /// The view of a pod with its usual log.
+    /// The view of a pod with its default log.
     pub fn pod(namespace: &str, name: &str) -> PageRoute {
         PageRoute::deleted_pod(namespace, name, "")
     }
 
-    /// The view of a deleted pod with its usual log.
+    /// The view of a deleted pod with its default log.
     pub(crate) fn deleted_pod(namespace: &str, name: &str, uid: &str) -> PageRoute {
         let namespace = namespace.to_owned();
         let name = name.to_owned();

@@ -1,12 +1,12 @@
-// Exchanges the key for the token, and keeps #view up to date. minictl makes all HTML.
+// The dashboard's script: exchanges the key in the URL for a token, and keeps #view current. minictl renders all HTML.
 "use strict";
 
 const REFRESH_MS = 2000;
 // While a part loads, the first refreshes come sooner.
 const HURRY_MS = 400;
 const HURRIED_REFRESHES = 8;
-// minictl waits for no slow part, so a longer silence means that it is gone or stopped.
-const ANSWER_MS = 8000;
+// minictl never waits for a slow section, so a longer delay means that it has exited or is suspended.
+const REQUEST_TIMEOUT_MS = 8000;
 const COPIED_MS = 2000;
 
 const view = document.getElementById("view");
@@ -45,7 +45,7 @@ function updateChildren(parent, model) {
     return present ?? wanted;
   });
   for (const rest of unmatched.values()) rest.forEach((child) => child.remove());
-  // A node that moves loses its focus and its selection, so only a node at a wrong place moves.
+  // A node that moves loses its focus and its selection, so only a node in the wrong position moves.
   let next = parent.firstChild;
   for (const child of children) {
     if (child === next) next = next.nextSibling;
@@ -69,7 +69,7 @@ function update(node, model) {
   updateChildren(node, model);
 }
 
-// A log rests while the user selects text in it. All else goes on, because it must never show an old state.
+// A log stops updating while the user selects text in it. Everything else keeps updating, so it is never stale.
 function hasSelection(log) {
   const selection = getSelection();
   return !selection.isCollapsed && log.contains(selection.anchorNode);
@@ -115,13 +115,13 @@ function notice(shown) {
 
 // ------------------------------------------------------------------------------------------------------- requests
 
-// The text of the answer, or null if minictl refuses the secret.
+// The response body, or null if minictl refuses the secret.
 async function ask(path, secret) {
   const headers = { Authorization: "Bearer " + secret };
-  const answer = await fetch(path, { headers, credentials: "omit", signal: AbortSignal.timeout(ANSWER_MS) });
-  if (answer.status === 401) return null;
-  if (!answer.ok) throw new Error(answer.statusText);
-  return answer.text();
+  const response = await fetch(path, { headers, credentials: "omit", signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
+  if (response.status === 401) return null;
+  if (!response.ok) throw new Error(response.statusText);
+  return response.text();
 }
 
 let key = null;
@@ -165,7 +165,7 @@ async function refresh() {
   clearTimeout(timer);
   // A tab in the background uses its key at once, because the key expires.
   if (isRefreshing || (document.hidden && key === null)) return;
-  if (shownAt > 0 && Date.now() - shownAt > ANSWER_MS) document.documentElement.toggleAttribute("data-stale", true);
+  if (shownAt > 0 && Date.now() - shownAt > REQUEST_TIMEOUT_MS) document.documentElement.toggleAttribute("data-stale", true);
   isRefreshing = true;
   const pause = await refreshOnce().catch(() => {
     notice("ended");
@@ -188,7 +188,7 @@ async function copy(button) {
 
 view.addEventListener("click", (event) => {
   const button = event.target.closest("[data-copy]");
-  // Without the right to the clipboard, the user can copy the selected command.
+  // Without clipboard permission, the user can copy the selected command.
   if (button) copy(button).catch(() => getSelection().selectAllChildren(button.querySelector("code") ?? button));
 });
 for (const type of ["wheel", "keydown", "pointerdown"]) {
@@ -198,7 +198,7 @@ addEventListener("pagehide", () => scrollPosition.set(String(scrollY)));
 document.addEventListener("visibilitychange", refresh);
 // Another tab has got a token.
 addEventListener("storage", refresh);
-// An address that differs only in its key loads no document.
+// A URL that differs only in its key does not reload the page.
 addEventListener("hashchange", () => {
   takeKey();
   refresh();

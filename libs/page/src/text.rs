@@ -1,8 +1,8 @@
-//! Keeps users' text harmless and short, and writes numbers and commands.
+//! Sanitizes and truncates user-supplied text for the dashboard, and formats numbers and command arguments.
 
 use std::borrow::Cow;
 
-/// A message or a line of a log is cut after this number of characters. Names are much shorter.
+/// A message or a line of a log is truncated after this number of characters. Names are much shorter.
 const MAX_CHARS: usize = 2_000;
 
 /// Replaces each control character and each of Unicode's bidirectional controls by its escape, such as `\u{1b}`. Line
@@ -22,7 +22,7 @@ pub(crate) fn with_visible_controls(html: &str) -> String {
     visible
 }
 
-/// Cuts a long message, and marks the cut.
+/// Truncates a long message and marks it as truncated.
 pub(crate) fn cut(text: &str) -> Cow<'_, str> {
     match text.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),
@@ -45,7 +45,7 @@ pub(crate) fn without_colours(line: &str) -> String {
     plain
 }
 
-/// Whether a browser would open the text as an address of the web, and at the host that a reader sees in it.
+/// Whether a browser would open the string as an HTTP(S) URL, at the host that it appears to have.
 pub(crate) fn is_web_url(url: &str) -> bool {
     let Some(rest) = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://")) else { return false };
     let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -53,7 +53,7 @@ pub(crate) fn is_web_url(url: &str) -> bool {
     !host.is_empty() && is_plain_host && url.len() <= MAX_CHARS && url.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// A name as a word of a command. No valid name needs quotes in any shell, so any other text becomes `NAME`.
+/// A name as a command argument. No valid name needs quotes in any shell, so any other string becomes `NAME`.
 pub(crate) fn word(name: &str) -> &str {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
     if is_plain && name.starts_with(|first: char| first.is_ascii_alphanumeric()) { name } else { "NAME" }
@@ -113,7 +113,7 @@ pub(crate) fn format_percentage(part: u64, whole: u64) -> String {
     if part > 0 && percent < 1.0 { "<1%".to_owned() } else { format!("{percent:.0}%") }
 }
 
-/// The share of a whole as a length in SVG, from `0.0%` to `100.0%`.
+/// A fraction as an SVG length, from `0.0%` to `100.0%`.
 pub(crate) fn percent(part: f64, whole: f64) -> String {
     format!("{:.1}%", if whole > 0.0 { (part / whole * 100.0).clamp(0.0, 100.0) } else { 0.0 })
 }

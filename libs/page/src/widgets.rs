@@ -1,19 +1,19 @@
-//! The pieces that several views have.
+//! UI components shared by the dashboard views.
 
 use maud::{Markup, html};
 
 use crate::text::{self, cut};
 use crate::{AppName, Health, LabeledValue, PageRoute, StateText, ViewPart};
 
-/// The length at which a list of an app or a pod is cut.
+/// The maximum length of a list in an app or pod view.
 pub(crate) const MAX_ITEMS: usize = 50;
-/// The length at which the answer of `why` is cut.
+/// The maximum number of lines shown from `minictl why`.
 const MAX_WHY_LINES: usize = 100;
 /// A longer flag may not fit into one line on a phone.
 const MAX_FLAG_BYTES: usize = 24;
 
 impl Health {
-    /// The CSS class, which gives the colour and the sign.
+    /// The CSS class, which gives the colour and the icon.
     pub(crate) fn class(self) -> &'static str {
         match self {
             Health::Failing => "failing",
@@ -43,14 +43,15 @@ impl Health {
         self <= Health::Warning
     }
 
-    /// A key that sorts trouble first. All other states are equal, so that a list stays still during an update.
+    /// A key that sorts unhealthy items first. All other states are equal, so that lists do not reorder during an
+    /// update.
     pub(crate) fn urgency(self) -> Health {
         self.min(Health::Changing)
     }
 }
 
 impl AppName {
-    /// The words that name the app in a command, such as `deployment/web -n shop`.
+    /// The arguments that identify the app in a command, such as `deployment/web -n shop`.
     pub(crate) fn in_command(&self) -> String {
         format!("{}/{} -n {}", text::word(&self.kind), text::word(&self.name), text::word(&self.namespace))
     }
@@ -60,7 +61,7 @@ impl AppName {
     }
 }
 
-/// A part of a view, with its title and the command that shows the same.
+/// A section of a view, with its title and the equivalent command.
 pub(crate) fn section(id: &str, title: &str, same_command: &str, body: Markup) -> Markup {
     html! {
         section id=(id) data-part=(id) aria-labelledby={ (id) "-title" } {
@@ -108,7 +109,7 @@ pub(crate) fn command(command: &str) -> Markup {
     }
 }
 
-/// Words with the sign of their state.
+/// A status string with its health icon.
 pub(crate) fn state(health: Health, words: &str) -> Markup {
     html! { @if !words.is_empty() { span.state.(health.class()) { span { (cut(words)) } } } }
 }
@@ -133,7 +134,7 @@ pub(crate) fn health_counts(healths: impl IntoIterator<Item = Health>) -> Markup
     }
 }
 
-/// Says how many items a cut list lacks.
+/// Shows how many items a truncated list omits.
 pub(crate) fn more(all: usize, shown: usize, noun: &str) -> Markup {
     html! { @if all > shown { p.more { "and " (text::counted(all - shown, &format!("more {noun}"))) } } }
 }
@@ -151,7 +152,7 @@ pub(crate) fn facts(facts: &[LabeledValue]) -> Markup {
     }
 }
 
-/// A bar that is filled up to `used`, with a mark at `marked`. The text beside it has the figures.
+/// A bar that is filled up to `used`, with a marker at `marked`. The text beside it has the numbers.
 pub(crate) fn bar(used: Option<u64>, marked: Option<u64>, whole: u64) -> Markup {
     let is_nearly_full = used.is_some_and(|used| used as f64 >= whole as f64 * 0.9);
     html! {
@@ -167,7 +168,7 @@ pub(crate) fn bar(used: Option<u64>, marked: Option<u64>, whole: u64) -> Markup 
     }
 }
 
-/// An address of an app. Only an address of the web is a link.
+/// An app's address. Only HTTP(S) URLs become links.
 pub(crate) fn address(url: &str) -> Markup {
     html! {
         @if text::is_web_url(url) {
@@ -178,12 +179,12 @@ pub(crate) fn address(url: &str) -> Markup {
     }
 }
 
-/// A link to a node's share of the cluster's view.
+/// A link to the cluster view filtered to one node.
 pub(crate) fn node_link(node: &str) -> Markup {
     html! { @if !node.is_empty() { a href=(PageRoute::Node(node.to_owned()).href()) { (node) } } }
 }
 
-/// The part with the answer of `minictl why`. `target` has the words after `why`.
+/// The section with the output of `minictl why`. `target` is the command's arguments.
 pub(crate) fn why(answer: &ViewPart<String>, target: &str) -> Markup {
     let body = part(answer, "the explanation", |answer| {
         html! {

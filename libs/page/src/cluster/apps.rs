@@ -1,4 +1,4 @@
-//! The table of the apps.
+//! The table of apps (top-level workloads) in the dashboard's cluster view.
 
 use maud::{Markup, html};
 
@@ -8,7 +8,7 @@ use crate::text::{counted, cut, natural_order};
 use crate::widgets::{address, health_counts, part, section, state, state_of};
 
 const MAX_ROWS: usize = 50;
-/// The view of a namespace or a node is the way to the apps that the cluster's view leaves out.
+/// Namespace and node views show more rows, because they are how users reach the apps that the cluster view omits.
 const MAX_FILTERED_ROWS: usize = 300;
 
 pub(super) fn table(filtered: &FilteredCluster) -> Markup {

@@ -1,4 +1,4 @@
-//! The view of the cluster, of a namespace or of a node: problems, the picture, and the apps.
+//! The dashboard's overview of the cluster, a namespace or a node: problems, the node map, and the app table.
 
 mod apps;
 mod node_map;
@@ -19,7 +19,7 @@ use crate::{
 const NAMESPACES_IN_A_ROW: usize = 6;
 const MAX_NAMESPACES: usize = 300;
 
-/// The objects of a [`ClusterView`] that a route asks for.
+/// The objects of a [`ClusterView`] that match the route's namespace or node filter.
 struct FilteredCluster<'a> {
     view: &'a ClusterView,
     namespace: Option<&'a str>,
@@ -53,13 +53,13 @@ impl<'a> FilteredCluster<'a> {
         self.namespace.is_some() || self.node.is_some()
     }
 
-    /// The flag with which a command lists this share. A command takes only one of a team's namespaces.
+    /// The namespace flag for a command that lists these objects. A command accepts only one of the user's namespaces.
     fn namespace_flag(&self) -> String {
         let namespace = self.namespace.or(self.view.only_namespaces.first().map(String::as_str));
         namespace.map_or_else(|| "-A".to_owned(), |namespace| format!("-n {}", word(namespace)))
     }
 
-    /// A problem without a namespace concerns every share, unless it belongs to another node.
+    /// A cluster-scoped problem matches every filter, unless it belongs to another node.
     fn problems(&self, report: &'a ProblemReport) -> Vec<&'a ProblemRow> {
         let mut routes = BTreeSet::new();
         if let Some(node) = self.node {
@@ -74,7 +74,7 @@ impl<'a> FilteredCluster<'a> {
         rows
     }
 
-    /// Whether the picture shows a pod or a node in trouble that none of the problems leads to.
+    /// Whether the node map shows an unhealthy pod or node that no listed problem links to.
     fn has_unlisted_failure(&self, rows: &[&ProblemRow]) -> bool {
         let listed: BTreeSet<&PageRoute> = rows.iter().filter_map(|row| row.route.as_ref()).collect();
         let has_node = |name: &str| listed.contains(&PageRoute::Node(name.to_owned()));
@@ -91,7 +91,7 @@ impl<'a> FilteredCluster<'a> {
     }
 }
 
-/// The view of the cluster. The routes of a namespace and of a node show their share of it.
+/// Renders the cluster view, filtered by namespace or node if the route specifies one.
 pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) -> String {
     let filtered = FilteredCluster::new(view, route);
     let (kind, title) = match (filtered.namespace, filtered.node) {
@@ -149,7 +149,7 @@ fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &Probl
                     @if let Some(delay) = delay { " " span.quiet { (delay) } }
                 }
             }
-            // The style shows this sentence instead of the one above while minictl does not answer.
+            // The CSS shows this sentence instead of the one above while minictl is unreachable.
             p.absent.if-stale[is_certain] { "It is not known whether there are problems now." }
         }
         @for doubt in report.doubts.iter().take(MAX_ITEMS) {

@@ -1,4 +1,4 @@
-//! The picture of the cluster: a box for each node, and one for the pods without a node.
+//! The dashboard's node map: a box with the pods of each node, and one for unscheduled pods.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use crate::text::{self, counted, natural_order, word};
 use crate::widgets::{bar, command, health_counts, more, node_link, part, section, state, state_of};
 use crate::{Health, NodeBox, NodeGauge, PageRoute, PodTile, ViewPart};
 
-/// With more nodes, those in trouble get the boxes.
+/// With more nodes than this, unhealthy nodes get the boxes first.
 const MAX_BOXES: usize = 12;
-/// The number of further nodes that a folded list names.
+/// The maximum number of remaining nodes in the collapsed list.
 const MAX_LISTED: usize = 200;
 const MULTI_NODE_LIMITS: TileLimits = TileLimits { named: 4, single: 48, stacks: 9 };
 const SINGLE_NODE_LIMITS: TileLimits = TileLimits { named: 50, single: 500, stacks: 100 };
@@ -117,7 +117,7 @@ fn by_node<'a>(filtered: &FilteredCluster<'a>) -> (Vec<&'a PodTile>, Vec<NodeWit
 fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Markup {
     let limits = match node.health() {
         _ if is_alone => SINGLE_NODE_LIMITS,
-        // The pods of a lost node all have the same trouble, so their names would add nothing.
+        // The pods of a lost node all have the same problem, so their names would add nothing.
         Health::Failing => TileLimits { named: 0, ..MULTI_NODE_LIMITS },
         _ => MULTI_NODE_LIMITS,
     };
@@ -139,7 +139,7 @@ fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Markup
     }
 }
 
-/// A mark at zero would look like a flaw of the bar.
+/// Where to mark the resource requests on the bar. A marker at zero would look like a rendering glitch.
 fn request_marker(gauge: NodeGauge) -> Option<u64> {
     gauge.requested.filter(|requested| *requested > 0)
 }

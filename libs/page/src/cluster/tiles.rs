@@ -1,9 +1,9 @@
-//! The pods in one box of the picture.
+//! Renders the pods inside one box of the dashboard's node map.
 //!
-//! A pod in trouble gets a line with its name. The others are tiles, grouped by app. If there are too many, a *stack*
-//! stands for all pods of an app that have the same state.
+//! An unhealthy pod gets a line with its name. The others are tiles, grouped by app. If there are too many, one *stack*
+//! represents all pods of an app that have the same state.
 //!
-//! The Tab key passes over the tiles of an app, because the app's view has a link to each of its pods.
+//! The Tab key skips an app's tiles, because the app view links to each of its pods.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,21 +13,21 @@ use maud::{Markup, html};
 use crate::text::{self, counted, cut, natural_order};
 use crate::{AppName, Health, PageRoute, PodTile};
 
-/// The memory in MiB from which a tile has the next size. The style has a class for each size.
+/// The memory thresholds for tile sizes, in MiB. There is a CSS class for each size.
 const SIZE_STEPS_MIB: [u64; 6] = [32, 128, 256, 512, 1_024, 4_096];
 
-/// The most that one box shows.
+/// Display limits for one node's box.
 #[derive(Clone, Copy)]
 pub(super) struct TileLimits {
     /// Pods with a line of their own.
     pub named: usize,
-    /// Further pods with a tile of their own. With more pods, the box has stacks.
+    /// Additional pods with a tile of their own. With more pods, the box has stacks.
     pub single: usize,
     /// Stacks of one app. The rest has one stack for each state.
     pub stacks: usize,
 }
 
-/// Shows each pod once. With `names_all`, a pod needs no trouble to get a line.
+/// Shows each pod once. With `names_all`, healthy pods get a line too.
 pub(super) fn pods(pods: &[&PodTile], limits: TileLimits, names_all: bool) -> Markup {
     let mut pods = pods.to_vec();
     pods.sort_by_key(|pod| {
@@ -47,7 +47,7 @@ pub(super) fn pods(pods: &[&PodTile], limits: TileLimits, names_all: bool) -> Ma
     }
 }
 
-/// The order of the table of the apps.
+/// The sort key of the app table.
 fn app_order(app: &AppName) -> (&str, (&str, usize, &str), &str) {
     (&app.namespace, natural_order(&app.name), &app.kind)
 }

@@ -1,37 +1,37 @@
-//! The facts of the cluster's view.
+//! The data of the dashboard's cluster view.
 
 use super::{AppName, Health, StateText, ViewPart};
 use crate::PageRoute;
 
-/// Everything that the login may read. The views of a namespace and of a node pick their share from it.
+/// Everything that the user may read. The namespace and node views filter it.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterView {
     /// The list of `minictl problems`.
     pub problems: ViewPart<ProblemReport>,
-    /// The nodes. Without them, the picture has a plain box for each node that a pod names.
+    /// The nodes. If unavailable, the node map has a bare box for each node that a pod is assigned to.
     pub nodes: ViewPart<Vec<NodeBox>>,
     /// All pods.
     pub pods: ViewPart<Vec<PodTile>>,
     /// All apps.
     pub apps: ViewPart<Vec<AppRow>>,
-    /// The namespaces that were read, if the login may not read all. Empty for the whole cluster.
+    /// The namespaces that were read, if the user may not read all. Empty for the whole cluster.
     pub only_namespaces: Vec<String>,
 }
 
-/// The answer of `minictl problems`.
+/// The output of `minictl problems`.
 #[derive(Debug, Clone, Default)]
 pub struct ProblemReport {
     /// The problems, the oldest first.
     pub rows: Vec<ProblemRow>,
-    /// The number of further problems that the API server has not sent.
+    /// The number of additional problems that the API server has not sent.
     pub left_out: usize,
-    /// The reasons why the list may lack problems. With one of them, the view does not say that all is well.
+    /// Reasons why the list may be incomplete. If there are any, the view does not claim that all is well.
     pub doubts: Vec<String>,
-    /// Whether the cluster sends its alarms to nobody.
+    /// Whether the cluster has no alert receiver.
     pub lacks_alarm_target: bool,
 }
 
-/// A problem.
+/// A persistent failure that the API server has detected.
 #[derive(Debug, Clone, Default)]
 pub struct ProblemRow {
     /// Whether the problem is critical. Otherwise it is a warning.
@@ -48,7 +48,7 @@ pub struct ProblemRow {
     pub age: String,
     /// The cause, in one sentence.
     pub cause: String,
-    /// The command that helps.
+    /// A suggested troubleshooting command.
     pub command: String,
 }
 
@@ -59,9 +59,9 @@ pub struct NodeBox {
     pub name: String,
     /// The column STATUS of `get nodes`.
     pub state: StateText,
-    /// Whether the gauges have the use of the node's pods. Otherwise they have the use of the whole machine.
+    /// Whether the gauges show the usage of the node's pods rather than of the whole machine.
     pub is_use_of_pods: bool,
-    /// The CPU, in thousandths of a core.
+    /// The CPU, in millicores.
     pub cpu_millis: NodeGauge,
     /// The memory.
     pub memory_bytes: NodeGauge,
@@ -72,13 +72,13 @@ pub struct NodeBox {
 pub struct NodeGauge {
     /// The amount that the node has. 0 if it is unknown.
     pub capacity: u64,
-    /// The sum of the requests of the node's pods, if the login may read all of them.
+    /// The sum of the requests of the node's pods, if the user may read all of them.
     pub requested: Option<u64>,
-    /// The amount in use, if the node has answered.
+    /// The amount in use, if the node has responded.
     pub used: Option<u64>,
 }
 
-/// A pod, as a tile of the picture or a row of a table.
+/// A pod, as a tile in the node map or a row of a table.
 #[derive(Debug, Clone, Default)]
 pub struct PodTile {
     /// The namespace.
@@ -104,14 +104,15 @@ pub struct PodTile {
 pub struct AppRow {
     /// The app.
     pub name: AppName,
-    /// How well the app is.
+    /// The app's health.
     pub health: Health,
     /// The state in a few words, such as `2 of 3 ready`, `asleep for 3h` or `complete`.
     pub state: String,
     /// The app's addresses. The list shows the first one.
     pub urls: Vec<String>,
-    /// Whether the app can sleep, such as `after 15m`. Empty if it cannot.
+    /// When the idle app is frozen or scaled to zero, such as `after 15m`. Empty if never.
     pub sleep: String,
-    /// The oldest of the last backups of its claims, such as `3h old` or `none`. Empty for an app without claims.
+    /// The oldest of its volumes' latest backups, such as `3h old` or `none`. Empty for an app without
+    /// PersistentVolumeClaims.
     pub backup: StateText,
 }

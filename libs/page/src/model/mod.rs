@@ -1,7 +1,7 @@
-//! The facts that the views show, as plain data.
+//! The data that the dashboard views display.
 //!
-//! Any text may come from a user of the cluster, and needs no cleaning. An empty text is left out. An age is a text
-//! such as `5m`, without "ago". Lists may have any length and any order, unless their field says otherwise.
+//! Any string may come from a cluster user; callers need not sanitize it. Empty strings are omitted. An age is a string
+//! such as `5m`, without "ago". Lists may have any length and order, unless their field says otherwise.
 
 mod app;
 mod cluster;
@@ -11,22 +11,22 @@ pub use app::{AppAddress, AppClaim, AppView, DeletedPod};
 pub use cluster::{AppRow, ClusterView, NodeBox, NodeGauge, PodTile, ProblemReport, ProblemRow};
 pub use pod::{ContainerCard, LogExcerpt, PodView, StageProgress, StartStage, StartTimeline, UsageSample};
 
-/// A part of a view that has its own source, and so can be missing alone.
+/// A section of a view that loads, and can fail, independently.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum ViewPart<T> {
-    /// The answer has not come yet.
+    /// The data has not arrived yet.
     #[default]
     Loading,
-    /// The answer.
+    /// The loaded data.
     Shown(T),
-    /// The user's login may not read this part.
+    /// The user is not permitted to read this section.
     NotAllowed,
     /// The reason why the part could not be read.
     Failed(String),
 }
 
 impl<T> ViewPart<T> {
-    /// The answer, if there is one.
+    /// The data, if it has loaded.
     pub fn shown(&self) -> Option<&T> {
         match self {
             ViewPart::Shown(value) => Some(value),
@@ -35,37 +35,37 @@ impl<T> ViewPart<T> {
     }
 }
 
-/// How well something is. Each value has its own sign and colour. The order is that of lists: the worst comes first.
+/// A health level, each with its own icon and colour. The worst sorts first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
     /// It does not work: a pod that crashes, a lost node, a critical problem.
     Failing,
-    /// It needs a look: a pod that is not ready, an old backup, a cordoned node.
+    /// It needs attention: a pod that is not ready, an old backup, a cordoned node.
     Warning,
-    /// It is on its way: a pod that starts, ends or waits for a node, a release that goes on.
+    /// In transition: a starting, terminating or unscheduled pod, a rollout in progress.
     Changing,
     /// It works.
     Good,
-    /// It sleeps.
+    /// Frozen or scaled to zero because it is idle.
     Asleep,
-    /// It has ended well: a pod that has succeeded, a complete Job.
+    /// It has finished successfully: a pod that has succeeded, a complete Job.
     Done,
-    /// There is nothing to judge. The text gets no sign.
+    /// Health does not apply. The text gets no icon.
     #[default]
     Neutral,
 }
 
-/// A state in words, such as `CrashLoopBackOff` or `3h old`, and how well that is.
+/// A status string, such as `CrashLoopBackOff` or `3h old`, with its health.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StateText {
-    /// Chooses the sign and the colour.
+    /// Chooses the icon and the colour.
     pub health: Health,
-    /// The words. They must make sense without the sign.
+    /// The status string. It must make sense without the icon.
     pub text: String,
 }
 
 impl StateText {
-    /// Makes a state.
+    /// Creates a status.
     pub fn new(health: Health, text: impl Into<String>) -> StateText {
         StateText { health, text: text.into() }
     }
@@ -76,12 +76,12 @@ impl StateText {
 pub struct LabeledValue {
     /// The title, without a colon.
     pub title: String,
-    /// The fact.
+    /// The value.
     pub value: StateText,
 }
 
 impl LabeledValue {
-    /// Makes a fact.
+    /// Creates a labeled value.
     pub fn new(title: impl Into<String>, health: Health, text: impl Into<String>) -> LabeledValue {
         LabeledValue { title: title.into(), value: StateText::new(health, text) }
     }
@@ -94,24 +94,24 @@ pub struct AppName {
     pub namespace: String,
     /// The workload's name.
     pub name: String,
-    /// The kind as `minictl` takes it, such as `deployment`.
+    /// The kind as `minictl` accepts it, such as `deployment`.
     pub kind: String,
 }
 
-/// The facts around each view.
+/// The header and footer data shared by all views.
 #[derive(Debug, Clone, Default)]
 pub struct PageFrame {
     /// The name of the context, or the address of the API server.
     pub cluster: String,
-    /// The name of the login.
+    /// The authenticated user's name.
     pub user: String,
-    /// Set while the view shows old data.
+    /// Set while the view shows stale data.
     pub outage: Option<DataOutage>,
-    /// Sentences below the view. They name the facts that it lacks, and the flags that its commands need.
+    /// Notes below the view about missing data, and about flags that its commands need.
     pub footnotes: Vec<String>,
 }
 
-/// A time in which the cluster does not answer.
+/// A period during which the cluster is unreachable.
 #[derive(Debug, Clone, Default)]
 pub struct DataOutage {
     /// The age of the data in the view.

@@ -1,15 +1,15 @@
-//! The facts of a pod's view.
+//! The data of the dashboard's pod view.
 
 use super::{LabeledValue, PodTile, ProblemRow, StateText, ViewPart};
 
 /// A pod.
 #[derive(Debug, Clone, Default)]
 pub struct PodView {
-    /// The pod's name, place and state.
+    /// The pod's name, node and state.
     pub pod: PodTile,
-    /// The pod's uid if the pod is deleted. The view then has only the head and the log.
+    /// The pod's uid if the pod is deleted. The view then has only the header and the log.
     pub deleted_uid: Option<String>,
-    /// Further facts for the head, such as the pod's address.
+    /// Additional details for the header, such as the pod's IP address.
     pub facts: Vec<LabeledValue>,
     /// The problems of the pod and of its app.
     pub problems: Vec<ProblemRow>,
@@ -19,13 +19,13 @@ pub struct PodView {
     pub start: ViewPart<StartTimeline>,
     /// The containers, in the order of display.
     pub containers: Vec<ContainerCard>,
-    /// Whether the use of CPU and memory can be read. The containers have the samples.
+    /// Whether CPU and memory usage can be read. The containers have the samples.
     pub usage: ViewPart<()>,
-    /// The log that the route asks for. The view links to the logs of the other containers.
+    /// The log that the route selects. The view links to the logs of the other containers.
     pub log: LogExcerpt,
 }
 
-/// The answer of `minictl timeline`.
+/// The output of `minictl timeline`.
 #[derive(Debug, Clone, Default)]
 pub struct StartTimeline {
     /// The stages in their order.
@@ -41,27 +41,27 @@ pub struct StartStage {
     pub name: String,
     /// The container. Empty for a stage of the whole pod.
     pub container: String,
-    /// How far the stage has come.
+    /// The stage's progress.
     pub progress: StageProgress,
     /// The beginning, if it is known.
     pub began_ms: Option<f64>,
-    /// The end, if it is known. For a stage that goes on, this is the present time.
+    /// The end time, if known. For a running stage, this is the current time.
     pub ended_ms: Option<f64>,
     /// The column DETAIL, without the words for the progress.
     pub detail: String,
 }
 
-/// How far a stage has come.
+/// The progress of a startup stage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum StageProgress {
     /// The stage has not begun.
     #[default]
     Ahead,
-    /// The stage goes on.
+    /// The stage is in progress.
     Running,
-    /// The stage has ended.
+    /// The stage has finished.
     Done,
-    /// The pod ended during the stage.
+    /// The pod terminated during the stage.
     Aborted,
 }
 
@@ -70,7 +70,7 @@ pub enum StageProgress {
 pub struct ContainerCard {
     /// The container's name.
     pub name: String,
-    /// Such as `init` or `helper from sidecar/logs`. Empty for an app container.
+    /// Such as `init` or, for an injected sidecar, `helper from sidecar/logs`. Empty for an app container.
     pub role: String,
     /// The image.
     pub image: String,
@@ -78,26 +78,26 @@ pub struct ContainerCard {
     pub state: StateText,
     /// The number of restarts.
     pub restarts: u64,
-    /// The limit of CPU, in thousandths of a core.
+    /// The CPU limit, in millicores.
     pub cpu_limit_millis: Option<u64>,
-    /// The limit of memory.
+    /// The memory limit.
     pub memory_limit_bytes: Option<u64>,
-    /// The use since the page was opened, the oldest first.
+    /// Resource usage since the dashboard was opened, oldest first.
     pub samples: Vec<UsageSample>,
 }
 
-/// The use of a container at one time.
+/// A container's resource usage at one point in time.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct UsageSample {
     /// The time on a monotonic clock with any origin.
     pub at_ms: u64,
-    /// The CPU, in thousandths of a core.
+    /// The CPU, in millicores.
     pub cpu_millis: u64,
     /// The memory.
     pub memory_bytes: u64,
 }
 
-/// The end of a container's log.
+/// The tail of a container's log.
 #[derive(Debug, Clone, Default)]
 pub struct LogExcerpt {
     /// The container's name. Empty if it is unknown.

@@ -1,4 +1,4 @@
-//! The containers of a pod, with charts of their CPU and memory.
+//! The container cards in the dashboard's pod view, with CPU and memory charts.
 
 use maud::{Markup, html};
 
@@ -6,7 +6,7 @@ use crate::text::{self, counted, cut};
 use crate::widgets::{MAX_ITEMS, more, part, state_of};
 use crate::{ContainerCard, PodView};
 
-/// The most points of a chart. A point of a longer series is the peak of several samples.
+/// The maximum number of points in a chart. A point of a longer series is the peak of several samples.
 const MAX_POINTS: usize = 120;
 /// The top of a chart is this factor above the limit or the peak.
 const HEADROOM: f64 = 1.1;

@@ -1,4 +1,4 @@
-//! The end of a container's log.
+//! The tail of a container's log in the dashboard's pod view.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -65,7 +65,7 @@ fn lines(text: &str) -> Markup {
     }
 }
 
-/// The key of a line depends on its text. So the line keeps its element, and a selection, when older lines leave.
+/// A line's key depends on its text, so it keeps its DOM element and any text selection when older lines drop out.
 fn key<'a>(line: &'a str, repeats: &mut HashMap<&'a str, usize>) -> String {
     let repeat = repeats.entry(line).or_default();
     *repeat += 1;

@@ -1,4 +1,4 @@
-//! The view of a pod.
+//! The dashboard view of a pod: its status, startup timeline, containers and log.
 
 mod containers;
 mod log;
@@ -10,7 +10,7 @@ use crate::text::{cut, word};
 use crate::widgets::{self, MAX_ITEMS, command, node_link, part, section, state_of};
 use crate::{PageFrame, PageRoute, PodView, frame, problems};
 
-/// The view of a pod.
+/// Renders the view of a pod.
 pub fn pod_view(frame: &PageFrame, view: &PodView) -> String {
     let pod = &view.pod;
     let is_deleted = view.deleted_uid.is_some();

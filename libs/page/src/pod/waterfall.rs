@@ -1,4 +1,4 @@
-//! The stages of a pod's start, as bars on one axis of time.
+//! The waterfall chart of a pod's startup stages in the dashboard.
 
 use maud::{Markup, html};
 

@@ -1,4 +1,4 @@
-//! Tests of whole views.
+//! Tests that render whole dashboard views.
 
 mod samples;
 mod text;
@@ -11,7 +11,7 @@ use crate::*;
 
 const PLAIN: Samples = Samples("");
 
-/// The text between `<` and `>` of each tag. maud escapes these signs everywhere else.
+/// The text between `<` and `>` of each tag. maud escapes these characters everywhere else.
 fn tags(html: &str) -> impl Iterator<Item = &str> {
     html.split('<').skip(1).map(|rest| rest.split_once('>').expect("a tag ends").0)
 }
@@ -259,7 +259,7 @@ fn the_bars_of_a_start_stay_on_the_axis_with_wrong_clocks() {
     assert_eq!(values(&html, "width"), ["25.0%", "75.0%", "0.0%"]);
 }
 
-/// The relative luminance of a colour of the style, as WCAG 2 defines it. The dark theme has the second value.
+/// The relative luminance of a stylesheet colour, as WCAG 2 defines it. The dark theme has the second value.
 fn luminance(name: &str, theme: usize) -> f64 {
     let hex = STYLE.split(&format!("--{name}: #")).nth(theme + 1).unwrap_or_else(|| panic!("no colour {name}"));
     let mut sum = 0.0;

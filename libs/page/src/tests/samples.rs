@@ -1,4 +1,4 @@
-//! Views of made-up clusters.
+//! Sample dashboard views of fictional clusters, for tests and design previews.
 
 use crate::Health::{Asleep, Changing, Done, Failing, Good, Neutral, Warning};
 use crate::ViewPart::Shown;
@@ -6,7 +6,7 @@ use crate::*;
 
 const MIB: u64 = 1 << 20;
 
-/// Makes the samples. Each text that is not empty begins with the prefix.
+/// Builds the samples. Every non-empty string starts with the given prefix.
 pub struct Samples(pub &'static str);
 
 impl Samples {

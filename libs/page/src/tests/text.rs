@@ -1,9 +1,9 @@
-//! Tests of the rules for text and addresses.
+//! Tests of the dashboard's text sanitizing, number formatting and URLs.
 
 use crate::PageRoute;
 use crate::text::*;
 
-/// Each text of at most `length` of these pieces.
+/// All concatenations of at most `length` of these fragments.
 fn all_texts(pieces: &[&str], length: usize) -> Vec<String> {
     let shorter = if length == 0 { Vec::new() } else { all_texts(pieces, length - 1) };
     let longer = shorter.iter().flat_map(|text| pieces.iter().map(move |piece| format!("{text}{piece}")));
