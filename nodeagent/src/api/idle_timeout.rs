@@ -20,7 +20,7 @@ impl IdleTimeout {
     }
 
     /// Records a message of the API server.
-    pub(super) fn end(&mut self, now: Instant) {
+    pub(super) fn reset(&mut self, now: Instant) {
         (self.since, self.unanswered) = (now, 0);
     }
 
@@ -47,14 +47,14 @@ mod tests {
 
         let mut idle_timeout = IdleTimeout::new(Duration::from_secs(5), start);
         assert_eq!(verdicts(&mut idle_timeout, [5, 10, 16]), [None, None, Some(16)]);
-        idle_timeout.end(at(20));
+        idle_timeout.reset(at(20));
         assert_eq!(
             verdicts(&mut idle_timeout, [80, 85, 90]),
             [None, None, Some(70)],
             "the agent stood still for a minute"
         );
 
-        idle_timeout.end(at(100));
+        idle_timeout.reset(at(100));
         assert_eq!(verdicts(&mut idle_timeout, [105, 110, 115]), [None; 3], "three periods are still in time");
     }
 }

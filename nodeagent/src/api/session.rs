@@ -294,7 +294,7 @@ impl Sessions {
     ) -> Result<Infallible, SessionError> {
         let period = Duration::from_millis(heartbeat_ms);
         let mut heartbeats = super::heartbeats::every(period);
-        let mut silence = super::idle_timeout::IdleTimeout::new(period, Instant::now());
+        let mut idle_timeout = super::idle_timeout::IdleTimeout::new(period, Instant::now());
         let mut sequence = 0;
         self.leases.begin_session();
 
@@ -304,7 +304,7 @@ impl Sessions {
                 message = incoming.message() => {
                     let message = message.map_err(call("session"))?;
                     let ended = || tonic::Status::unavailable("the API server ended the session");
-                    silence.end(Instant::now());
+                    idle_timeout.reset(Instant::now());
 
                     handler.receive(server, message.ok_or_else(ended).map_err(call("session"))?).await;
                 }
@@ -326,7 +326,7 @@ impl Sessions {
                 }
                 // Cancel safe: a tick that was not taken comes again.
                 _ = heartbeats.tick() => {
-                    if let Some(too_long) = silence.count_heartbeat(Instant::now()) {
+                    if let Some(too_long) = idle_timeout.count_heartbeat(Instant::now()) {
                         return Err(SessionError::Timeout(too_long.as_millis()));
                     }
                     if !self.leases.heartbeat(crate::clock::boot_ms()) {

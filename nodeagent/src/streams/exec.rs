@@ -20,7 +20,7 @@ pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, star
     let start_result =
         container.shim.exec(&container.name, container.attempt, &start.command, exec_streams(start)).await;
     if let Err(error) = &start_result
-        && let Some(code) = error.shells_code()
+        && let Some(code) = error.shell_exit_code()
     {
         // The agent reports this error as a shell would, on stderr and with exit code 126 or 127, so that scripts
         // recognise it.

@@ -14,7 +14,7 @@ use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::Container;
 
 use super::sandbox::{blame_limit, hostnames, shared_memory};
-use super::{Job, StepError, StepOutput, container, set_mode, shim, threads};
+use super::{StepContext, StepError, StepOutput, container, set_mode, shim, threads};
 use crate::devices::DeviceEdits;
 use crate::image::{ImageError, ImageRecord};
 use crate::manifest::resources::Resources;
@@ -31,9 +31,9 @@ use minipod_fs::{FileError, file_error};
 const KEPT_LOGS: u32 = 2;
 
 /// Creates the directories of a run, for its root file system and its log.
-pub(super) fn make_run_dirs(job: &Job, name: &str, attempt: u32) -> Result<(), FileError> {
-    let paths = job.paths().container(name, attempt);
-    let log = job.host.paths.log_file(&job.pod, &job.uid, name, attempt);
+pub(super) fn make_run_dirs(context: &StepContext, name: &str, attempt: u32) -> Result<(), FileError> {
+    let paths = context.paths().container(name, attempt);
+    let log = context.host.paths.log_file(&context.pod, &context.uid, name, attempt);
     for dir in [&*paths.upper, &*paths.work, &*paths.root].into_iter().chain(log.parent()) {
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;
     }
@@ -75,36 +75,36 @@ pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
 
 /// Creates the files of a run. Returns the run's spec, and the user and stop signal of its process. Blocks.
 pub(super) fn prepare_run(
-    job: &Job,
+    context: &StepContext,
     name: &str,
     attempt: u32,
     devices: &DeviceEdits,
 ) -> Result<(ContainerSpec, Box<ProcessSettings>), StepError> {
-    let container = container(job, name)?;
-    let image = job.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
-    let facts = container_facts(job, name, devices)?;
+    let container = container(context, name)?;
+    let image = context.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
+    let facts = container_facts(context, name, devices)?;
 
-    let images = &job.host.images.store;
+    let images = &context.host.images.store;
     let user = images
-        .resolve_user(image, &spec::user_text(&job.pod, &container, &image.config))
+        .resolve_user(image, &spec::user_text(&context.pod, &container, &image.config))
         .map_err(|error: ImageError| StepError::Config(crate::report::chain(&error)))?;
 
-    let pod_paths = job.paths();
-    let log = job.host.paths.log_file(&job.pod, &job.uid, name, attempt);
+    let pod_paths = context.paths();
+    let log = context.host.paths.log_file(&context.pod, &context.uid, name, attempt);
 
-    let choice = seccomp::choice(&job.pod, &container, job.host.security.seccomp_default);
+    let choice = seccomp::choice(&context.pod, &container, context.host.security.seccomp_default);
     let capabilities = process::capabilities(container.security_context.as_deref())?;
-    let filter = job.host.security.seccomp.filter(&choice, capabilities).map_err(ConfigError::from)?;
+    let filter = context.host.security.seccomp.filter(&choice, capabilities).map_err(ConfigError::from)?;
 
-    let can_set = shim(job)?.knows_apparmor();
-    let profile =
-        apparmor::profile(&job.pod, &container, &job.host.security.apparmor, can_set).map_err(ConfigError::from)?;
+    let can_set = shim(context)?.knows_apparmor();
+    let profile = apparmor::profile(&context.pod, &container, &context.host.security.apparmor, can_set)
+        .map_err(ConfigError::from)?;
     if !profile.is_empty() {
         apparmor::check_loaded(&profile).map_err(ConfigError::from)?;
     }
 
     let input = spec::Input {
-        pod: &job.pod,
+        pod: &context.pod,
         container: &container,
         image: &image.config,
         image_user: &user,
@@ -113,41 +113,41 @@ pub(super) fn prepare_run(
         paths: &pod_paths,
         log: LogSpec {
             path: log.to_string_lossy().into_owned(),
-            max_bytes: job.host.settings.log_max_bytes,
-            max_files: job.host.settings.log_max_files,
+            max_bytes: context.host.settings.log_max_bytes,
+            max_files: context.host.settings.log_max_files,
         },
         attempt,
         seccomp_filter: filter.to_vec(),
         apparmor_profile: profile,
-        users: job.host.security.reserve_users(&job.pod, &job.uid)?,
-        memory: shared_memory(job),
-        node_memory_bytes: job.host.node.machine.memory_bytes(),
-        open_files: job.host.settings.open_files,
+        users: context.host.security.reserve_users(&context.pod, &context.uid)?,
+        memory: shared_memory(context),
+        node_memory_bytes: context.host.node.machine.memory_bytes(),
+        open_files: context.host.settings.open_files,
     };
 
     let mut spec = spec::container(&input)?;
     if let Some(root) = &mut spec.root {
         let has_token = spec.mounts.iter().any(|mount| mount.target == TOKEN_PATH);
-        root.lowers.push(job.host.paths.mount_points(has_token).to_string_lossy().into_owned());
+        root.lowers.push(context.host.paths.mount_points(has_token).to_string_lossy().into_owned());
     }
 
-    devices.apply(&mut spec, &job.host.kubelet_dirs)?;
-    if let Some(debug) = job.pod.spec().ephemeral_container(name) {
+    devices.apply(&mut spec, &context.host.kubelet_dirs)?;
+    if let Some(debug) = context.pod.spec().ephemeral_container(name) {
         spec.pid_of.clone_from(&debug.target_container_name);
     }
 
-    for missing in volumes::missing_sub_paths(&job.pod, &pod_paths, &spec.mounts) {
-        job.warn(name, "SubPathMissing", missing);
+    for missing in volumes::missing_sub_paths(&context.pod, &pod_paths, &spec.mounts) {
+        context.warn(name, "SubPathMissing", missing);
     }
 
     let paths = pod_paths.container(name, attempt);
-    make_run_dirs(job, name, attempt)?;
-    job.host.kubelet_dirs.link_log(&log);
-    devices.add_hooks(&mut spec, &job.uid, &paths)?;
+    make_run_dirs(context, name, attempt)?;
+    context.host.kubelet_dirs.link_log(&log);
+    devices.add_hooks(&mut spec, &context.uid, &paths)?;
 
     std::fs::write(&paths.termination_log, b"").map_err(file_error("create", &paths.termination_log))?;
     set_mode(&paths.termination_log, 0o666)?;
-    volumes::nested::prepare(&job.pod, &pod_paths, &spec.mounts, &job.host.sources.writing)?;
+    volumes::nested::prepare(&context.pod, &pod_paths, &spec.mounts, &context.host.sources.writing)?;
 
     let user = spec.user.clone().unwrap_or_default();
     let stop_signal = stop_signal(&container, Some(image));
@@ -156,8 +156,8 @@ pub(super) fn prepare_run(
 }
 
 /// Collects the values that the container's environment variables and mounts can refer to.
-fn container_facts(job: &Job, name: &str, devices: &DeviceEdits) -> Result<PodContext, StepError> {
-    let pod_spec = job.pod.spec();
+fn container_facts(context: &StepContext, name: &str, devices: &DeviceEdits) -> Result<PodContext, StepError> {
+    let pod_spec = context.pod.spec();
     let gets_token = match pod_spec.ephemeral_container(name) {
         // As in Kubernetes, a debug container gets the token only if it mounts the volume.
         Some(debug) => debug.volume_mounts.iter().any(|mount| pod_spec.is_token_volume(&mount.name)),
@@ -165,54 +165,58 @@ fn container_facts(job: &Job, name: &str, devices: &DeviceEdits) -> Result<PodCo
     };
 
     let has_links = pod_spec.additions.as_ref().is_some_and(|additions| additions.service_links);
-    let account_volume = volumes::account::find(&job.paths());
+    let account_volume = volumes::account::find(&context.paths());
 
     Ok(PodContext {
         account_volume: if gets_token { account_volume } else { None },
-        pod_ip: if job.record.pod_ip.is_empty() { job.host.node.ip().to_string() } else { job.record.pod_ip.clone() },
+        pod_ip: if context.record.pod_ip.is_empty() {
+            context.host.node.ip().to_string()
+        } else {
+            context.record.pod_ip.clone()
+        },
         device_variables: devices.variables.clone(),
-        hostname: hostnames(job)?.uts,
-        services: if has_links { job.host.services.of_namespace(job.pod.namespace()) } else { Vec::new() },
-        volumes: volumes::empty_dirs(&job.pod, &job.paths()),
-        ..job.host.facts(&job.pod)
+        hostname: hostnames(context)?.uts,
+        services: if has_links { context.host.services.of_namespace(context.pod.namespace()) } else { Vec::new() },
+        volumes: volumes::empty_dirs(&context.pod, &context.paths()),
+        ..context.host.facts(&context.pod)
     })
 }
 
 /// Asks the device plugins for the container's devices, if it needs any.
-pub(super) async fn obtain_devices(job: &Job, name: &str) -> Result<Option<Box<DeviceEdits>>, StepError> {
-    let container = container(job, name)?;
-    if !job.host.devices.concerns(job.pod.spec(), &container) {
+pub(super) async fn obtain_devices(context: &StepContext, name: &str) -> Result<Option<Box<DeviceEdits>>, StepError> {
+    let container = container(context, name)?;
+    if !context.host.devices.concerns(context.pod.spec(), &container) {
         return Ok(None);
     }
 
-    let edits = Box::pin(job.host.devices.prepare_start(&job.uid, job.pod.spec(), &container)).await;
+    let edits = Box::pin(context.host.devices.prepare_start(&context.uid, context.pod.spec(), &container)).await;
     edits.map(|edits| Some(Box::new(edits))).map_err(|error| StepError::Config(crate::report::chain(&error)))
 }
 
 pub(super) async fn start_container(
-    job: Job,
+    context: StepContext,
     name: &str,
     attempt: u32,
     devices: Option<Box<DeviceEdits>>,
 ) -> Result<StepOutput, StepError> {
-    if let Some(injected) = job.pod.spec().helper_run_as(name) {
-        Box::pin(super::sidecars::prepare_network(&job, injected)).await?;
+    if let Some(injected) = context.pod.spec().helper_run_as(name) {
+        Box::pin(super::sidecars::prepare_network(&context, injected)).await?;
     }
 
     let container_name = name.to_owned();
     let ready = threads::run(move || {
-        let (spec, process) = prepare_run(&job, &container_name, attempt, &devices.unwrap_or_default())?;
-        Ok((job, spec, process))
+        let (spec, process) = prepare_run(&context, &container_name, attempt, &devices.unwrap_or_default())?;
+        Ok((context, spec, process))
     });
 
-    let (job, spec, process) = ready.await?;
+    let (context, spec, process) = ready.await?;
     failpoint("start-container:before-request");
 
     let argument_count = spec.argv.len();
-    let result = shim(&job)?.start(spec).await;
-    let declared = container(&job, name)?;
+    let result = shim(&context)?.start(spec).await;
+    let declared = container(&context, name)?;
     let started = result.map_err(|error| error.without_values(&declared, argument_count)).map_err(|error| {
-        match blame_limit(&job, error) {
+        match blame_limit(&context, error) {
             error if error.is_about_sub_path() => StepError::Config(crate::report::chain(&error)),
             error if error.is_containers_fault() => StepError::NotStarted { container: name.to_owned(), source: error },
             error => StepError::Shim(error),
@@ -221,14 +225,14 @@ pub(super) async fn start_container(
 
     for warning in started.warnings {
         let message = format!("Container {name} has not all that it asks for: {warning}");
-        job.warn(name, "StartWarning", message);
+        context.warn(name, "StartWarning", message);
     }
 
     if attempt > 0 {
-        forget_old_attempts(&job, name, attempt);
+        forget_old_attempts(&context, name, attempt);
     }
 
-    let Job { host, uid, pod, record, sandbox, .. } = job;
+    let StepContext { host, uid, pod, record, sandbox, .. } = context;
     // The start does not wait for the note.
     tokio::task::spawn_blocking(move || log_retention::save_checkpoint(&host, &uid, &pod, &record));
     Ok(StepOutput::Started { sandbox, wall_ms: started.started_wall_ms, process, timing: started.timing })
@@ -236,10 +240,10 @@ pub(super) async fn start_container(
 
 /// Removes the root file systems of earlier runs, and the logs of all runs except the newest two. This runs in the
 /// background and does not delay the start.
-fn forget_old_attempts(job: &Job, name: &str, attempt: u32) {
-    let roots = job.paths().attempts(name);
-    let logs = job.host.paths.log_file(&job.pod, &job.uid, name, attempt).parent().map(Path::to_owned);
-    let kubelet_dirs = job.host.kubelet_dirs.clone();
+fn forget_old_attempts(context: &StepContext, name: &str, attempt: u32) {
+    let roots = context.paths().attempts(name);
+    let logs = context.host.paths.log_file(&context.pod, &context.uid, name, attempt).parent().map(Path::to_owned);
+    let kubelet_dirs = context.host.kubelet_dirs.clone();
 
     tokio::task::spawn_blocking(move || {
         let old_roots = older_than(&roots, attempt);
@@ -274,20 +278,20 @@ fn attempt_of(path: &Path) -> Option<u32> {
     path.file_name()?.to_str()?.split('.').next()?.parse().ok()
 }
 
-pub(super) async fn kill_container(job: &Job, name: &str, grace_ms: u64) -> Result<StepOutput, StepError> {
-    let process = job.record.containers.get(name).and_then(|container| container.process.as_ref());
+pub(super) async fn kill_container(context: &StepContext, name: &str, grace_ms: u64) -> Result<StepOutput, StepError> {
+    let process = context.record.containers.get(name).and_then(|container| container.process.as_ref());
     let signal = match process.map(|process| process.stop_signal).filter(|signal| *signal > 0) {
         // Prefer the stop signal that was recorded when the run started. By now the manifest may name another image,
         // which can have another stop signal.
         Some(signal) => signal,
         None => {
-            let container = container(job, name).unwrap_or_default();
-            let image = job.image.clone().or_else(|| job.host.images.store.get(&container.image).map(Arc::new));
+            let container = container(context, name).unwrap_or_default();
+            let image = context.image.clone().or_else(|| context.host.images.store.get(&container.image).map(Arc::new));
             stop_signal(&container, image.as_deref())
         }
     };
 
-    shim(job)?.kill(name, job.attempt, signal, grace_ms).await?;
+    shim(context)?.kill(name, context.attempt, signal, grace_ms).await?;
     Ok(StepOutput::Nothing)
 }
 
@@ -297,19 +301,19 @@ fn stop_signal(container: &Container, image: Option<&ImageRecord>) -> i32 {
     spec::stop_signal(own, image.map_or("", |image| image.config.stop_signal.as_str()))
 }
 
-pub(super) async fn resize(job: &Job, runs: &[(String, u32)]) -> Result<StepOutput, StepError> {
+pub(super) async fn resize(context: &StepContext, runs: &[(String, u32)]) -> Result<StepOutput, StepError> {
     let mut containers = Vec::new();
     let mut applied = Vec::new();
     for (name, attempt) in runs {
-        let container = container(job, name)?;
-        let resources = Resources::of_cgroup(job.pod.spec(), &container);
+        let container = container(context, name)?;
+        let resources = Resources::of_cgroup(context.pod.spec(), &container);
         let limits = Some(resources.limits());
         containers.push(ResizeContainer { name: name.clone(), attempt: *attempt, limits });
         applied.push((name.clone(), *attempt, resources));
     }
 
-    let pod = Resources::of_pod(job.pod.spec());
-    shim(job)?.resize(Resize { pod: Some(pod.parent_limits()), containers }).await?;
+    let pod = Resources::of_pod(context.pod.spec());
+    shim(context)?.resize(Resize { pod: Some(pod.parent_limits()), containers }).await?;
     Ok(StepOutput::Resized { pod, runs: applied })
 }
 

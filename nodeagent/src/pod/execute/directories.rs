@@ -3,23 +3,23 @@
 //! The *run directory* has the pod's spec and its *record* (the history of its containers); a reboot deletes it. The
 //! *data directory* has the volumes and root file systems, and survives a reboot.
 
-use super::{Job, StepError, set_mode};
+use super::{StepContext, StepError, set_mode};
 use crate::pod::failpoints::failpoint;
 use crate::pod::{log_retention, mirrors, record};
 use crate::volumes::removal::{remove_pod_data, remove_tree};
 use minipod_fs::file_error;
 
-pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
-    let paths = job.paths();
+pub(super) fn create_pod_dirs(context: &StepContext) -> Result<(), StepError> {
+    let paths = context.paths();
     // This step runs only if the pod has no run directory, so the pod has not run since the last boot. If there are
     // root file systems, they belong to runs before the boot. The API server may not know of these runs, so the next
     // run can get the number of an old one. The new run must not start with the files of that old run.
     remove_tree(&paths.roots())?;
-    job.host.kept_logs.forget_logs(&job.uid.0);
+    context.host.kept_logs.forget_logs(&context.uid.0);
 
     // Somebody may have emptied /var/log. If the logs depend on this directory, the loop below reports a failure.
-    let _ = std::fs::create_dir_all(job.host.kubelet_dirs.pod_logs());
-    for dir in [&paths.run, &paths.data, &paths.etc(), &job.host.paths.logs_of(&job.pod, &job.uid)] {
+    let _ = std::fs::create_dir_all(context.host.kubelet_dirs.pod_logs());
+    for dir in [&paths.run, &paths.data, &paths.etc(), &context.host.paths.logs_of(&context.pod, &context.uid)] {
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;
     }
 
@@ -28,58 +28,58 @@ pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
         set_mode(dir, 0o700)?;
     }
 
-    job.record.save(&paths.run)?;
+    context.record.save(&paths.run)?;
     failpoint("ensure-pod-dir:before-spec");
 
     // The spec is written last, because a restarted agent takes over a pod whose directory has a spec. If the agent
     // dies before this, the next agent removes the directory, and the pod starts from the beginning. If the spec came
     // before the record, the next agent could take over the pod without its history.
-    Ok(record::save_spec(&paths.run, &job.pod)?)
+    Ok(record::save_spec(&paths.run, &context.pod)?)
 }
 
 /// Does the part of [`remove_data`] that other pods wait for. The data directory stays, so that the step is repeated.
-pub(super) fn free_resources(job: &Job) -> Result<(), StepError> {
-    job.host.supervisors.remove_cgroups(&job.uid)?;
-    job.host.devices.release(&job.uid, None);
+pub(super) fn free_resources(context: &StepContext) -> Result<(), StepError> {
+    context.host.supervisors.remove_cgroups(&context.uid)?;
+    context.host.devices.release(&context.uid, None);
 
-    let _lock = mirrors::remove(&job.host, &job.uid)?;
-    let paths = job.paths();
-    for dir in crate::volumes::empty_dirs(&job.pod, &paths).into_values().chain([paths.roots()]) {
+    let _lock = mirrors::remove(&context.host, &context.uid)?;
+    let paths = context.paths();
+    for dir in crate::volumes::empty_dirs(&context.pod, &paths).into_values().chain([paths.roots()]) {
         remove_tree(&dir)?;
     }
 
     Ok(())
 }
 
-fn remove_data(job: &Job) -> Result<(), StepError> {
-    job.host.supervisors.remove_cgroups(&job.uid)?;
-    job.host.devices.release(&job.uid, None);
+fn remove_data(context: &StepContext) -> Result<(), StepError> {
+    context.host.supervisors.remove_cgroups(&context.uid)?;
+    context.host.devices.release(&context.uid, None);
 
     failpoint("remove-pod-data:before-files");
-    let _lock = mirrors::remove(&job.host, &job.uid)?;
-    remove_pod_data(&job.paths())?;
-    crate::volumes::account::remove(&job.paths())?;
+    let _lock = mirrors::remove(&context.host, &context.uid)?;
+    remove_pod_data(&context.paths())?;
+    crate::volumes::account::remove(&context.paths())?;
 
     // No process, mount or file uses the pod's user ids any more.
-    Ok(job.host.security.release_users(&job.uid)?)
+    Ok(context.host.security.release_users(&context.uid)?)
 }
 
 /// Removes the data of a pod that is done. Its logs stay.
-pub(super) fn remove_data_of_done_pod(job: &Job) -> Result<(), StepError> {
-    log_retention::save_checkpoint(&job.host, &job.uid, &job.pod, &job.record);
-    remove_data(job)
+pub(super) fn remove_data_of_done_pod(context: &StepContext) -> Result<(), StepError> {
+    log_retention::save_checkpoint(&context.host, &context.uid, &context.pod, &context.record);
+    remove_data(context)
 }
 
-pub(super) fn remove_all(job: &Job) -> Result<(), StepError> {
-    remove_data(job)?;
-    log_retention::retain_logs(&job.host, &job.uid, &job.pod, &job.record);
+pub(super) fn remove_all(context: &StepContext) -> Result<(), StepError> {
+    remove_data(context)?;
+    log_retention::retain_logs(&context.host, &context.uid, &context.pod, &context.record);
 
     failpoint("remove-pod-dir:before-logs");
-    let logs = job.host.paths.logs_of(&job.pod, &job.uid);
+    let logs = context.host.paths.logs_of(&context.pod, &context.uid);
     remove_tree(&logs)?;
-    job.host.kubelet_dirs.prune_log_links(Some(&logs));
+    context.host.kubelet_dirs.prune_log_links(Some(&logs));
 
     failpoint("remove-pod-dir:before-run");
     // The run directory is removed last. As long as it exists, a restarted agent finds the pod and continues.
-    Ok(remove_tree(&job.paths().run)?)
+    Ok(remove_tree(&context.paths().run)?)
 }

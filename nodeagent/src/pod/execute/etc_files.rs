@@ -6,7 +6,7 @@ use minipod_nodeagent_dns::CLUSTER_DOMAIN;
 use minipod_proto::Resource;
 
 use super::sandbox::hostnames;
-use super::{Job, StepError, set_mode};
+use super::{StepContext, StepError, set_mode};
 use crate::net::files;
 use minipod_fs::file_error;
 
@@ -15,9 +15,9 @@ use minipod_fs::file_error;
 const UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// Writes hosts, hostname and resolv.conf.
-pub(super) fn write(job: &Job) -> Result<(), StepError> {
-    let spec = job.pod.spec();
-    let names = hostnames(job)?;
+pub(super) fn write(context: &StepContext) -> Result<(), StepError> {
+    let spec = context.pod.spec();
+    let names = hostnames(context)?;
     let aliases: Vec<files::HostAlias> = spec
         .host_aliases
         .iter()
@@ -26,12 +26,13 @@ pub(super) fn write(job: &Job) -> Result<(), StepError> {
     let hosts = if spec.host_network {
         files::etc_hosts_of_node(&std::fs::read_to_string("/etc/hosts").unwrap_or_default(), &aliases)
     } else {
-        let ip = job.record.pod_ip.parse().map_err(|_| StepError::NodeNetwork("the pod has no address".to_owned()))?;
+        let ip =
+            context.record.pod_ip.parse().map_err(|_| StepError::NodeNetwork("the pod has no address".to_owned()))?;
         files::etc_hosts(ip, &names, &aliases)
     };
 
-    let etc = job.paths().etc();
-    let files = [("hosts", hosts), ("hostname", format!("{}\n", names.uts)), ("resolv.conf", resolv_conf(job))];
+    let etc = context.paths().etc();
+    let files = [("hosts", hosts), ("hostname", format!("{}\n", names.uts)), ("resolv.conf", resolv_conf(context))];
     for (name, content) in files {
         // Writes to the existing file and does not replace it. Running containers have the existing file mounted and
         // would not see a new one.
@@ -44,14 +45,14 @@ pub(super) fn write(job: &Job) -> Result<(), StepError> {
 }
 
 /// The content of the pod's resolv.conf. Reports problems with the DNS settings as events of the pod.
-fn resolv_conf(job: &Job) -> String {
-    let spec = job.pod.spec();
+fn resolv_conf(context: &StepContext) -> String {
+    let spec = context.pod.spec();
     let dns = spec.dns_config.clone().unwrap_or_default();
     let options: Vec<(String, Option<String>)> =
         dns.options.iter().map(|option| (option.name.clone(), option.value.clone())).collect();
     let policy = files::DnsPolicy::parse(&spec.dns_policy).unwrap_or_default();
 
-    let path = &job.host.settings.resolv_conf;
+    let path = &context.host.settings.resolv_conf;
     let node_file = std::fs::read_to_string(path);
     let unreadable = match &node_file {
         Err(error) if policy != files::DnsPolicy::None => {
@@ -65,16 +66,16 @@ fn resolv_conf(job: &Job) -> String {
         host_network: spec.host_network,
         node_file: &node_file.unwrap_or_default(),
         upstream_file: &std::fs::read_to_string(UPSTREAM_RESOLV_CONF).unwrap_or_default(),
-        cluster_dns: job.host.services.nameserver().map(IpAddr::V4).as_slice(),
+        cluster_dns: context.host.services.nameserver().map(IpAddr::V4).as_slice(),
         cluster_domain: CLUSTER_DOMAIN,
-        namespace: job.pod.namespace(),
+        namespace: context.pod.namespace(),
         nameservers: &dns.nameservers,
         searches: &dns.searches,
         options: &options,
     });
 
     for warning in resolv.warnings.into_iter().chain(unreadable) {
-        job.warn("", "DNSConfigForming", warning);
+        context.warn("", "DNSConfigForming", warning);
     }
 
     resolv.text

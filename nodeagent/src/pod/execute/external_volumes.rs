@@ -9,7 +9,7 @@ use minipod_nodeagent_storage::{MountError, MountRequest, MountedVolume};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, PodVolumeName, Volume};
 
-use super::{Job, StepError, blocking, container, unless_cancelled};
+use super::{StepContext, StepError, blocking, container, unless_cancelled};
 use crate::report::chain;
 use crate::volumes::claims::replace_link;
 use crate::volumes::{VolumeError, external, fs_group};
@@ -19,11 +19,11 @@ use crate::volumes::{VolumeError, external, fs_group};
 const SLOW: Duration = Duration::from_secs(20);
 
 /// Returns the names of the external volumes among these, and mounts those that a container uses.
-pub(super) async fn mount(job: &Job, volumes: &[&Volume]) -> Result<Vec<String>, StepError> {
+pub(super) async fn mount(context: &StepContext, volumes: &[&Volume]) -> Result<Vec<String>, StepError> {
     let mut names = Vec::new();
-    for volume in volumes.iter().filter(|volume| is_external(job, volume)) {
-        if job.pod.spec().all_containers().any(|container| uses(container, volume)) {
-            mount_with_warning(job, volume.name.clone()).await?;
+    for volume in volumes.iter().filter(|volume| is_external(context, volume)) {
+        if context.pod.spec().all_containers().any(|container| uses(container, volume)) {
+            mount_with_warning(context, volume.name.clone()).await?;
         }
 
         names.push(volume.name.clone());
@@ -34,23 +34,23 @@ pub(super) async fn mount(job: &Job, volumes: &[&Volume]) -> Result<Vec<String>,
 
 /// Mounts what a container that is about to start still lacks. A debug container or a helper may be the first to use a
 /// volume. And if somebody else has unmounted one, the container must not get the empty mount point.
-pub(super) async fn mount_missing(job: &Job, name: &str) -> Result<(), StepError> {
-    for volume in job.pod.spec().volumes.iter().filter(|volume| is_external(job, volume)) {
-        let is_linked = job.paths().volume(&volume.name).is_symlink();
-        if !is_linked && uses(&*container(job, name)?, volume) {
-            Box::pin(mount_with_warning(job, volume.name.clone())).await?;
+pub(super) async fn mount_missing(context: &StepContext, name: &str) -> Result<(), StepError> {
+    for volume in context.pod.spec().volumes.iter().filter(|volume| is_external(context, volume)) {
+        let is_linked = context.paths().volume(&volume.name).is_symlink();
+        if !is_linked && uses(&*container(context, name)?, volume) {
+            Box::pin(mount_with_warning(context, volume.name.clone())).await?;
         }
     }
 
-    for volume in job.host.mounter.lost_mounts(&job.uid.0) {
-        Box::pin(mount_with_warning(job, volume)).await?;
+    for volume in context.host.mounter.lost_mounts(&context.uid.0) {
+        Box::pin(mount_with_warning(context, volume)).await?;
     }
 
     Ok(())
 }
 
-fn is_external(job: &Job, volume: &Volume) -> bool {
-    external::is_external(&job.pod, volume, |claim| job.host.sources.get(job.pod.namespace(), claim))
+fn is_external(context: &StepContext, volume: &Volume) -> bool {
+    external::is_external(&context.pod, volume, |claim| context.host.sources.get(context.pod.namespace(), claim))
 }
 
 fn uses(container: &Container, volume: &Volume) -> bool {
@@ -58,34 +58,34 @@ fn uses(container: &Container, volume: &Volume) -> bool {
         || container.volume_devices.iter().any(|device| device.name == volume.name)
 }
 
-async fn mount_with_warning(job: &Job, volume: String) -> Result<(), StepError> {
+async fn mount_with_warning(context: &StepContext, volume: String) -> Result<(), StepError> {
     let slow = format!("volume {volume:?} is not ready yet: its driver, disk or server is slow or silent");
-    warn_if_slow(job, "FailedMount", slow, mount_one(job, volume)).await
+    warn_if_slow(context, "FailedMount", slow, mount_one(context, volume)).await
 }
 
-async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
-    let kubelet_dirs = job.host.kubelet_dirs.clone();
+async fn mount_one(context: &StepContext, volume: String) -> Result<(), StepError> {
+    let kubelet_dirs = context.host.kubelet_dirs.clone();
     blocking(move || Ok(kubelet_dirs.prepare()?)).await?;
 
-    let namespace = job.pod.namespace().to_owned();
-    let pod = job.pod.name().to_owned();
-    let name = PodVolumeName { namespace, pod, uid: job.uid.0.clone(), volume: volume.clone() };
-    let request = MountRequest { name, fs_group: fs_group(&job.pod), given_up: &job.cancelled };
-    let mounted = match job.host.mounter.mount(request).await {
+    let namespace = context.pod.namespace().to_owned();
+    let pod = context.pod.name().to_owned();
+    let name = PodVolumeName { namespace, pod, uid: context.uid.0.clone(), volume: volume.clone() };
+    let request = MountRequest { name, fs_group: fs_group(&context.pod), given_up: &context.cancelled };
+    let mounted = match context.host.mounter.mount(request).await {
         Ok(mounted) => mounted,
         Err(MountError::Cancelled) => return Err(StepError::Cancelled),
         Err(source) => return Err(VolumeError::Mount { volume, source: Box::new(source) }.into()),
     };
 
-    let link = job.paths().volume(&volume);
+    let link = context.paths().volume(&volume);
     let stop = Arc::new(AtomicBool::new(false));
     let work = tokio::task::spawn_blocking({
-        let job = job.clone();
+        let context = context.clone();
         let stop = Arc::clone(&stop);
-        move || make_ready(&job, &volume, mounted, &stop)
+        move || make_ready(&context, &volume, mounted, &stop)
     });
 
-    let ready = unless_cancelled(job, async { work.await.map_err(|_| StepError::Interrupted) }).await;
+    let ready = unless_cancelled(context, async { work.await.map_err(|_| StepError::Interrupted) }).await;
     stop.store(true, Ordering::Relaxed);
 
     let path = ready??;
@@ -94,40 +94,45 @@ async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
 
 /// Returns the volume's place. As in Kubernetes, the pod starts even if its fsGroup does not get the files, because
 /// many file servers let no client change owners.
-fn make_ready(job: &Job, volume: &str, mounted: MountedVolume, stop: &AtomicBool) -> Result<PathBuf, VolumeError> {
+fn make_ready(
+    context: &StepContext,
+    volume: &str,
+    mounted: MountedVolume,
+    stop: &AtomicBool,
+) -> Result<PathBuf, VolumeError> {
     let takes_group = matches!(mounted, MountedVolume::Directory { takes_group: true, .. });
-    let path = external::place(&job.pod, volume, mounted, &job.host.facts(&job.pod))?;
-    if takes_group && let Err(error) = external::change_group(&job.pod, &path, &job.host.paths, stop) {
-        job.warn("", "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
+    let path = external::place(&context.pod, volume, mounted, &context.host.facts(&context.pod))?;
+    if takes_group && let Err(error) = external::change_group(&context.pod, &path, &context.host.paths, stop) {
+        context.warn("", "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
     }
 
     Ok(path)
 }
 
 /// Unmounts the pod's external volumes.
-pub(super) async fn unmount(job: &Job) -> Result<(), StepError> {
-    if !job.host.mounter.has_mounts(&job.uid.0) {
+pub(super) async fn unmount(context: &StepContext) -> Result<(), StepError> {
+    if !context.host.mounter.has_mounts(&context.uid.0) {
         return Ok(());
     }
 
     // The unmount may take any time, and other pods need the devices and the disk space.
-    let ended = job.clone();
+    let ended = context.clone();
     blocking(move || super::directories::free_resources(&ended)).await?;
 
     let slow = "a volume is not unmounted yet: its driver, disk or server is slow or silent".to_owned();
-    let unmounted = Box::pin(job.host.mounter.unmount(&job.uid.0));
-    match warn_if_slow(job, "FailedUnmount", slow, unmounted).await.pop() {
+    let unmounted = Box::pin(context.host.mounter.unmount(&context.uid.0));
+    match warn_if_slow(context, "FailedUnmount", slow, unmounted).await.pop() {
         Some((volume, source)) => Err(VolumeError::Unmount { volume, source: Box::new(source) }.into()),
         None => Ok(()),
     }
 }
 
-async fn warn_if_slow<T>(job: &Job, reason: &str, message: String, work: impl Future<Output = T>) -> T {
+async fn warn_if_slow<T>(context: &StepContext, reason: &str, message: String, work: impl Future<Output = T>) -> T {
     let mut work = Box::pin(work);
     if let Ok(result) = tokio::time::timeout(SLOW, &mut work).await {
         return result;
     }
 
-    job.warn("", reason, message);
+    context.warn("", reason, message);
     work.await
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use minipod_proto::references::Reference as Source;
 
-use super::{Job, StepError, StepOutput, container};
+use super::{StepContext, StepError, StepOutput, container};
 use crate::api::events::{FETCH_WAITS, PULL_WAITS, pull_progress};
 use crate::clock::boot_ms;
 use crate::image::cluster::NamedVersion;
@@ -58,9 +58,9 @@ impl ImageOrigin {
     }
 }
 
-pub(super) async fn prepare_image(job: &Job, name: &str) -> Result<StepOutput, StepError> {
-    let container = container(job, name)?;
-    let (record, origin) = obtain_image(job, &container.image, &container.image_pull_policy, name).await?;
+pub(super) async fn prepare_image(context: &StepContext, name: &str) -> Result<StepOutput, StepError> {
+    let container = container(context, name)?;
+    let (record, origin) = obtain_image(context, &container.image, &container.image_pull_policy, name).await?;
     Ok(StepOutput::Image(record, origin, None))
 }
 
@@ -72,38 +72,38 @@ pub(super) async fn prepare_image(job: &Job, name: &str) -> Result<StepOutput, S
 ///
 /// An image of the cluster counts as being on the node, so `Never` and `IfNotPresent` fetch it.
 pub(super) async fn obtain_image(
-    job: &Job,
+    context: &StepContext,
     image: &str,
     policy: &str,
     name: &str,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
-    let images = &job.host.images.store;
-    let puller = &job.host.images.puller;
-    let keys = pull_credentials(job, name);
+    let images = &context.host.images.store;
+    let puller = &context.host.images.puller;
+    let keys = pull_credentials(context, name);
 
-    if let Some(wanted) = job.host.images.cluster.find_for(image, policy) {
-        return Box::pin(obtain_version(job, image, wanted, name)).await;
+    if let Some(wanted) = context.host.images.cluster.find_for(image, policy) {
+        return Box::pin(obtain_version(context, image, wanted, name)).await;
     }
 
-    if let Some(found) = find_image(&job.host.images, image, policy, &keys).await? {
+    if let Some(found) = find_image(&context.host.images, image, policy, &keys).await? {
         return Ok(found);
     }
 
-    job.add_event(name, "Pulling", format!("Pulling image \"{image}\""));
+    context.add_event(name, "Pulling", format!("Pulling image \"{image}\""));
     let began_ms = boot_ms();
     let progress = Progress::default();
     let pulled = tokio::select! {
         // Boxed, because every step of every pod would otherwise have room for a pull.
         pulled = Box::pin(puller.pull(image, &keys, &progress)) => pulled,
-        never = report_progress(job, name, image, &progress, PULL_WAITS) => match never {},
+        never = report_progress(context, name, image, &progress, PULL_WAITS) => match never {},
     };
 
-    let record = pulled.map_err(|source| match job.host.images.cluster.find(image) {
+    let record = pulled.map_err(|source| match context.host.images.cluster.find(image) {
         Some(_) if policy == "Always" => StepError::RegistryBeforeCluster { image: image.to_owned(), source },
         _ => StepError::Pull { image: image.to_owned(), source },
     })?;
 
-    job.host.images.notify_loaded();
+    context.host.images.notify_loaded();
     // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
     // unused for a long time.
     let record = images.get_for_use(record.id.as_str()).unwrap_or_else(|| Arc::new(record));
@@ -111,14 +111,14 @@ pub(super) async fn obtain_image(
 }
 
 /// Collects the registry credentials for a container. Each unusable pull Secret causes a warning event.
-fn pull_credentials(job: &Job, name: &str) -> Keyring {
-    let objects = job.host.sources.of_pod(&job.pod);
+fn pull_credentials(context: &StepContext, name: &str) -> Keyring {
+    let objects = context.host.sources.of_pod(&context.pod);
     let data_of = |name: &str| objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
-    let (mut keys, mut problems) = secrets::credentials(&job.pod, data_of);
+    let (mut keys, mut problems) = secrets::credentials(&context.pod, data_of);
 
-    for key in job.pod.spec().helper_run_as(name).iter().flat_map(|injected| &injected.image_pull_secrets) {
+    for key in context.pod.spec().helper_run_as(name).iter().flat_map(|injected| &injected.image_pull_secrets) {
         let (namespace, secret) = key.split_once('/').unwrap_or_default();
-        let content = job.host.sources.get(namespace, &Source::Secret(secret.to_owned()));
+        let content = context.host.sources.get(namespace, &Source::Secret(secret.to_owned()));
         match content.map_or(Err("not found".to_owned()), |content| secrets::read(&content.data)) {
             Ok(credentials) => keys.append(credentials),
             Err(why) => problems.push(format!("imagePullSecrets: secret {key:?}: {why}")),
@@ -126,29 +126,29 @@ fn pull_credentials(job: &Job, name: &str) -> Keyring {
     }
 
     for problem in problems {
-        job.warn("", "FailedToRetrieveImagePullSecret", problem);
+        context.warn("", "FailedToRetrieveImagePullSecret", problem);
     }
 
     keys
 }
 
 async fn obtain_version(
-    job: &Job,
+    context: &StepContext,
     image: &str,
     wanted: NamedVersion,
     name: &str,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
-    let images = &job.host.images;
+    let images = &context.host.images;
     if let Some(record) = images.cluster.get_for_use(&wanted) {
         return Ok((record, ImageOrigin::Present));
     }
 
-    job.add_event(name, "Pulling", format!("Pulling image \"{image}\" from the cluster"));
+    context.add_event(name, "Pulling", format!("Pulling image \"{image}\" from the cluster"));
     let began_ms = boot_ms();
     let progress = Progress::default();
     let fetched = tokio::select! {
         fetched = images.fetch(&wanted, &progress) => fetched,
-        never = report_progress(job, name, image, &progress, FETCH_WAITS) => match never {},
+        never = report_progress(context, name, image, &progress, FETCH_WAITS) => match never {},
     };
 
     let record = fetched.map_err(|source| StepError::Fetch { image: image.to_owned(), source })?;
@@ -207,12 +207,18 @@ pub async fn find_image(
 
 /// Reports the progress of a long pull as events. The time between two events doubles, so that even a very long pull
 /// has few events. `wait` is the reason for which the size may still be unknown.
-async fn report_progress(job: &Job, name: &str, image: &str, progress: &Progress, wait: &str) -> Infallible {
+async fn report_progress(
+    context: &StepContext,
+    name: &str,
+    image: &str,
+    progress: &Progress,
+    wait: &str,
+) -> Infallible {
     let mut delay = FIRST_PROGRESS_DELAY;
     let began = Instant::now();
     loop {
         tokio::time::sleep(delay).await;
-        job.add_event(name, "Pulling", pull_progress(image, progress.now(), began.elapsed().as_secs(), wait));
+        context.add_event(name, "Pulling", pull_progress(image, progress.now(), began.elapsed().as_secs(), wait));
         delay = began.elapsed();
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use minipod_podshim::cgroup::Cgroups;
 use minipod_proto::v1::Container;
 
-use super::{Job, StepError, StepOutput, container};
+use super::{StepContext, StepError, StepOutput, container};
 use crate::pod::probe::perform::port_of;
 
 /// The pauses before the looks of one step, in milliseconds. The planner repeats the step.
@@ -20,8 +20,8 @@ const MIN_UPTIME: Duration = Duration::from_secs(1);
 const LISTEN: &str = "0A";
 
 /// Returns [`StepOutput::Listens`], or after a second [`StepOutput::Nothing`].
-pub(super) async fn wait(job: &Job, name: &str, attempt: u32) -> Result<StepOutput, StepError> {
-    let container = container(job, name)?;
+pub(super) async fn wait(context: &StepContext, name: &str, attempt: u32) -> Result<StepOutput, StepError> {
+    let container = container(context, name)?;
     let ports = ports_of(&container);
     if ports.is_empty() {
         if container.readiness_probe.is_none() && container.startup_probe.is_none() {
@@ -30,7 +30,7 @@ pub(super) async fn wait(job: &Job, name: &str, attempt: u32) -> Result<StepOutp
         return Ok(StepOutput::Listens);
     }
 
-    let pod_cgroup = Cgroups::detect()?.pod(job.host.cgroup_root(), &job.uid.0);
+    let pod_cgroup = Cgroups::detect()?.pod(context.host.cgroup_root(), &context.uid.0);
     for delay_ms in POLL_DELAYS_MS {
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         let group = pod_cgroup.child(&format!("{name}.{attempt}"));

@@ -54,7 +54,7 @@ pub use sidecars::PreparedSidecar;
 
 /// The data that a step needs, as it was when the step began.
 #[derive(Debug, Clone)]
-pub struct Job {
+pub struct StepContext {
     /// The parts of the agent that steps use.
     pub host: Arc<PodHost>,
     /// The pod's uid.
@@ -122,7 +122,7 @@ pub enum StepOutput {
     },
 }
 
-impl Job {
+impl StepContext {
     /// The pod's directories.
     fn paths(&self) -> PodPaths {
         self.host.paths.pod(&self.uid)
@@ -144,14 +144,14 @@ impl Job {
 ///
 /// # Errors
 /// See [`StepError`]. A failed step is not rolled back: the next attempt reuses its partial results.
-pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
-    let host = job.host.clone();
+pub async fn perform(context: StepContext, step: &Step) -> Result<StepOutput, StepError> {
+    let host = context.host.clone();
 
     // This comes before the permit, so that a plugin that hangs delays no other pods.
     let devices = match step {
         Step::StartContainer { name, .. } => {
-            Box::pin(external_volumes::mount_missing(&job, name)).await?;
-            Box::pin(containers::obtain_devices(&job, name)).await?
+            Box::pin(external_volumes::mount_missing(&context, name)).await?;
+            Box::pin(containers::obtain_devices(&context, name)).await?
         }
         _ => None,
     };
@@ -169,7 +169,7 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     let began = std::time::Instant::now();
 
     // The future is large. In a box it takes its memory only now, and not while the step waits for its permit.
-    let outcome = Box::pin(perform_now(job, step, devices)).await;
+    let outcome = Box::pin(perform_now(context, step, devices)).await;
 
     let failed = outcome.as_ref().is_err_and(|error| !matches!(error, StepError::Cancelled));
     host.metrics.step(name(step), began.elapsed(), failed);
@@ -178,58 +178,67 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     outcome
 }
 
-async fn perform_now(job: Job, step: &Step, devices: Option<Box<DeviceEdits>>) -> Result<StepOutput, StepError> {
+async fn perform_now(
+    context: StepContext,
+    step: &Step,
+    devices: Option<Box<DeviceEdits>>,
+) -> Result<StepOutput, StepError> {
     match step {
-        Step::EnsurePodDir => blocking(move || create_pod_dirs(&job)).await,
+        Step::EnsurePodDir => blocking(move || create_pod_dirs(&context)).await,
         Step::SpawnShim => {
-            let (shim, events) = Shim::spawn(&job.host.supervisors, &job.uid, &job.paths().run).await?;
+            let (shim, events) = Shim::spawn(&context.host.supervisors, &context.uid, &context.paths().run).await?;
             Ok(StepOutput::Shim(shim, events))
         }
-        Step::CleanUpShim => blocking(move || Ok(job.host.supervisors.clean_up(&job.uid, &job.paths().run)?)).await,
+        Step::CleanUpShim => {
+            blocking(move || Ok(context.host.supervisors.clean_up(&context.uid, &context.paths().run)?)).await
+        }
         Step::PrepareVolumes => {
-            let images = Box::pin(prepare_volumes(job.clone(), "")).await?;
-            Box::pin(fill::fill_volumes(&job)).await?;
+            let images = Box::pin(prepare_volumes(context.clone(), "")).await?;
+            Box::pin(fill::fill_volumes(&context)).await?;
             Ok(StepOutput::Volumes(images))
         }
-        Step::CreateSandbox { attempt } => create_sandbox(&job, *attempt).await,
-        Step::AttachNetwork { .. } => attach_network(&job).await,
-        Step::WriteEtcFiles { .. } => blocking(move || etc_files::write(&job)).await,
+        Step::CreateSandbox { attempt } => create_sandbox(&context, *attempt).await,
+        Step::AttachNetwork { .. } => attach_network(&context).await,
+        Step::WriteEtcFiles { .. } => blocking(move || etc_files::write(&context)).await,
         Step::PrepareImage { name, .. } => {
-            let prepared = match job.pod.spec().helper_run_as(name) {
-                Some(injected) => Box::pin(sidecars::prepare(&job, injected)).await?,
-                None => unless_cancelled(&job, Box::pin(prepare_image(&job, name))).await?,
+            let prepared = match context.pod.spec().helper_run_as(name) {
+                Some(injected) => Box::pin(sidecars::prepare(&context, injected)).await?,
+                None => unless_cancelled(&context, Box::pin(prepare_image(&context, name))).await?,
             };
             let name = name.clone();
             // Creates the directories of the container's first run now, because this step usually runs while the
             // sandbox is being created. That makes the start faster. For later runs, `StartContainer` creates them.
-            blocking(move || Ok(make_run_dirs(&job, &name, job.attempt)?)).await?;
+            blocking(move || Ok(make_run_dirs(&context, &name, context.attempt)?)).await?;
             Ok(prepared)
         }
-        Step::StartContainer { name, attempt } => start_container(job, name, *attempt, devices).await,
-        Step::KillContainer { name, grace_ms } => kill_container(&job, name, *grace_ms).await,
+        Step::StartContainer { name, attempt } => start_container(context, name, *attempt, devices).await,
+        Step::KillContainer { name, grace_ms } => kill_container(&context, name, *grace_ms).await,
         Step::PostStart { name, attempt } | Step::PreStop { name, attempt } => {
-            run_hook(job, name, *attempt, matches!(step, Step::PreStop { .. })).await
+            run_hook(context, name, *attempt, matches!(step, Step::PreStop { .. })).await
         }
-        Step::Resize { runs } => resize(&job, runs).await,
-        Step::AwaitListener { name, attempt } => Box::pin(listener::wait(&job, name, *attempt)).await,
-        Step::RemoveHelper { name } => Box::pin(sidecars::remove(job, name.clone())).await,
-        Step::StopSandbox => stop_sandbox(&job).await,
-        Step::DetachNetwork => detach_network(job).await,
+        Step::Resize { runs } => resize(&context, runs).await,
+        Step::AwaitListener { name, attempt } => Box::pin(listener::wait(&context, name, *attempt)).await,
+        Step::RemoveHelper { name } => Box::pin(sidecars::remove(context, name.clone())).await,
+        Step::StopSandbox => stop_sandbox(&context).await,
+        Step::DetachNetwork => detach_network(context).await,
         Step::RemovePodData | Step::RemovePodDir => {
-            Box::pin(external_volumes::unmount(&job)).await?;
+            Box::pin(external_volumes::unmount(&context)).await?;
             let remove = if *step == Step::RemovePodDir { remove_all } else { remove_data_of_done_pod };
-            blocking(move || remove(&job)).await
+            blocking(move || remove(&context)).await
         }
     }
 }
 
 /// Waits for `fetch`, which gets an image or tokens, unless the step is cancelled first. A cancelled pull leaves
 /// nothing behind.
-async fn unless_cancelled<T>(job: &Job, fetch: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
+async fn unless_cancelled<T>(
+    context: &StepContext,
+    fetch: impl Future<Output = Result<T, StepError>>,
+) -> Result<T, StepError> {
     tokio::select! {
         result = fetch => result,
         // Cancel safe: the notification is kept until a task waits for it.
-        () = job.cancelled.notified() => Err(StepError::Cancelled),
+        () = context.cancelled.notified() => Err(StepError::Cancelled),
     }
 }
 
@@ -239,71 +248,72 @@ async fn blocking(work: impl FnOnce() -> Result<(), StepError> + Send + 'static)
     Ok(StepOutput::Nothing)
 }
 
-fn shim(job: &Job) -> Result<&Shim, StepError> {
-    job.shim.as_ref().ok_or(StepError::NoShim)
+fn shim(context: &StepContext) -> Result<&Shim, StepError> {
+    context.shim.as_ref().ok_or(StepError::NoShim)
 }
 
-fn container<'a>(job: &'a Job, name: &str) -> Result<Cow<'a, Container>, StepError> {
-    any_container(&job.pod, name).ok_or_else(|| StepError::Config(format!("container {name} is not in the pod's spec")))
+fn container<'a>(context: &'a StepContext, name: &str) -> Result<Cow<'a, Container>, StepError> {
+    any_container(&context.pod, name)
+        .ok_or_else(|| StepError::Config(format!("container {name} is not in the pod's spec")))
 }
 
 /// Fetches the images and tokens that volumes contain, and then creates the volumes. `owner` is the run name of a
 /// helper, or empty for the pod's own volumes. Returns the ids of the images, by volume.
-async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, String>, StepError> {
+async fn prepare_volumes(context: StepContext, owner: &str) -> Result<BTreeMap<String, String>, StepError> {
     let mut images = BTreeMap::new();
     let mut lowers = BTreeMap::new();
-    let volumes: Vec<_> = volumes_of(job.pod.spec(), job.pod.spec().helper_run_as(owner)).collect();
+    let volumes: Vec<_> = volumes_of(context.pod.spec(), context.pod.spec().helper_run_as(owner)).collect();
     let needs_tokens = owner.is_empty() || volumes.iter().any(|volume| volume.projected.is_some());
-    let external = Box::pin(external_volumes::mount(&job, &volumes)).await?;
+    let external = Box::pin(external_volumes::mount(&context, &volumes)).await?;
 
     for volume in volumes {
         let Some(source) = &volume.image else { continue };
-        let obtained = Box::pin(obtain_image(&job, &source.reference, &source.pull_policy, owner));
-        let (image, origin) = unless_cancelled(&job, obtained).await?;
+        let obtained = Box::pin(obtain_image(&context, &source.reference, &source.pull_policy, owner));
+        let (image, origin) = unless_cancelled(&context, obtained).await?;
         if let ImageOrigin::Pulled { .. } | ImageOrigin::Fetched { .. } = origin {
-            job.add_event("", "Pulled", origin.message(&source.reference, &image));
+            context.add_event("", "Pulled", origin.message(&source.reference, &image));
         }
 
-        lowers.insert(volume.name.clone(), job.host.images.store.lower_dirs(&image));
+        lowers.insert(volume.name.clone(), context.host.images.store.lower_dirs(&image));
         images.insert(volume.name.clone(), image.id.as_str().to_owned());
     }
 
     if needs_tokens {
-        unless_cancelled(&job, Box::pin(fetch_tokens(&job))).await?;
+        unless_cancelled(&context, Box::pin(fetch_tokens(&context))).await?;
     }
 
     let owner = owner.to_owned();
-    let host = job.host.clone();
+    let host = context.host.clone();
     let _permit = host.steps.acquire(&Step::PrepareVolumes).await.ok_or(StepError::Interrupted)?;
     blocking(move || {
-        let host = &job.host;
+        let host = &context.host;
         let inputs = volumes::VolumeInputs {
-            facts: &host.facts(&job.pod),
+            facts: &host.facts(&context.pod),
             writing: &host.sources.writing,
             claims: &host.paths.claims(),
             images: &lowers,
             external: &external,
-            users: host.security.reserve_users(&job.pod, &job.uid)?,
+            users: host.security.reserve_users(&context.pod, &context.uid)?,
         };
 
-        let paths = job.paths();
-        match job.pod.spec().helper_run_as(&owner) {
-            None => volumes::prepare(&job.pod, &paths, &inputs),
-            injected => volumes::prepare_each(&job.pod, volumes_of(job.pod.spec(), injected), &paths, &inputs),
+        let paths = context.paths();
+        match context.pod.spec().helper_run_as(&owner) {
+            None => volumes::prepare(&context.pod, &paths, &inputs),
+            injected => volumes::prepare_each(&context.pod, volumes_of(context.pod.spec(), injected), &paths, &inputs),
         }?;
 
-        Ok(mirrors::add(host, &job.uid, &job.pod)?)
+        Ok(mirrors::add(host, &context.uid, &context.pod)?)
     })
     .await?;
 
     Ok(images)
 }
 
-async fn fetch_tokens(job: &Job) -> Result<(), StepError> {
-    match job.host.tokens.fetch(&job.pod, &job.uid).await {
+async fn fetch_tokens(context: &StepContext) -> Result<(), StepError> {
+    match context.host.tokens.fetch(&context.pod, &context.uid).await {
         Err(error) if error.allows_start() => {
             let message = "The API server cannot make tokens yet: the pod gets its own later".to_owned();
-            job.add_event("", "TokenDelayed", message);
+            context.add_event("", "TokenDelayed", message);
             Ok(())
         }
         result => Ok(result?),

@@ -11,7 +11,7 @@ use minipod_proto::Resource;
 use minipod_proto::runtime;
 use minipod_proto::v1::{ContainerPort, Pod};
 
-use super::{Job, StepError, StepOutput, blocking, shim, threads};
+use super::{StepContext, StepError, StepOutput, blocking, shim, threads};
 use crate::devices::nvidia;
 use crate::net::files::{HostnameInput, Hostnames};
 use crate::net::{Netns, PodNetwork, PortMapping, Protocol, files};
@@ -25,18 +25,24 @@ use minipod_fs::file_error;
 
 /// Creates the sandbox. If the supervisor already has a network namespace for it, the agent attaches the pod's network
 /// at the same time.
-pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput, StepError> {
-    if let Some(handler) = runtime::missing_handler(job.pod.spec()).filter(|name| !nvidia::HANDLERS.contains(name)) {
+pub(super) async fn create_sandbox(context: &StepContext, attempt: u32) -> Result<StepOutput, StepError> {
+    if let Some(handler) = runtime::missing_handler(context.pod.spec()).filter(|name| !nvidia::HANDLERS.contains(name))
+    {
         return Err(StepError::NoHandler(handler.to_owned()));
     }
 
-    let names = hostnames(job)?;
-    let users = job.host.security.reserve_users(&job.pod, &job.uid)?;
-    let mut spec =
-        spec::sandbox(&job.pod, &names.uts, attempt, (shared_memory(job), users), job.host.settings.pids_limit);
-    spec.has_deadline = job.host.leases.is_needed_by(&job.pod);
+    let names = hostnames(context)?;
+    let users = context.host.security.reserve_users(&context.pod, &context.uid)?;
+    let mut spec = spec::sandbox(
+        &context.pod,
+        &names.uts,
+        attempt,
+        (shared_memory(context), users),
+        context.host.settings.pids_limit,
+    );
+    spec.has_deadline = context.host.leases.is_needed_by(&context.pod);
 
-    let shim = shim(job)?;
+    let shim = shim(context)?;
     let prepared_netns = match shim.take_network() {
         Some(netns) if users.is_none() && !spec.host_network => Some(Arc::new(netns)),
         _ => None,
@@ -45,13 +51,13 @@ pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput
         let prepared_netns = prepared_netns.clone()?;
         // This does the work of the step `AttachNetwork`, so it has the same failpoints.
         failpoint("before:attach-network");
-        let attached = attach_network_to(job, prepared_netns).await;
+        let attached = attach_network_to(context, prepared_netns).await;
         failpoint("after:attach-network");
         Some(attached)
     };
 
     let (created, attached) = tokio::join!(shim.create_sandbox(spec), attach);
-    let SandboxStarted { pause_pid, timing } = created.map_err(|error| StepError::Shim(blame_limit(job, error)))?;
+    let SandboxStarted { pause_pid, timing } = created.map_err(|error| StepError::Shim(blame_limit(context, error)))?;
     let (Some(prepared_netns), Some(Ok(network))) = (prepared_netns, attached) else {
         // The pod has no network yet, perhaps because of an error here. If it needs one, the step `AttachNetwork`
         // follows and reports its own error.
@@ -67,8 +73,8 @@ pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput
 
 /// If the kernel has refused memory and the pod has a memory limit that is too small for any process, names this limit
 /// in the error as the probable cause.
-pub(super) fn blame_limit(job: &Job, error: ShimError) -> ShimError {
-    match (error, tiny_memory_limit(job.pod.spec())) {
+pub(super) fn blame_limit(context: &StepContext, error: ShimError) -> ShimError {
+    match (error, tiny_memory_limit(context.pod.spec())) {
         (ShimError::Refused(refused), Some(detail)) if refused.errno == libc::ENOMEM => {
             ShimError::Refused(Refused { detail, ..refused })
         }
@@ -76,18 +82,18 @@ pub(super) fn blame_limit(job: &Job, error: ShimError) -> ShimError {
     }
 }
 
-pub(super) fn shared_memory(job: &Job) -> spec::SharedMemory {
-    let mounted = is_mount_point(&job.paths().shm());
-    spec::SharedMemory::of(job.pod.spec(), mounted.unwrap_or(false))
+pub(super) fn shared_memory(context: &StepContext) -> spec::SharedMemory {
+    let mounted = is_mount_point(&context.paths().shm());
+    spec::SharedMemory::of(context.pod.spec(), mounted.unwrap_or(false))
 }
 
-pub(super) async fn attach_network(job: &Job) -> Result<StepOutput, StepError> {
-    attach_network_to(job, Arc::new(sandbox_netns(job).await?)).await.map(StepOutput::Network)
+pub(super) async fn attach_network(context: &StepContext) -> Result<StepOutput, StepError> {
+    attach_network_to(context, Arc::new(sandbox_netns(context).await?)).await.map(StepOutput::Network)
 }
 
 /// Opens the network namespace of the sandbox that runs now.
-pub(super) async fn sandbox_netns(job: &Job) -> Result<Netns, StepError> {
-    match shim(job)?.state().await?.pause_pid {
+pub(super) async fn sandbox_netns(context: &StepContext) -> Result<Netns, StepError> {
+    match shim(context)?.state().await?.pause_pid {
         0 => Err(StepError::NoSandbox),
         pause => netns_of(pause),
     }
@@ -98,13 +104,13 @@ fn netns_of(pause: u32) -> Result<Netns, StepError> {
     Ok(Netns::of_pid(pause).map_err(file_error("open network namespace", Path::new(&path)))?)
 }
 
-async fn attach_network_to(job: &Job, netns: Arc<Netns>) -> Result<PodNetwork, StepError> {
-    let uid = job.uid.0.clone();
-    let network = job.host.network.for_pod(&uid).await.map_err(StepError::NodeNetwork)?;
-    let mappings = port_mappings(&job.pod).map_err(StepError::Config)?;
+async fn attach_network_to(context: &StepContext, netns: Arc<Netns>) -> Result<PodNetwork, StepError> {
+    let uid = context.uid.0.clone();
+    let network = context.host.network.for_pod(&uid).await.map_err(StepError::NodeNetwork)?;
+    let mappings = port_mappings(&context.pod).map_err(StepError::Config)?;
 
     // After a reboot, the gateway may be faster than a pod that had the port before. It then gives way.
-    let has_run = job
+    let has_run = context
         .pod
         .status()
         .container_statuses
@@ -112,12 +118,12 @@ async fn attach_network_to(job: &Job, netns: Arc<Netns>) -> Result<PodNetwork, S
         .any(|status| !status.container_id.is_empty() || status.restart_count > 0);
     if !has_run {
         for mapping in &mappings {
-            check_host_port(&job.host.paths, &network, mapping).map_err(StepError::NodeNetwork)?;
+            check_host_port(&context.host.paths, &network, mapping).map_err(StepError::NodeNetwork)?;
         }
     }
 
-    let policies = Arc::clone(&job.host.policies);
-    let pod = Arc::clone(&job.pod);
+    let policies = Arc::clone(&context.host.policies);
+    let pod = Arc::clone(&context.pod);
     let attach = move || {
         let address = network.reserve(&uid, &policies.listed_addresses(&network)).map_err(StepError::Network)?;
         policies.admit(&network, &pod, address).map_err(StepError::NodeNetwork)?;
@@ -143,36 +149,36 @@ fn port_mapping(port: &ContainerPort) -> Result<PortMapping, String> {
 }
 
 /// The pod's host names.
-pub(super) fn hostnames(job: &Job) -> Result<Hostnames, StepError> {
-    let spec = job.pod.spec();
+pub(super) fn hostnames(context: &StepContext) -> Result<Hostnames, StepError> {
+    let spec = context.pod.spec();
     if !spec.hostname_override.is_empty() {
         let name = &spec.hostname_override;
         return Ok(Hostnames { hostname: name.clone(), domain: String::new(), uts: name.clone() });
     }
 
     files::hostnames(&HostnameInput {
-        pod_name: job.pod.name(),
-        namespace: job.pod.namespace(),
+        pod_name: context.pod.name(),
+        namespace: context.pod.namespace(),
         hostname: &spec.hostname,
         subdomain: &spec.subdomain,
         set_hostname_as_fqdn: spec.set_hostname_as_fqdn.unwrap_or(false),
         cluster_domain: minipod_nodeagent_dns::CLUSTER_DOMAIN,
-        of_machine: spec.host_network.then_some(&job.host.node.machine.hostname),
+        of_machine: spec.host_network.then_some(&context.host.node.machine.hostname),
     })
     .map_err(StepError::Config)
 }
 
-pub(super) async fn stop_sandbox(job: &Job) -> Result<StepOutput, StepError> {
-    shim(job)?.stop().await?;
+pub(super) async fn stop_sandbox(context: &StepContext) -> Result<StepOutput, StepError> {
+    shim(context)?.stop().await?;
     Ok(StepOutput::Nothing)
 }
 
-pub(super) async fn detach_network(job: Job) -> Result<StepOutput, StepError> {
-    let network = match job.host.network.now() {
+pub(super) async fn detach_network(context: StepContext) -> Result<StepOutput, StepError> {
+    let network = match context.host.network.now() {
         Some(network) => network,
-        None => job.host.network.for_new_pod().await.map_err(StepError::NodeNetwork)?,
+        None => context.host.network.for_new_pod().await.map_err(StepError::NodeNetwork)?,
     };
 
-    job.host.policies.release(&job.uid.0);
-    blocking(move || network.detach(&job.uid.0).map_err(StepError::Network)).await
+    context.host.policies.release(&context.uid.0);
+    blocking(move || network.detach(&context.uid.0).map_err(StepError::Network)).await
 }

@@ -11,7 +11,9 @@ use minipod_proto::v1::{PinnedImage, PodHelper};
 use super::containers::prepare_run;
 use super::image::{ImageOrigin, obtain_image};
 use super::sandbox::{port_mappings, sandbox_netns};
-use super::{Job, StepError, StepOutput, blocking, container, prepare_volumes, set_mode, shim, unless_cancelled};
+use super::{
+    StepContext, StepError, StepOutput, blocking, container, prepare_volumes, set_mode, shim, unless_cancelled,
+};
 use crate::image::{ImageRecord, Reference};
 use crate::node::gateway::check_host_port;
 use crate::pod::plan::model::Run;
@@ -35,12 +37,12 @@ pub struct PreparedSidecar {
 }
 
 /// Provides the image, the volumes and the files of a version.
-pub(super) async fn prepare(job: &Job, injected: &PodHelper) -> Result<StepOutput, StepError> {
+pub(super) async fn prepare(context: &StepContext, injected: &PodHelper) -> Result<StepOutput, StepError> {
     let name = injected.run_name.clone();
-    let (image, origin, pulled_as) = unless_cancelled(job, obtain_pinned_image(job, injected)).await?;
+    let (image, origin, pulled_as) = unless_cancelled(context, obtain_pinned_image(context, injected)).await?;
     let mut volume_images = BTreeMap::new();
     if !injected.volumes.is_empty() {
-        volume_images = prepare_volumes(job.clone(), &name).await.map_err(|error| match error {
+        volume_images = prepare_volumes(context.clone(), &name).await.map_err(|error| match error {
             // The status of the container shows this kind of error.
             StepError::Volume(_) | StepError::Token(_) => {
                 let names = injected.volume_run_names.iter();
@@ -50,11 +52,11 @@ pub(super) async fn prepare(job: &Job, injected: &PodHelper) -> Result<StepOutpu
         })?;
     }
 
-    let job = Job { image: Some(image.clone()), ..job.clone() };
+    let context = StepContext { image: Some(image.clone()), ..context.clone() };
     let checked = tokio::task::spawn_blocking(move || {
-        let Some(injected) = job.pod.spec().helper_run_as(&name) else { return Ok(false) };
-        write_files(&job, injected)?;
-        dry_run_start(&job, injected)
+        let Some(injected) = context.pod.spec().helper_run_as(&name) else { return Ok(false) };
+        write_files(&context, injected)?;
+        dry_run_start(&context, injected)
     });
 
     let changes_user = checked.await.map_err(|_| StepError::Interrupted)??;
@@ -65,20 +67,20 @@ pub(super) async fn prepare(job: &Job, injected: &PodHelper) -> Result<StepOutpu
 /// Provides the image that the revision has in other pods, or that this version has had before. Also returns its
 /// `repository@digest`.
 async fn obtain_pinned_image(
-    job: &Job,
+    context: &StepContext,
     injected: &PodHelper,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin, String), StepError> {
-    let container = container(job, &injected.run_name)?;
+    let container = container(context, &injected.run_name)?;
     let tag = &container.image;
     let policy = container.image_pull_policy.as_str();
-    let cluster = &job.host.images.cluster;
+    let cluster = &context.host.images.cluster;
 
     // A webhook may have given this pod another image than the others.
     let known_pin = injected
         .pinned_image
         .clone()
         .filter(|pin| pin.name == *tag)
-        .or_else(|| job.record.containers.get(&injected.run_name)?.sidecar_image());
+        .or_else(|| context.record.containers.get(&injected.run_name)?.sidecar_image());
 
     // A digest in the spec counts more than the report of another node.
     let pin = if tag.contains("sha256:") { None } else { known_pin };
@@ -91,7 +93,7 @@ async fn obtain_pinned_image(
         _ => (tag.clone(), policy),
     };
 
-    let (image, origin) = obtain_image(job, &reference, policy, &injected.run_name).await?;
+    let (image, origin) = obtain_image(context, &reference, policy, &injected.run_name).await?;
 
     // On another architecture, the cluster gives the version that was loaded together with the pinned one.
     let is_other =
@@ -111,8 +113,8 @@ async fn obtain_pinned_image(
 }
 
 /// No run of the version is alive meanwhile, so nobody sees half a file.
-fn write_files(job: &Job, injected: &PodHelper) -> Result<(), StepError> {
-    let dir = job.paths().sidecar_files(&injected.run_name);
+fn write_files(context: &StepContext, injected: &PodHelper) -> Result<(), StepError> {
+    let dir = context.paths().sidecar_files(&injected.run_name);
     for (index, content) in injected.files.values().enumerate() {
         let file = dir.join(index.to_string());
         std::fs::create_dir_all(&dir)
@@ -126,56 +128,56 @@ fn write_files(job: &Job, injected: &PodHelper) -> Result<(), StepError> {
 
 /// Builds the spec of the next run while the predecessor still runs. So the predecessor does not end for a version that
 /// cannot start, for example for lack of a Secret. Returns whether the two have different users.
-fn dry_run_start(job: &Job, injected: &PodHelper) -> Result<bool, StepError> {
-    let record_of = |version: &PodHelper| job.record.containers.get(&version.run_name);
-    let predecessor = job.pod.spec().helper_from(&injected.source, Role::Predecessor).and_then(record_of);
+fn dry_run_start(context: &StepContext, injected: &PodHelper) -> Result<bool, StepError> {
+    let record_of = |version: &PodHelper| context.record.containers.get(&version.run_name);
+    let predecessor = context.pod.spec().helper_from(&injected.source, Role::Predecessor).and_then(record_of);
     let Some(predecessor) = predecessor.filter(|record| record.run.as_ref().is_some_and(Run::is_running)) else {
         return Ok(false);
     };
 
     let attempt = record_of(injected).and_then(|record| record.run.as_ref()).map_or(0, |run| run.attempt + 1);
-    let (_, process) = prepare_run(job, &injected.run_name, attempt, &crate::devices::DeviceEdits::default())?;
+    let (_, process) = prepare_run(context, &injected.run_name, attempt, &crate::devices::DeviceEdits::default())?;
     Ok(predecessor.process.as_ref().is_some_and(|old| old.uid != process.uid))
 }
 
 /// Prepares the pod's network for the start of a version.
-pub(super) async fn prepare_network(job: &Job, injected: &PodHelper) -> Result<(), StepError> {
-    let spec = job.pod.spec();
+pub(super) async fn prepare_network(context: &StepContext, injected: &PodHelper) -> Result<(), StepError> {
+    let spec = context.pod.spec();
     if spec.host_network || injected.role() != Role::Current {
         return Ok(());
     }
 
     let mut netns = None;
     if injected.overlaps && spec.helper_from(&injected.source, Role::Predecessor).is_some() {
-        netns = Some(sandbox_netns(job).await?);
+        netns = Some(sandbox_netns(context).await?);
     }
 
-    let job = job.clone();
+    let context = context.clone();
     let name = injected.run_name.clone();
     let work = move || {
         let written = netns.map_or(Ok(()), |netns| netns.run(|| std::fs::write(MIGRATE_REQUESTS, "1"))?);
         if let Err(error) = written {
             let message =
                 format!("Container {name} may lose connections as it takes over: {MIGRATE_REQUESTS}: {error}");
-            job.warn(&name, "StartWarning", message);
+            context.warn(&name, "StartWarning", message);
         }
 
-        forward_ports(&job)?.map_or(Ok(()), |refusal| Err(StepError::NodeNetwork(refusal)))
+        forward_ports(&context)?.map_or(Ok(()), |refusal| Err(StepError::NodeNetwork(refusal)))
     };
 
     blocking(work).await.map(drop)
 }
 
 /// Leaves out the ports that the gateway or WireGuard has, and then returns the reason.
-fn forward_ports(job: &Job) -> Result<Option<String>, StepError> {
-    let Some(network) = job.host.network.now() else { return Ok(None) };
-    if job.pod.spec().host_network {
+fn forward_ports(context: &StepContext) -> Result<Option<String>, StepError> {
+    let Some(network) = context.host.network.now() else { return Ok(None) };
+    if context.pod.spec().host_network {
         return Ok(None);
     }
 
-    let mut mappings = port_mappings(&job.pod).map_err(StepError::Config)?;
+    let mut mappings = port_mappings(&context.pod).map_err(StepError::Config)?;
     let mut refusal = None;
-    mappings.retain(|mapping| match check_host_port(&job.host.paths, &network, mapping) {
+    mappings.retain(|mapping| match check_host_port(&context.host.paths, &network, mapping) {
         Ok(_) => true,
         Err(why) => {
             refusal = Some(why);
@@ -183,21 +185,21 @@ fn forward_ports(job: &Job) -> Result<Option<String>, StepError> {
         }
     });
 
-    network.change_ports(&job.uid.0, &mappings).map_err(StepError::Network)?;
+    network.change_ports(&context.uid.0, &mappings).map_err(StepError::Network)?;
     Ok(refusal)
 }
 
 /// Removes the files, volumes, logs and host ports of a version, unless another version needs them.
-pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepError> {
-    match shim(&job)?.forget(&name).await {
+pub(super) async fn remove(context: StepContext, name: String) -> Result<StepOutput, StepError> {
+    match shim(&context)?.forget(&name).await {
         Ok(()) | Err(ShimError::TooOld { .. }) => {}
         Err(error) => return Err(StepError::Shim(error)),
     }
 
     blocking(move || {
-        let spec = job.pod.spec();
-        let paths = job.paths();
-        let saved = job.record.containers.get(&name).and_then(|record| record.injected.clone()).unwrap_or_default();
+        let spec = context.pod.spec();
+        let paths = context.paths();
+        let saved = context.record.containers.get(&name).and_then(|record| record.injected.clone()).unwrap_or_default();
         let volumes =
             saved.volumes.iter().filter(|volume| spec.volumes.iter().all(|declared| declared.name != **volume));
         let is_needed = |log: &String| {
@@ -208,9 +210,9 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
             .iter()
             .chain([&name])
             .filter(|log| !is_needed(log))
-            .map(|log| job.host.paths.log_dir(&job.pod, &job.uid, log));
+            .map(|log| context.host.paths.log_dir(&context.pod, &context.uid, log));
 
-        job.host.devices.release(&job.uid, Some(&name));
+        context.host.devices.release(&context.uid, Some(&name));
         for volume in volumes {
             crate::volumes::generated::remove_dir(&paths, &paths.volume(volume))?;
             remove_tree(&paths.volume(volume))?;
@@ -220,8 +222,8 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
             remove_tree(&dir)?;
         }
 
-        job.host.kubelet_dirs.prune_log_links(Some(&job.host.paths.logs_of(&job.pod, &job.uid)));
-        forward_ports(&job).map(drop)
+        context.host.kubelet_dirs.prune_log_links(Some(&context.host.paths.logs_of(&context.pod, &context.uid)));
+        forward_ports(&context).map(drop)
     })
     .await
 }

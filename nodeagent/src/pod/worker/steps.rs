@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use super::Worker;
 use crate::clock::wall_us;
-use crate::pod::execute::{Job, StepError, StepOutput, perform};
+use crate::pod::execute::{StepContext, StepError, StepOutput, perform};
 use crate::pod::plan::Plan;
 use crate::pod::plan::model::Step;
 
@@ -67,23 +67,23 @@ impl Worker {
                 _ => {}
             }
 
-            let job = self.job(&step);
+            let context = self.context(&step);
             self.steps.tasks.spawn(async move {
-                let outcome = perform(job, &step).await;
+                let outcome = perform(context, &step).await;
                 (step, outcome)
             });
         }
     }
 
     /// Collects the data that the step's task needs. For a step that fetches images, also registers its cancel signal.
-    pub(super) fn job(&mut self, step: &Step) -> Job {
+    pub(super) fn context(&mut self, step: &Step) -> StepContext {
         let container = step.container().unwrap_or_default();
         let cancelled = Arc::default();
         if step.fetches() {
             self.steps.fetching.insert(step.clone(), Arc::clone(&cancelled));
         }
 
-        Job {
+        StepContext {
             host: self.host.clone(),
             uid: self.uid.clone(),
             pod: self.pod.clone(),

@@ -447,8 +447,8 @@ async fn restart_counts_from_the_api_server_are_saved_with_the_first_step() {
     });
     std::fs::remove_dir(fixture.host.paths.pod(&fixture.worker.uid).run).expect("a boot clears it");
     fixture.worker.load_state().await;
-    let job = fixture.worker.job(&Step::EnsurePodDir);
-    assert_eq!(job.record.containers["app"].run.as_ref().map(|run| run.attempt), Some(4));
+    let context = fixture.worker.context(&Step::EnsurePodDir);
+    assert_eq!(context.record.containers["app"].run.as_ref().map(|run| run.attempt), Some(4));
 }
 
 #[tokio::test]
