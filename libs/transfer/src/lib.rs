@@ -11,6 +11,8 @@
 //! `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`), and no call follows a symbolic link in the last component of a path. The
 //! receiver creates only regular files, directories, symbolic links and hard links. The sender skips files of other
 //! types and unreadable files, and reports each skipped file.
+//!
+//! `pack` is the sender and `unpack` the receiver. `path` validates paths, and `path_root` opens them safely.
 
 #![forbid(unsafe_code)]
 
@@ -77,7 +79,7 @@ pub enum TransferError {
     /// The tree has more directories than [`MAX_DIRECTORIES`].
     #[error("the tree has more than {MAX_DIRECTORIES} directories")]
     TooManyDirectories,
-    /// The receiver is gone.
+    /// The receiver has disconnected.
     #[error("the other side has gone")]
     Disconnected,
 }

@@ -23,13 +23,13 @@ use crate::{MAX_DATA_BYTES, MAX_DIRECTORIES, TransferError};
 const MAX_LINKED: usize = 100_000;
 
 /// Sends a file, or a directory with everything below it, and then the frame `Complete`. `emit` gets the frames, and
-/// returns `false` when the receiver is gone.
+/// returns `false` when the receiver has disconnected.
 ///
 /// For a file that cannot be read, and for a pipe, socket or device, it sends a [`CopyLeft`] instead.
 ///
 /// # Errors
 /// When `path` cannot be opened, is on a pseudo file system, or is neither a file nor a directory. Also when the tree
-/// has too many directories, reading fails in the middle of a file, or the receiver is gone.
+/// has too many directories, reading fails in the middle of a file, or the receiver has disconnected.
 pub fn pack(base: &PathRoot, path: &[u8], emit: &mut dyn FnMut(Frame) -> bool) -> Result<(), TransferError> {
     let handle = base.open(path).map_err(|error| TransferError::io("open", path, error))?;
     let stat = fstat(&handle).map_err(|error| TransferError::io("look at", path, error))?;

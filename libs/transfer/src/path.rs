@@ -4,8 +4,8 @@
 /// Maximum length of a path that the kernel accepts, in bytes, including the NUL at the end.
 const PATH_MAX: usize = 4096;
 
-/// Splits a path below the tree's root into names; `None` if the path is too long, contains a NUL, or has a name that
-/// is empty, `.` or `..`. Such a path could lead out of the tree.
+/// Splits a path below the tree's root into components; `None` if the path is too long, contains a NUL, or has a
+/// component that is empty, `.` or `..`. Such a path could escape the tree.
 pub(crate) fn names(path: &[u8]) -> Option<Vec<&[u8]>> {
     if path.len() >= PATH_MAX || path.contains(&0) {
         return None;
@@ -14,7 +14,7 @@ pub(crate) fn names(path: &[u8]) -> Option<Vec<&[u8]>> {
     names.iter().all(|name| !matches!(*name, b"" | b"." | b"..")).then_some(names)
 }
 
-/// Whether a symlink at `path` (below the tree's root) could lead out of the tree.
+/// Whether a symlink at `path` (below the tree's root) could escape the tree.
 ///
 /// `..` is safe only at the beginning of the link's `target`: in `a/..`, `a` may itself be a symbolic link, and then
 /// `..` may lead anywhere.
@@ -31,7 +31,7 @@ pub fn symlink_escapes(path: &[u8], target: &[u8]) -> bool {
     levels_up > depth || parts.any(|part| part == b"..")
 }
 
-/// Splits a user's path into its directory and its last name: `/a/b` gives `/a` and `b`. The name is empty if the path
+/// Splits a user's path into its directory and its file name: `/a/b` gives `/a` and `b`. The name is empty if the path
 /// means a directory's content, such as `/` or `a/.`.
 pub(crate) fn split(path: &[u8]) -> (&[u8], &[u8]) {
     let end = path.iter().rposition(|byte| *byte != b'/').map_or(0, |index| index + 1);

@@ -1,4 +1,4 @@
-//! Opens a user's path, and paths below an open directory.
+//! Opens paths for `minictl cp` without escaping a container's root or the copied directory.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -30,7 +30,7 @@ const KERNEL_FILE_SYSTEMS: [i64; 12] = [
 pub enum PathRoot {
     /// This process's root. Symbolic links are followed as usual.
     Process,
-    /// A container's root. Symbolic links and `..` never lead out of it.
+    /// A container's root. Symbolic links and `..` cannot escape it.
     Container(OwnedFd),
 }
 

@@ -27,14 +27,14 @@ pub struct UnpackPolicy {
     pub owners: bool,
     /// The permission bits that files keep, out of 0o7777.
     pub bits: u32,
-    /// Whether to create symbolic links that lead out of the tree.
+    /// Whether to create symbolic links that point outside the tree.
     pub outside_links: bool,
 }
 
 impl UnpackPolicy {
     /// The policy for files that are copied out of a container. They lose bits such as set-uid, which could give
-    /// somebody rights on this machine. Symbolic links that lead out of the tree are skipped, because a later command
-    /// could follow them. Files keep their owners if the user is root.
+    /// somebody privileges on this machine. Symbolic links that point outside the tree are skipped, because a later
+    /// command could follow them. Files keep their owners if the user is root.
     #[must_use]
     pub fn out_of_container() -> Self {
         Self { owners: nix::unistd::geteuid().is_root(), bits: 0o777, outside_links: false }
@@ -161,7 +161,7 @@ impl Unpacker {
         self.complete
     }
 
-    /// Ends the transfer: sets the permissions and times of the created directories.
+    /// Finishes the transfer: sets the permissions and times of the created directories.
     ///
     /// # Errors
     /// When the stream ended before the tree was complete, or a directory cannot be changed.

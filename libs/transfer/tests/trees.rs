@@ -249,7 +249,7 @@ fn swapping_a_directory_for_a_symlink_does_not_escape_the_tree() {
 
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        // Exchanges a directory and a link all the time, as a program in the container could do.
+        // Keeps swapping a directory with a symlink, as a process in the container could.
         scope.spawn(|| {
             let part = tree.join("part");
             let link = tree.join("link");
