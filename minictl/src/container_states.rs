@@ -20,6 +20,6 @@ pub fn waiting_state(status: &ContainerStatus) -> Option<&ContainerStateWaiting>
     status.state.as_ref()?.waiting.as_ref()
 }
 
-pub fn ended_state(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+pub fn terminated_state(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     status.state.as_ref()?.terminated.as_ref()
 }

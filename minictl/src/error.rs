@@ -203,8 +203,8 @@ impl CliError {
                 let (namespace, name) = operation.object().strip_prefix("Pod ")?.split_once('/')?;
                 Some(format!("see what it waits for: minictl why {name} -n {namespace}"))
             }
-            CliError::Client(ClientError::Unavailable { message, .. }) if silent_node(message).is_some() => {
-                silent_node(message).map(|node| format!("see how the node is: minictl describe node {node}"))
+            CliError::Client(ClientError::Unavailable { message, .. }) if unreachable_node(message).is_some() => {
+                unreachable_node(message).map(|node| format!("see how the node is: minictl describe node {node}"))
             }
             CliError::Client(error) => error.hint().map(str::to_owned),
             CliError::Join(minipod_client::daemon::JoinError::Unreachable(_)) => {
@@ -252,7 +252,7 @@ fn has_not_started(message: &str) -> bool {
 }
 
 /// The name of the node that does not answer, from a message of the API server.
-fn silent_node(message: &str) -> Option<&str> {
+fn unreachable_node(message: &str) -> Option<&str> {
     let rest = message.strip_prefix("the stream from ").unwrap_or(message).strip_prefix("node ")?;
     rest.split(' ').next().filter(|name| !name.is_empty())
 }

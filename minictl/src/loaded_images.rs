@@ -29,7 +29,7 @@ async fn nodes(client: &Client) -> Vec<Node> {
 }
 
 /// The names of the nodes that are not ready.
-pub async fn away_nodes(client: &Client) -> Vec<String> {
+pub async fn unready_nodes(client: &Client) -> Vec<String> {
     nodes(client).await.iter().filter(|node| !node.is_ready()).map(|node| node.name().to_owned()).collect()
 }
 

@@ -13,7 +13,7 @@ pub const SECURE_PORT: u16 = 6443;
 
 /// The fate of a member whose API server stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Absence {
+pub enum MemberDeparture {
     /// It stays a member, and counts as failed until it returns.
     Stays,
     /// The store removes it.
@@ -21,7 +21,7 @@ pub enum Absence {
 }
 
 /// Whether a member answers. A member that was not asked counts as answering.
-pub fn answers(member: &StoreMember) -> bool {
+pub fn is_responsive(member: &StoreMember) -> bool {
     member.status.is_some() || member.problem.is_empty()
 }
 
@@ -37,7 +37,11 @@ pub fn other_voters<'a>(members: &'a [StoreMember], leaving: &StoreMember) -> Ve
 }
 
 /// Checks that the store keeps a majority without a member. The error says why it does not.
-pub fn check_absence(members: &[StoreMember], leaving: &StoreMember, absence: Absence) -> Result<(), String> {
+pub fn check_quorum_without(
+    members: &[StoreMember],
+    leaving: &StoreMember,
+    absence: MemberDeparture,
+) -> Result<(), String> {
     if leaving.is_learner {
         return Ok(());
     }
@@ -46,10 +50,10 @@ pub fn check_absence(members: &[StoreMember], leaving: &StoreMember, absence: Ab
     let majority = |voters: usize| voters / 2 + 1;
 
     // The present members decide a removal, and the leaving member has a vote in that.
-    let has_own_vote = absence == Absence::Removed && answers(leaving);
+    let has_own_vote = absence == MemberDeparture::Removed && is_responsive(leaving);
     let needed = majority(if has_own_vote { others.len() } else { others.len() + 1 });
     let silent: Vec<&str> =
-        others.iter().filter(|member| !answers(member)).map(|member| member.name.as_str()).collect();
+        others.iter().filter(|member| !is_responsive(member)).map(|member| member.name.as_str()).collect();
     let answering = others.len() - silent.len();
     if answering >= needed {
         return Ok(());
@@ -73,7 +77,7 @@ pub fn server_address(peer_url: &str, client: &Client) -> Option<String> {
 
 /// The addresses of the API servers that answer and stay, see [`server_address`].
 pub fn staying_servers(members: &[StoreMember], leaving: &StoreMember, client: &Client) -> Vec<String> {
-    let staying = other_voters(members, leaving).into_iter().filter(|member| answers(member));
+    let staying = other_voters(members, leaving).into_iter().filter(|member| is_responsive(member));
     staying.filter_map(|member| server_address(member.peer_urls.first()?, client)).collect()
 }
 
@@ -104,7 +108,7 @@ pub async fn remove(servers: &[Client], leaving: &StoreMember) -> Result<Vec<Sto
 }
 
 /// Warns if the store has two voters.
-pub fn warn_of_two(members: &[StoreMember]) {
+pub fn warn_if_two_voters(members: &[StoreMember]) {
     if members.iter().filter(|member| !member.is_learner).count() == 2 {
         print_warning!("the cluster stops when one of two API servers fails; let a third one join");
     }
@@ -144,13 +148,13 @@ mod tests {
             ("a b c -d -e", false, false),
         ] {
             let all = members(text);
-            let allowed =
-                [Absence::Stays, Absence::Removed].map(|absence| check_absence(&all, &all[0], absence).is_ok());
+            let allowed = [MemberDeparture::Stays, MemberDeparture::Removed]
+                .map(|absence| check_quorum_without(&all, &all[0], absence).is_ok());
             assert_eq!(allowed, [may_stay, may_be_removed], "{text}");
         }
 
         let all = members("a -b c");
-        let refusal = check_absence(&all, &all[0], Absence::Removed).expect_err("b is silent");
+        let refusal = check_quorum_without(&all, &all[0], MemberDeparture::Removed).expect_err("b is silent");
         assert!(refusal.ends_with("needs 2 other members that answer, and has 1 (silent: b)"), "{refusal}");
     }
 }

@@ -22,9 +22,9 @@ use crate::{objects, targets, waiting};
 
 /// How long the API servers may be away before minictl gives up. A machine reboots within this time.
 const MAX_OUTAGE: Duration = Duration::from_secs(300);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The time between two lines with bytes, if standard error is no terminal.
-const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
+const NON_TERMINAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The attempts to create an operation: one finds the finished object, and one may lose against another client.
 const ATTEMPTS: usize = 3;
 
@@ -102,7 +102,7 @@ pub async fn follow(
     limit: TimeLimit,
 ) -> Result<Object, CliError> {
     let what = format!("{}/{}", kind.name().to_ascii_lowercase(), meta.name);
-    let mut meter = Meter::new(&what, std::io::stderr().is_terminal());
+    let mut meter = ProgressMeter::new(&what, std::io::stderr().is_terminal());
     let mut outage_since = None;
     let ended = loop {
         let waited = waiting::within(connection, kind, (&meta.namespace, &meta.name), limit.deadline, |object| {
@@ -122,7 +122,7 @@ pub async fn follow(
                 if now > limit.deadline.min(*outage_since.get_or_insert(now) + MAX_OUTAGE) {
                     return Err(error.into());
                 }
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
             ended => break ended?,
         }
@@ -178,7 +178,7 @@ impl TimeLimit {
 }
 
 /// Prints the progress of one operation on standard error.
-pub struct Meter {
+pub struct ProgressMeter {
     name: String,
     /// Whether each line with bytes replaces the last one.
     overwrites: bool,
@@ -190,10 +190,17 @@ pub struct Meter {
     printed_at: Option<Instant>,
 }
 
-impl Meter {
-    pub fn new(name: &str, overwrites: bool) -> Meter {
+impl ProgressMeter {
+    pub fn new(name: &str, overwrites: bool) -> ProgressMeter {
         let name = text::line(name).into_owned();
-        Meter { name, overwrites, line: ProgressLine::default(), state: String::new(), origin: None, printed_at: None }
+        ProgressMeter {
+            name,
+            overwrites,
+            line: ProgressLine::default(),
+            state: String::new(),
+            origin: None,
+            printed_at: None,
+        }
     }
 
     pub fn show(&mut self, status: &Progress) {
@@ -219,7 +226,7 @@ impl Meter {
 
         if self.overwrites {
             self.line.show(&line);
-        } else if self.printed_at.is_none_or(|at| now - at >= PLAIN_INTERVAL) {
+        } else if self.printed_at.is_none_or(|at| now - at >= NON_TERMINAL_INTERVAL) {
             print_stderr!("{}: {line}", self.name);
             self.printed_at = Some(now);
         }

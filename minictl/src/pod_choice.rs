@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;
 use crate::error::CliError;
-use crate::sleepers::{self, Sleeper};
+use crate::sleep_workloads::{self, SleepWorkload};
 use crate::targets::{self, OneObjectArgs};
 use crate::{fields, objects};
 
@@ -28,11 +28,11 @@ pub const KINDS: [Kind; 8] = [
     Kind::Service,
 ];
 /// Pause between two checks whether a pod has started.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The use of the pod, which decides the order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub enum PodPurpose {
     /// A pod that has ended will do, and the log of a pod with many restarts tells most.
     Logs,
     /// The pod must run, and should be steady.
@@ -41,7 +41,7 @@ pub enum Purpose {
 
 /// A workload or a Service, with its pods.
 #[derive(Debug)]
-pub struct Selection {
+pub struct PodSelection {
     /// The object that the user has named.
     pub object: Object,
     /// The best pod.
@@ -54,7 +54,7 @@ pub struct Selection {
 pub async fn name(connection: &Connection, word: &str, timeout: Option<Duration>) -> Result<String, CliError> {
     match targets::pod_name(word) {
         Ok(name) => Ok(name.to_owned()),
-        Err(_) => Ok(select(connection, word, Purpose::Connect, timeout).await?.first.name().to_owned()),
+        Err(_) => Ok(select(connection, word, PodPurpose::Connect, timeout).await?.first.name().to_owned()),
     }
 }
 
@@ -62,9 +62,9 @@ pub async fn name(connection: &Connection, word: &str, timeout: Option<Duration>
 pub async fn select(
     connection: &Connection,
     word: &str,
-    purpose: Purpose,
+    purpose: PodPurpose,
     timeout: Option<Duration>,
-) -> Result<Selection, CliError> {
+) -> Result<PodSelection, CliError> {
     let object = selecting(connection, word).await?;
     let name = objects::name(&object);
     let begun = Instant::now();
@@ -73,7 +73,7 @@ pub async fn select(
         pods.sort_by_cached_key(|pod| Rank::of(pod, purpose));
         let has_started = pods.first().is_some_and(|pod| pod.phase() != Phase::Pending && !pod.is_terminating());
         if !has_started && timeout.is_some_and(|timeout| begun.elapsed() < timeout) {
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         }
 
@@ -83,9 +83,10 @@ pub async fn select(
                 let what = format!("the start of a pod of {name}");
                 Err(CliError::Waited { what, seconds: timeout.as_secs(), last: "all are Pending".to_owned() })
             }
-            (Some(first), _) => Ok(Selection { object, first, others: pods.collect() }),
+            (Some(first), _) => Ok(PodSelection { object, first, others: pods.collect() }),
             (None, _) => {
-                let asleep = sleepers::behind(connection, &object).await.iter().find_map(Sleeper::lack_of_pods);
+                let asleep =
+                    sleep_workloads::behind(connection, &object).await.iter().find_map(SleepWorkload::no_pods_error);
                 let why = format!("minictl why {name} -n {}", connection.namespace);
                 let hint = format!("see the reason: {why}; or wait for one: --pod-running-timeout=1m");
                 Err(asleep.unwrap_or(CliError::failed(format!("{name} has no pod"), hint)))
@@ -144,21 +145,21 @@ struct Rank {
 }
 
 impl Rank {
-    fn of(pod: &Pod, purpose: Purpose) -> Rank {
+    fn of(pod: &Pod, purpose: PodPurpose) -> Rank {
         let ready = pod.condition("Ready").filter(|ready| ready.status == "True");
         let ready_since = ready.map(|ready| ready.last_transition_time.map_or(i64::MAX, |time| time.unix_ms()));
         let restarts = pod.status().container_statuses.iter().map(|status| status.restart_count).max().unwrap_or(0);
         Rank {
             has_no_node: pod.node_name().is_none(),
             phase: match (pod.phase(), purpose) {
-                (Phase::Running, _) | (Phase::Succeeded | Phase::Failed, Purpose::Logs) => 0,
+                (Phase::Running, _) | (Phase::Succeeded | Phase::Failed, PodPurpose::Logs) => 0,
                 (Phase::Unknown, _) => 1,
                 (Phase::Pending, _) => 2,
-                (Phase::Succeeded | Phase::Failed, Purpose::Connect) => 3,
+                (Phase::Succeeded | Phase::Failed, PodPurpose::Connect) => 3,
             },
             is_terminating: pod.is_terminating(),
             ready_since_ms: Reverse(ready_since.map(Reverse)),
-            restarts: if purpose == Purpose::Logs { restarts.saturating_neg() } else { restarts },
+            restarts: if purpose == PodPurpose::Logs { restarts.saturating_neg() } else { restarts },
             created_ms: pod.meta().creation_timestamp.map_or(i64::MAX, |time| time.unix_ms()),
             name: pod.name().to_owned(),
         }
@@ -225,7 +226,7 @@ mod tests {
 
     #[test]
     fn the_table_of_better_pods() {
-        use Purpose::{Connect, Logs};
+        use PodPurpose::{Connect, Logs};
         for (purposes, better, worse) in [
             (&[Logs, Connect][..], "Pending created=2", "Pending unbound created=1"),
             (&[Logs, Connect], "Running created=2", "Pending created=1"),

@@ -15,7 +15,7 @@ use crate::objects;
 use crate::targets::SelectArgs;
 
 /// The media type of aggregated discovery, with which one answer lists the resources of all API groups.
-const EVERYTHING: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+const AGGREGATED_DISCOVERY: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 /// One version of a resource, such as `deployments` in `apps/v1`.
 #[derive(Debug, Clone, Default)]
@@ -35,7 +35,7 @@ pub struct HttpResource {
 pub async fn discover(connection: &Connection) -> Result<Vec<HttpResource>, CliError> {
     let mut all: Vec<HttpResource> = Vec::new();
     for path in ["/api", "/apis"] {
-        let request = HttpRequest { media_type: EVERYTHING, ..HttpRequest::get(path) };
+        let request = HttpRequest { media_type: AGGREGATED_DISCOVERY, ..HttpRequest::get(path) };
         let groups = connection.client.http(Operation::new("list", "the kinds"), &request).await?;
         for group in elements(&groups["items"]) {
             let first = all.len();
@@ -64,9 +64,9 @@ pub async fn discover(connection: &Connection) -> Result<Vec<HttpResource>, CliE
 /// Finds the resource to which an object belongs. The catalog caches the server's resources, and asks the server only
 /// when it meets a custom kind that is not in the cache.
 #[derive(Default)]
-pub struct Catalog(Vec<HttpResource>);
+pub struct ResourceCatalog(Vec<HttpResource>);
 
-impl Catalog {
+impl ResourceCatalog {
     /// The resource of an object from a manifest, and the namespace of that object.
     pub async fn place(
         &mut self,

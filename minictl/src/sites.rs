@@ -9,19 +9,21 @@ use crate::error::CliError;
 use crate::local::SitePorts;
 
 /// An object that the gateway serves.
-pub struct Served<'a> {
+pub struct RouteObject<'a> {
     /// Empty for an Ingress.
     pub kind: &'static str,
     pub name: &'a str,
 }
 
-impl Served<'_> {
+impl RouteObject<'_> {
     /// Reads `KIND/NAME`; `None` for another kind.
-    pub fn parse(word: &str) -> Option<Served<'_>> {
+    pub fn parse(word: &str) -> Option<RouteObject<'_>> {
         let (kind, name) = word.split_once('/')?;
         match minipod_routing::gateway_api::ApiKind::parse(kind).filter(|kind| kind.has_explanation()) {
-            Some(kind) => Some(Served { kind: kind.name(), name }),
-            None => Some(Served { kind: "", name: crate::targets::name_of(minipod_proto::Kind::Ingress, word).ok()? }),
+            Some(kind) => Some(RouteObject { kind: kind.name(), name }),
+            None => {
+                Some(RouteObject { kind: "", name: crate::targets::name_of(minipod_proto::Kind::Ingress, word).ok()? })
+            }
         }
     }
 }

@@ -14,27 +14,27 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::connection::Connection;
 use crate::console::print_stderr;
-use crate::container_states::{ended_state, is_running, status_of};
+use crate::container_states::{is_running, status_of, terminated_state};
 use crate::error::CliError;
 use crate::view::pod_status::summary;
 use crate::view::text;
 
 /// The pause after a failed read or a broken watch. After the pause, the wait reads the object again and starts a new
 /// watch.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long calls may fail, after the API server has answered once, before the wait fails too.
 const MAX_OUTAGE: Duration = Duration::from_secs(30);
 /// How long the first read of the object may take if the deadline comes earlier. With `--timeout=0` the user does not
 /// want to wait, but does want to know the object's state.
 const FIRST_READ: Duration = Duration::from_secs(5);
 /// Maximum length of a wait, 136 years. A much longer one would overflow the clock.
-const LONGEST: Duration = Duration::from_secs(u32::MAX as u64);
+const MAX_WAIT: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// Maximum number of attempts to change an object that other clients write too.
 const MAX_ATTEMPTS: usize = 20;
 
 /// Repeats `attempt`, which reads an object and writes it, if another client has written the object in between.
-pub async fn despite_conflicts<T>(mut attempt: impl AsyncFnMut() -> Result<T, CliError>) -> Result<T, CliError> {
+pub async fn retry_on_conflict<T>(mut attempt: impl AsyncFnMut() -> Result<T, CliError>) -> Result<T, CliError> {
     for _ in 1..MAX_ATTEMPTS {
         match attempt().await {
             Err(CliError::Client(error)) if error.is_conflict() || error.is_already_exists() => {}
@@ -46,7 +46,7 @@ pub async fn despite_conflicts<T>(mut attempt: impl AsyncFnMut() -> Result<T, Cl
 
 /// The deadline of a wait that begins now.
 pub fn deadline(timeout: Duration) -> Instant {
-    Instant::now() + timeout.min(LONGEST)
+    Instant::now() + timeout.min(MAX_WAIT)
 }
 
 /// Calls `check` with the present object and again after each change, until `check` returns a value. `check(None)`
@@ -89,7 +89,7 @@ pub async fn until_all<T>(
                 if outage_since.get_or_insert_with(Instant::now).elapsed() > MAX_OUTAGE {
                     return Err(error.into());
                 }
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             }
             Err(error) => return Err(error.into()),
@@ -117,7 +117,7 @@ pub async fn until_all<T>(
                 }
             }
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -199,14 +199,14 @@ fn has_started(pod: &Pod, container: &str) -> bool {
         return pod.phase() == Phase::Running;
     }
     status_of(pod, container).is_some_and(|status| {
-        is_running(status) || ended_state(status).is_some()
+        is_running(status) || terminated_state(status).is_some()
         // The container has ended and waits for its next run.
         || status.last_state.as_ref().is_some_and(|state| state.terminated.is_some())
     })
 }
 
 /// Waits until a pod is gone or has ended. Returns a text that says what happened, such as `it was deleted`.
-pub async fn for_end(connection: &Connection, pod: &Pod) -> Result<String, CliError> {
+pub async fn for_termination(connection: &Connection, pod: &Pod) -> Result<String, CliError> {
     until(connection, Kind::Pod, (pod.namespace(), pod.name()), |object| match object.and_then(Object::as_pod) {
         None => Some("it was deleted".to_owned()),
         Some(now) if now.uid() != pod.uid() => Some("it was deleted, and another one has its name".to_owned()),

@@ -14,17 +14,17 @@ use crate::connection::Connection;
 use crate::console::print_stderr;
 use crate::container_states::is_running;
 use crate::error::CliError;
-use crate::sleepers::{self, Sleeper};
+use crate::sleep_workloads::{self, SleepWorkload};
 use crate::view::{text, why};
 use crate::{pod_choice, targets, waiting};
 
 /// The time from the ready pod until the command has opened its stream, which then counts as use.
-const HOLD: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(100);
+const KEEP_AWAKE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pods for which a command waits.
 #[derive(Debug, Clone, Copy)]
-pub enum Want<'a> {
+pub enum AwaitedPods<'a> {
     /// All replicas.
     All,
     /// The pod of a StatefulSet with this name.
@@ -35,7 +35,7 @@ pub enum Want<'a> {
 
 /// A command that needs a running pod.
 #[derive(Debug, Clone, Copy)]
-pub struct Visit {
+pub struct WakeOptions {
     /// Such as `exec`. The workload's condition names it.
     pub command: &'static str,
     /// The longest wait. `None`: as long as a connection would wait.
@@ -44,7 +44,7 @@ pub struct Visit {
     pub is_quiet: bool,
 }
 
-impl Visit {
+impl WakeOptions {
     /// As [`pod_choice::name`], after a wake if one is needed.
     pub async fn pod_name(self, connection: &Connection, word: &str) -> Result<String, CliError> {
         self.wake(connection, word).await?;
@@ -59,27 +59,29 @@ impl Visit {
         }
 
         let object = pod_choice::selecting(connection, word).await?;
-        let found = sleepers::behind(connection, &object).await;
+        let found = sleep_workloads::behind(connection, &object).await;
         if let Some(sleeper) = found.iter().filter(|it| it.lacks_pods()).min_by_key(|it| it.cannot_wake.is_some()) {
             let stays = |pod: &Pod| is_ready(pod) && !Depth::Stop.is_reached_by(pod);
             let is_served_by_another = object.kind_of() == Some(Kind::Service)
                 && pod_choice::pods_of(connection, &object).await?.iter().any(stays);
             if !is_served_by_another {
-                self.wake_and_wait(connection, sleeper, Want::OneOf(&object)).await?;
+                self.wake_and_wait(connection, sleeper, AwaitedPods::OneOf(&object)).await?;
             }
         }
 
-        Ok(found.iter().any(Sleeper::can_stop).then_some(object))
+        Ok(found.iter().any(SleepWorkload::can_stop).then_some(object))
     }
 
-    /// As [`Visit::wake`] for the name of a pod. Only the pods of a StatefulSet get their names again.
+    /// As [`WakeOptions::wake`] for the name of a pod. Only the pods of a StatefulSet get their names again.
     pub async fn wake_pod(
         self,
         connection: &Connection,
         namespace: &str,
         name: &str,
     ) -> Result<Option<Object>, CliError> {
-        let Some(set) = sleepers::set_of(connection, namespace, name).await.filter(Sleeper::can_stop) else {
+        let Some(set) =
+            sleep_workloads::stateful_set_of(connection, namespace, name).await.filter(SleepWorkload::can_stop)
+        else {
             return Ok(None);
         };
 
@@ -87,15 +89,20 @@ impl Visit {
         let age_s = Time::from(minipod_clock::now()).seconds.abs_diff(set.sleeping.since.seconds);
         let still_starts = set.sleeping.state == State::Woken && age_s < set.time_to_wake().as_secs();
         if set.lacks_pods() || still_starts {
-            self.wake_and_wait(connection, &set, Want::Named(name)).await?;
+            self.wake_and_wait(connection, &set, AwaitedPods::Named(name)).await?;
         }
 
         Ok(Some(set.object))
     }
 
-    async fn wake_and_wait(self, connection: &Connection, sleeper: &Sleeper, want: Want<'_>) -> Result<(), CliError> {
+    async fn wake_and_wait(
+        self,
+        connection: &Connection,
+        sleeper: &SleepWorkload,
+        want: AwaitedPods<'_>,
+    ) -> Result<(), CliError> {
         if sleeper.sleeping.state.is_stopping() {
-            match request(connection, sleeper, HOLD, self.command).await {
+            match request(connection, sleeper, KEEP_AWAKE, self.command).await {
                 // The pods still run, and the command's stream keeps them.
                 Err(_) if sleeper.sleeping.state == State::FallingAsleep => return Ok(()),
                 Err(error @ (ClientError::Denied { .. } | ClientError::Unsupported { .. })) => {
@@ -116,7 +123,7 @@ impl Visit {
 /// Asks the API server to wake the workload, and to keep it awake for `hold`.
 pub async fn request(
     connection: &Connection,
-    sleeper: &Sleeper,
+    sleeper: &SleepWorkload,
     hold: Duration,
     purpose: &str,
 ) -> Result<(), ClientError> {
@@ -127,29 +134,29 @@ pub async fn request(
 /// Waits for the pods themselves, because a stopped workload counts its replicas as ready.
 pub async fn until_awake(
     connection: &Connection,
-    sleeper: &Sleeper,
-    want: Want<'_>,
+    sleeper: &SleepWorkload,
+    want: AwaitedPods<'_>,
     timeout: Duration,
 ) -> Result<(), CliError> {
     let meta = sleeper.object.meta();
     let begun = Instant::now();
-    let selecting = if let Want::OneOf(object) = want { object } else { &sleeper.object };
+    let selecting = if let AwaitedPods::OneOf(object) = want { object } else { &sleeper.object };
     let mut obstacle = sleeper.cannot_wake.as_ref();
     loop {
         let look = async {
-            let now = Sleeper::of(connection.client.get_object(sleeper.kind, &meta.namespace, &meta.name).await?);
+            let now = SleepWorkload::of(connection.client.get_object(sleeper.kind, &meta.namespace, &meta.name).await?);
             let pods = pod_choice::pods_of(connection, selecting).await?;
-            let facts = Facts { sleeper: now.as_ref(), replicas: now.as_ref().unwrap_or(sleeper).replicas, pods };
-            Ok::<Next, CliError>(facts.decide(want, begun.elapsed(), timeout))
+            let facts = WakeState { sleeper: now.as_ref(), replicas: now.as_ref().unwrap_or(sleeper).replicas, pods };
+            Ok::<WaitDecision, CliError>(facts.decide(want, begun.elapsed(), timeout))
         };
 
         match look.await {
-            Ok(Next::Go) => return Ok(()),
-            Ok(Next::Fail(why)) => {
+            Ok(WaitDecision::Go) => return Ok(()),
+            Ok(WaitDecision::Fail(why)) => {
                 let hint = format!("see: minictl why {}", sleeper.argument());
                 return Err(CliError::failed(format!("{} {why}", sleeper.name()), hint));
             }
-            Ok(Next::Wait) => {
+            Ok(WaitDecision::Wait) => {
                 if let Some(obstacle) = obstacle.take() {
                     let name = sleeper.name();
                     let why = text::line(&obstacle.message);
@@ -159,29 +166,30 @@ pub async fn until_awake(
             Err(CliError::Client(error)) if waiting::is_temporary(&error) && begun.elapsed() < timeout => {}
             Err(error) => return Err(error),
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Next {
+enum WaitDecision {
     Go,
     Wait,
     /// With the end of a sentence about the workload.
     Fail(String),
 }
 
-struct Facts<'a> {
+struct WakeState<'a> {
     /// `None` if somebody has turned its sleep off during the wait.
-    sleeper: Option<&'a Sleeper>,
+    sleeper: Option<&'a SleepWorkload>,
     replicas: u32,
     pods: Vec<Pod>,
 }
 
-impl Facts<'_> {
-    fn decide(mut self, want: Want<'_>, waited: Duration, timeout: Duration) -> Next {
-        self.pods.retain(|pod| !pod.is_terminating() && !matches!(want, Want::Named(name) if name != pod.name()));
-        let wants_all = matches!(want, Want::All);
+impl WakeState<'_> {
+    fn decide(mut self, want: AwaitedPods<'_>, waited: Duration, timeout: Duration) -> WaitDecision {
+        self.pods
+            .retain(|pod| !pod.is_terminating() && !matches!(want, AwaitedPods::Named(name) if name != pod.name()));
+        let wants_all = matches!(want, AwaitedPods::All);
         let wanted = if wants_all { self.replicas as usize } else { 1 };
         let serves = |pod: &&Pod| is_ready(pod) && !(wants_all && Depth::Freeze.is_reached_by(pod));
         let ready = self.pods.iter().filter(serves).count();
@@ -189,24 +197,25 @@ impl Facts<'_> {
 
         // Until the controller has seen the wake, it may still delete a ready pod.
         if ready >= wanted && !(state.is_down() || state.is_stopping() || state.is_asleep()) {
-            return Next::Go;
+            return WaitDecision::Go;
         }
 
         let is_late = waited >= timeout;
         // The user may want to look into the pod because it does not become ready.
         if !wants_all && (is_late || state == State::WakeFailed) && self.pods.iter().any(has_process) {
-            return Next::Go;
+            return WaitDecision::Go;
         }
 
         let obstacle = self.sleeper.and_then(|it| it.cannot_wake.as_ref());
         match obstacle.filter(|it| it.cause != Obstacle::NoReadyPod) {
             // The condition may still name an obstacle that the user has removed a moment ago.
-            _ if !is_late => Next::Wait,
-            Some(it) => Next::Fail(format!("cannot wake: {}", it.message)),
+            _ if !is_late => WaitDecision::Wait,
+            Some(it) => WaitDecision::Fail(format!("cannot wake: {}", it.message)),
             None => {
-                let trouble = self.pods.iter().find_map(|it| Some(format!("pod {} {}", it.name(), why::trouble(it)?)));
+                let trouble =
+                    self.pods.iter().find_map(|it| Some(format!("pod {} {}", it.name(), why::first_problem(it)?)));
                 let trouble = trouble.unwrap_or_else(|| format!("{ready} of {wanted} pods are ready"));
-                Next::Fail(format!("is not awake after {} s: {trouble}", timeout.as_secs()))
+                WaitDecision::Fail(format!("is not awake after {} s: {trouble}", timeout.as_secs()))
             }
         }
     }
@@ -243,9 +252,9 @@ mod tests {
     fn the_table_of_waits() {
         use State::{Stopped, WakeFailed, Waking, Woken};
         let object = Object::empty(Kind::StatefulSet);
-        let one = Want::OneOf(&object);
-        let all = Want::All;
-        let second = Want::Named("db-1");
+        let one = AwaitedPods::OneOf(&object);
+        let all = AwaitedPods::All;
+        let second = AwaitedPods::Named("db-1");
 
         for (state, cause, pods, want, waited_s, expected) in [
             (Stopped, None, "ready ready", one, 0, "Wait"),
@@ -265,7 +274,7 @@ mod tests {
             (WakeFailed, Some(Obstacle::NoReadyPod), "unready", all, 60, "after 60 s: pod db-0 "),
         ] {
             let since = Time::default();
-            let sleeper = Sleeper {
+            let sleeper = SleepWorkload {
                 kind: Kind::StatefulSet,
                 object: object.clone(),
                 sleeping: Sleeping { state, since, message: String::new() },
@@ -274,7 +283,7 @@ mod tests {
             };
 
             let made = pods.split_whitespace().enumerate().map(pod).collect();
-            let facts = Facts { sleeper: Some(&sleeper), replicas: 2, pods: made };
+            let facts = WakeState { sleeper: Some(&sleeper), replicas: 2, pods: made };
             let next = facts.decide(want, Duration::from_secs(waited_s), Duration::from_secs(60));
             assert!(format!("{next:?}").contains(expected), "{state:?} {pods:?} {waited_s}: {next:?}");
         }

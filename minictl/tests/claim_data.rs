@@ -46,7 +46,7 @@ async fn until_new(fake: &Fake, kind: Kind, key: &str) -> Object {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("no new {kind} {key}"))
+    tokio::time::timeout(WAIT_TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("no new {kind} {key}"))
 }
 
 /// Gives the next new object this status.
@@ -56,7 +56,7 @@ async fn end(fake: &Fake, kind: Kind, key: &str, status: Value) {
     fake.put(Object::from_json(kind, json).unwrap());
 }
 
-async fn run(fake: &Fake, words: &str) -> Ran {
+async fn run(fake: &Fake, words: &str) -> CommandOutput {
     minictl(fake, &Vec::from_iter(words.split(' '))).await
 }
 
@@ -71,7 +71,7 @@ fn backup(name: &str, damage: &str) -> BackupSummary {
     BackupSummary { name: name.into(), claims: vec![claim], ..BackupSummary::default() }
 }
 
-fn fails_with(ran: &Ran, part: &str) {
+fn fails_with(ran: &CommandOutput, part: &str) {
     assert!(ran.code != Some(0) && ran.stderr.contains(part), "want {part:?}: {}{}", ran.stdout, ran.stderr);
 }
 
@@ -142,7 +142,7 @@ async fn drain_evicts_a_pod_with_a_claim_only_if_no_node_fits() {
         }
         fake.remove(Kind::Pod, "default/db");
     };
-    let (ran, _) = tokio::join!(minictl(&fake, &words), tokio::time::timeout(PATIENCE, server));
+    let (ran, _) = tokio::join!(minictl(&fake, &words), tokio::time::timeout(WAIT_TIMEOUT, server));
     assert!(ok(&ran).contains("evicted") && ran.stderr.contains("stays on node-a"), "{}", ran.stderr);
 }
 

@@ -74,7 +74,7 @@ async fn apply_prints_the_objects_that_result() {
 }
 
 #[tokio::test]
-async fn applying_to_what_ends_is_told() {
+async fn applying_to_a_terminating_object_is_reported() {
     let fake = fake().await;
     let dir = tempfile::tempdir().unwrap();
     fake.put(running("a"));
@@ -166,7 +166,7 @@ async fn some_objects_need_no_manifest() {
 }
 
 #[tokio::test]
-async fn a_bad_manifest_is_told_whole_and_nothing_is_sent() {
+async fn all_manifest_errors_are_reported_and_nothing_is_sent() {
     let fake = fake().await;
     let dir = tempfile::tempdir().unwrap();
     let bad = MANIFEST.replace("image: x", "imag: x").replace("data:", "date:");
@@ -272,7 +272,7 @@ async fn no_grace_is_a_second_and_no_timeout_has_no_end() {
     let fake = fake().await;
     fake.put(running("a"));
     let ending = async {
-        let late = tokio::time::Instant::now() + PATIENCE;
+        let late = tokio::time::Instant::now() + WAIT_TIMEOUT;
         while fake.calls("watch") == 0 {
             assert!(tokio::time::Instant::now() < late, "it does not wait for the end");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -300,7 +300,7 @@ async fn watch_goes_on_and_survives_a_broken_stream() {
         lines.take(3).map(|line| line.expect("UTF-8")).collect::<Vec<String>>()
     });
 
-    let late = tokio::time::Instant::now() + PATIENCE;
+    let late = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while fake.calls("watch") == 0 {
         assert!(tokio::time::Instant::now() < late, "it never watched");
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -309,7 +309,7 @@ async fn watch_goes_on_and_survives_a_broken_stream() {
     fake.put(pod("b"));
     fake.break_streams();
     fake.put(pod("c"));
-    let lines = tokio::time::timeout(PATIENCE, reader).await;
+    let lines = tokio::time::timeout(WAIT_TIMEOUT, reader).await;
     child.kill().expect("it runs");
     let stderr = ran(child.wait_with_output().expect("it ended")).stderr;
     assert_eq!(lines.expect("three lines in time").unwrap(), ["pod/a", "pod/b", "pod/c"], "{stderr}");
@@ -392,7 +392,7 @@ async fn port_forward_carries_connections_and_tells_what_goes_wrong() {
 
         for text in ["first", "second"] {
             let mut stream = std::net::TcpStream::connect(&echo).expect("it listens");
-            stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+            stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
             stream.write_all(text.as_bytes()).expect("sent");
             stream.shutdown(std::net::Shutdown::Write).expect("half closed");
             let mut answer = String::new();
@@ -401,7 +401,7 @@ async fn port_forward_carries_connections_and_tells_what_goes_wrong() {
         }
 
         let mut stream = std::net::TcpStream::connect(&closed).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
 
         // The connection ends or is reset. In both cases no data arrives.
         let mut nothing = Vec::new();
@@ -412,7 +412,7 @@ async fn port_forward_carries_connections_and_tells_what_goes_wrong() {
         std::io::BufRead::read_line(&mut std::io::BufReader::new(stderr), &mut told).expect("UTF-8");
         told
     });
-    let told = tokio::time::timeout(PATIENCE, serving).await.expect("in time").expect("as expected");
+    let told = tokio::time::timeout(WAIT_TIMEOUT, serving).await.expect("in time").expect("as expected");
     assert!(told.contains("port 9") && told.contains("nothing listens"), "{told}");
 }
 

@@ -33,7 +33,7 @@ fn project(text: &str) -> TempDir {
     dir
 }
 
-async fn compose(fake: &Fake, dir: &TempDir, words: &str) -> Ran {
+async fn compose(fake: &Fake, dir: &TempDir, words: &str) -> CommandOutput {
     let path = dir.path().join("compose.yaml").display().to_string();
     minictl(fake, &["compose", "-f", &path].into_iter().chain(words.split(' ')).collect::<Vec<_>>()).await
 }
@@ -57,7 +57,7 @@ async fn change(fake: &Fake, name: &str, patch: Value) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, created).await.expect("the Deployment is created");
+    tokio::time::timeout(WAIT_TIMEOUT, created).await.expect("the Deployment is created");
     let mut json = deployment(fake, name);
     json_patch::merge(&mut json, &patch);
     fake.put(Object::from_json(Kind::Deployment, json).expect("a Deployment"));
@@ -228,7 +228,7 @@ x-minipod: {backup: {destination: nas, schedule: '0 3 * * *'}}
 ";
 
 #[track_caller]
-fn fails_with(ran: &Ran, part: &str) {
+fn fails_with(ran: &CommandOutput, part: &str) {
     assert!(ran.code == Some(1) && ran.stderr.contains(part), "want {part:?}: {}{}", ran.stdout, ran.stderr);
 }
 

@@ -9,7 +9,7 @@ use minipod_client::fake::Fake;
 use minipod_proto::v1::{Object, Secret};
 use minipod_proto::{Kind, Resource, manifest};
 
-use crate::support::{PATIENCE, command, fake, fake_pod, minictl, ok, pod, ran};
+use crate::support::{WAIT_TIMEOUT, command, fake, fake_pod, minictl, ok, pod, ran};
 
 /// The fake API server sends nothing to this URL.
 const ADD_ALARM: [&str; 7] = ["alarms", "add", "phone", "https://alerts.invalid/new", "--format", "ntfy", "--no-test"];
@@ -24,7 +24,7 @@ fn put(fake: &Fake, kind: Kind, key: &str, fields: &str) {
 }
 
 async fn until(holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "minictl has not made the expected call");
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -25,7 +25,7 @@ async fn with_shop(ports: &str) -> Fake {
     fake
 }
 
-async fn run(fake: &Fake, line: &str) -> Ran {
+async fn run(fake: &Fake, line: &str) -> CommandOutput {
     minictl(fake, &line.split(' ').collect::<Vec<_>>()).await
 }
 
@@ -91,7 +91,7 @@ async fn expose_keeps_the_other_fields_of_an_ingress() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expose_writes_nothing_for_a_wrong_wish() {
+async fn expose_writes_nothing_for_invalid_arguments() {
     let fake = with_shop("{containerPort: 1}, {containerPort: 2}").await;
     put(&fake, Kind::Service, "default/other", "spec: {selector: {app: other}, ports: [{port: 80}]}");
     put(&fake, Kind::Service, "default/own", "spec: {selector: {app: shop}, ports: [{port: 80, targetPort: 1}]}");

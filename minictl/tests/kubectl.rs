@@ -24,7 +24,7 @@ fn started(name: &str, container: &str) -> Pod {
 
 /// Waits until minictl has made this call `times` times.
 async fn called(fake: &Fake, call: &'static str, times: usize) {
-    let late = tokio::time::Instant::now() + PATIENCE;
+    let late = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while fake.calls(call) < times {
         assert!(tokio::time::Instant::now() < late, "{call} was called {} times", fake.calls(call));
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -76,7 +76,7 @@ async fn port_forward_ends_with_its_pod() {
             std::io::Read::read_to_string(&mut child.0.stderr.take().expect("piped"), &mut said).expect("UTF-8");
             (code, said)
         });
-        let (code, said) = tokio::time::timeout(PATIENCE, ended).await.expect("it ends in time").expect("waited");
+        let (code, said) = tokio::time::timeout(WAIT_TIMEOUT, ended).await.expect("it ends in time").expect("waited");
         assert!(
             code == Some(1) && said.contains("lost connection to pod web") && said.contains(says),
             "{what}: {said}"
@@ -303,7 +303,7 @@ async fn a_drain_ends_when_no_pod_is_left() {
     let fake = fake().await;
     fake.put(running("early"));
     let evicted = async |key: &str| {
-        let late = tokio::time::Instant::now() + PATIENCE;
+        let late = tokio::time::Instant::now() + WAIT_TIMEOUT;
         while fake.stored(Kind::Pod, key).is_none_or(|pod| pod.meta().deletion_timestamp.is_none()) {
             assert!(tokio::time::Instant::now() < late, "{key} is not evicted");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -454,7 +454,7 @@ async fn run_makes_a_pod_of_one_container() {
 
     // With -i and --rm: minictl prints the container's output, deletes the pod, and exits with the container's code.
     let playing = async {
-        let late = tokio::time::Instant::now() + PATIENCE;
+        let late = tokio::time::Instant::now() + WAIT_TIMEOUT;
         while fake.stored(Kind::Pod, "default/job").is_none() {
             assert!(tokio::time::Instant::now() < late, "no pod was made");
             tokio::time::sleep(Duration::from_millis(5)).await;

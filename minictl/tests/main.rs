@@ -4,20 +4,20 @@
 mod support;
 
 // Tests.
-mod alarms;
+mod alerts;
 mod claim_data;
 mod cli;
 mod compose;
+mod deleted_pods;
 mod deletion;
 mod gateway;
-mod gone_pods;
 mod help;
 mod images;
 mod kubectl;
 mod network;
 mod problems;
-mod releases;
 mod restore;
+mod rollouts;
 mod sidecars;
 mod terminal;
 mod ui;

@@ -98,7 +98,7 @@ async fn a_watch_of_problems_tells_of_an_outage_and_goes_on() {
         fake.heal();
         assert!(lines.any(|line| line.starts_with("CRITICAL NodeLost")));
     });
-    tokio::time::timeout(PATIENCE, follow).await.expect("the changes come in time").expect("the lines are right");
+    tokio::time::timeout(WAIT_TIMEOUT, follow).await.expect("the changes come in time").expect("the lines are right");
 }
 
 /// The tests of the rules compare each problem's command with these files.

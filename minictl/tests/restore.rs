@@ -54,12 +54,12 @@ async fn cluster(claims: &[(&str, &str)], others: &[Object]) -> Fake {
 }
 
 /// Runs `backup restore`. Also returns each restored claim as `NAMESPACE/NAME<BACKUP`.
-async fn restore(fake: &Fake, words: &str) -> (Ran, String) {
+async fn restore(fake: &Fake, words: &str) -> (CommandOutput, String) {
     restore_with(fake, words, &Progress { phase: Phase::Succeeded, ..Progress::default() }).await
 }
 
 /// Each new VolumeRestore gets the status `end`. A promotion succeeds, with a copy that is five hours old.
-async fn restore_with(fake: &Fake, words: &str, end: &Progress) -> (Ran, String) {
+async fn restore_with(fake: &Fake, words: &str, end: &Progress) -> (CommandOutput, String) {
     let client = Client::new(&Options::servers(&fake.url())).unwrap();
     let mut filled = Vec::new();
     let server = async {
@@ -110,7 +110,7 @@ fn perform(fake: &Fake, request: &Object, claims: &[String], end: &Progress) {
 }
 
 /// The row of the claim `web` in the table.
-fn row(ran: &Ran) -> String {
+fn row(ran: &CommandOutput) -> String {
     let line = ran.stdout.lines().rfind(|line| line.starts_with("default")).unwrap_or(&ran.stderr);
     Vec::from_iter(line.split_whitespace()).join(" ")
 }

@@ -14,17 +14,17 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Termios, tcgetattr};
 
 use crate::sidecars;
-use crate::support::PATIENCE;
+use crate::support::WAIT_TIMEOUT;
 
 /// A terminal on which minictl runs. Dropping it kills minictl.
-struct Stage {
+struct TerminalSession {
     keyboard: File,
     /// Kept open, so that the test can read the terminal's modes after the end of minictl.
     terminal: File,
     minictl: Child,
 }
 
-impl Stage {
+impl TerminalSession {
     fn with(server: &str, arguments: &[&str]) -> Self {
         let keyboard = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
         grantpt(&keyboard).expect("granted");
@@ -48,7 +48,7 @@ impl Stage {
     }
 
     async fn until_raw(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !self.is_raw() {
             assert!(self.minictl.try_wait().expect("wait").is_none(), "minictl ended: {}", self.shown());
             assert!(Instant::now() < deadline, "the terminal never became raw");
@@ -57,7 +57,7 @@ impl Stage {
     }
 
     async fn exit_code(&mut self) -> Option<i32> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             if let Some(status) = self.minictl.try_wait().expect("wait") {
                 return status.code();
@@ -74,7 +74,7 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
+impl Drop for TerminalSession {
     fn drop(&mut self) {
         let _ = self.minictl.kill();
         let _ = self.minictl.wait();
@@ -94,11 +94,11 @@ async fn fake() -> Fake {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_terminal_is_given_back_after_the_program() {
     let fake = fake().await;
-    let mut stage = Stage::with(&fake.url(), &["exec", "-it", "web", "--", "exit", "7"]);
+    let mut stage = TerminalSession::with(&fake.url(), &["exec", "-it", "web", "--", "exit", "7"]);
     let before = format!("{:?}", stage.modes().local_modes);
     assert_eq!(stage.exit_code().await, Some(7), "the program's exit code");
     assert_eq!(format!("{:?}", stage.modes().local_modes), before);
-    let mut stage = Stage::with(&fake.url(), &["exec", "-it", "web", "--", "nope"]);
+    let mut stage = TerminalSession::with(&fake.url(), &["exec", "-it", "web", "--", "nope"]);
     assert_ne!(stage.exit_code().await, Some(0));
     assert_eq!(format!("{:?}", stage.modes().local_modes), before);
 }
@@ -107,12 +107,12 @@ async fn the_terminal_is_given_back_after_the_program() {
 async fn the_terminal_is_given_back_after_a_signal() {
     let fake = fake().await;
     for (signal, code) in [("TERM", 143), ("HUP", 129), ("INT", 130), ("QUIT", 131)] {
-        let mut stage = Stage::with(&fake.url(), &["exec", "-it", "web", "--", "cat"]);
+        let mut stage = TerminalSession::with(&fake.url(), &["exec", "-it", "web", "--", "cat"]);
         stage.until_raw().await;
 
         // All keys reach the remote program. On a terminal that is not raw, this one would send a signal.
         stage.keyboard.write_all(b"\x03hello").expect("typed");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut shown = String::new();
         while !shown.contains("hello") {
             assert!(Instant::now() < deadline, "{shown:?}");
@@ -130,7 +130,7 @@ async fn the_terminal_is_given_back_after_a_signal() {
 async fn the_progress_of_a_release_stays_in_one_line_until_the_pods_are_back() {
     let fake = fake().await;
     fake.put(sidecars::release("Progressing"));
-    let mut stage = Stage::with(&fake.url(), &["rollout", "status", sidecars::NAME, "--timeout=20s"]);
+    let mut stage = TerminalSession::with(&fake.url(), &["rollout", "status", sidecars::NAME, "--timeout=20s"]);
     let mut shown = String::new();
     for (part, next) in [("Progressing", "RollingBack"), ("RollingBack", "RolledBack")] {
         while !shown.contains(part) {

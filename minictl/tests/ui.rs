@@ -10,7 +10,7 @@ use minipod_client::fake::Fake;
 use minipod_proto::v1::{GoneContainer, GonePod, GonePodList, Problem, ProblemList};
 use minipod_proto::{Kind, Resource, manifest};
 
-use crate::support::{PATIENCE, Running, command, fake, minictl, running};
+use crate::support::{Running, WAIT_TIMEOUT, command, fake, minictl, running};
 
 const NOBODY: u32 = 65_534;
 const MARKUP: &str = "<img src=x>";
@@ -55,24 +55,24 @@ spec:
 ";
 
 /// A running `minictl ui`.
-struct RunningPage {
+struct RunningDashboard {
     process: Running,
     addresses: BufReader<ChildStdout>,
     port: u16,
     key: String,
 }
 
-impl RunningPage {
-    fn start(fake: &Fake, variables: &[(&str, &str)]) -> RunningPage {
-        RunningPage::start_with(fake, &["ui"], variables)
+impl RunningDashboard {
+    fn start(fake: &Fake, variables: &[(&str, &str)]) -> RunningDashboard {
+        RunningDashboard::start_with(fake, &["ui"], variables)
     }
 
-    fn start_with(fake: &Fake, arguments: &[&str], variables: &[(&str, &str)]) -> RunningPage {
+    fn start_with(fake: &Fake, arguments: &[&str], variables: &[(&str, &str)]) -> RunningDashboard {
         let mut command = command(&fake.url(), arguments);
         command.envs(variables.iter().copied()).stdin(Stdio::piped()).stderr(Stdio::inherit());
         let mut process = Running(command.spawn().expect("minictl starts"));
         let addresses = BufReader::new(process.0.stdout.take().expect("piped"));
-        let mut page = RunningPage { process, addresses, port: 0, key: String::new() };
+        let mut page = RunningDashboard { process, addresses, port: 0, key: String::new() };
         page.read_address();
         page
     }
@@ -88,7 +88,7 @@ impl RunningPage {
     /// The whole answer. `headers` has commas between its lines.
     fn send(&self, line: &str, headers: &str) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("the page listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time limit");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a time limit");
         let request = format!("{line} HTTP/1.1\r\n{}\r\n\r\n", headers.replace(", ", "\r\n"));
         stream.write_all(request.as_bytes()).expect("sent");
         let mut answer = String::new();
@@ -108,7 +108,7 @@ impl RunningPage {
 
     /// Refreshes a view until it has loaded and has these parts.
     fn until_shown(&self, token: &str, view: &str, parts: &[&str]) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let html = self.get(&format!("/view{view}"), token);
             if !html.contains("data-loading") && parts.iter().all(|part| html.contains(part)) {
@@ -135,7 +135,7 @@ async fn shop() -> Fake {
 #[tokio::test]
 async fn a_key_works_once_and_only_the_page_itself_gets_data() {
     let fake = shop().await;
-    let mut page = RunningPage::start(&fake, &[]);
+    let mut page = RunningDashboard::start(&fake, &[]);
     let shell = page.get(APP, "");
     for header in ["default-src 'none'", "frame-ancestors 'none'", "cache-control: no-store", "policy: no-referrer"] {
         assert!(shell.contains(header), "{header}: {shell}");
@@ -173,7 +173,7 @@ async fn a_key_works_once_and_only_the_page_itself_gets_data() {
 async fn another_user_cannot_use_the_key_unless_that_user_has_run_sudo() {
     let fake = fake().await;
     for (variables, expected) in [(&[][..], "403"), (&[("SUDO_UID", "65534")][..], "200")] {
-        let page = RunningPage::start(&fake, variables);
+        let page = RunningDashboard::start(&fake, variables);
         let request =
             format!(r"GET /session HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {}\r\n\r\n", page.key);
         let script = format!("exec 3<>/dev/tcp/127.0.0.1/{}; printf '{request}' >&3; cat <&3", page.port);
@@ -197,7 +197,7 @@ async fn the_views_only_read_and_keep_text_as_text() {
     fake.gone_pods(GonePodList { pods: vec![gone], ..GonePodList::default() });
     fake.log("default/u0/main", &format!("last said {MARKUP}\n"));
 
-    let page = RunningPage::start(&fake, &[]);
+    let page = RunningDashboard::start(&fake, &[]);
     let token = page.token();
     for (view, parts) in [
         ("/", &["node-a", "web-1", "https://shop.example/", ESCAPED][..]),
@@ -233,7 +233,7 @@ async fn a_team_sees_its_namespace_and_learns_what_is_hidden() {
     foreign.meta_mut().namespace = "other".into();
     fake.put(foreign);
     fake.allow_only("default");
-    let page = RunningPage::start(&fake, &[]);
+    let page = RunningDashboard::start(&fake, &[]);
     let token = page.token();
     // This fake answers like an API server without the list of problems.
     let parts = ["<h1>default <small>namespace", "web-1", "may not read the nodes", "could not read the problems"];
@@ -245,7 +245,7 @@ async fn a_team_sees_its_namespace_and_learns_what_is_hidden() {
 
     // This login has no rights in its context's namespace. Its empty list says nothing about the cluster.
     fake.put_problems(ProblemList { is_partial: true, ..ProblemList::default() });
-    let page = RunningPage::start_with(&fake, &["ui", "-n", "other", "--server", &fake.url()], &[]);
+    let page = RunningDashboard::start_with(&fake, &["ui", "-n", "other", "--server", &fake.url()], &[]);
     let flags = format!("Add --server {} to each command", fake.url());
     let parts = ["may not see all problems", "may not read ingresses", "may not read cronjobs", &flags];
     assert!(!page.until_shown(&page.token(), "/", &parts).contains("all-well"));
@@ -255,7 +255,7 @@ async fn a_team_sees_its_namespace_and_learns_what_is_hidden() {
 async fn without_the_api_server_the_data_is_old_and_not_all_is_well() {
     let fake = shop().await;
     fake.put_problems(ProblemList::default());
-    let page = RunningPage::start(&fake, &[]);
+    let page = RunningDashboard::start(&fake, &[]);
     let token = page.token();
     page.until_shown(&token, "/", &["web-1", "all-well"]);
     drop(fake);

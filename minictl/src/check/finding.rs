@@ -96,7 +96,7 @@ pub enum Source {
 
 /// The evidence that turns a finding into a violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Proof {
+pub enum Confirmation {
     /// One look is enough, because all facts of the finding are from one revision.
     Once,
     /// Two looks in a row must have the finding. For example, two processes that both looks have seen were alive at the
@@ -112,7 +112,7 @@ pub enum Proof {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub invariant: Invariant,
-    pub proof: Proof,
+    pub confirmation: Confirmation,
     /// Identifies the finding from one look to the next.
     pub id: String,
     /// A sentence that names the objects.
@@ -123,8 +123,8 @@ pub struct Finding {
 
 impl Finding {
     /// A finding that depends only on the store. Its text is also its id.
-    pub fn new(invariant: Invariant, proof: Proof, text: String) -> Finding {
-        Finding { invariant, proof, id: text.clone(), text, sources: Vec::new() }
+    pub fn new(invariant: Invariant, confirmation: Confirmation, text: String) -> Finding {
+        Finding { invariant, confirmation, id: text.clone(), text, sources: Vec::new() }
     }
 
     /// Adds a source.
@@ -147,7 +147,7 @@ impl Finding {
 
 /// The reason why some invariants could not be checked completely.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gap {
+pub struct CoverageGap {
     pub invariants: &'static [Invariant],
     pub source: Source,
     pub text: String,
@@ -157,9 +157,9 @@ pub struct Gap {
 
 /// Everything that the rules say about the facts.
 #[derive(Debug, Default)]
-pub struct Judgement {
+pub struct Evaluation {
     pub findings: Vec<Finding>,
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<CoverageGap>,
     /// Sentences about risks that break no invariant. The report has those of the last look.
     pub warnings: Vec<String>,
     /// Sentences about things that work, but that the user may not expect.

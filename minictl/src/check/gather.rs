@@ -10,7 +10,7 @@ use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, NodeInspection, Object, Pod, ProblemList, StoredObject};
 use minipod_proto::{Kind, Resource, features};
 
-use super::facts::{Facts, Listed, Stored, Unanswered};
+use super::cluster_state::{ClusterState, ListedRevisions, SourceError, StoreSnapshot};
 use super::finding::{LISTED_KINDS, Source};
 use super::params;
 
@@ -22,12 +22,16 @@ const NODES_AT_ONCE: usize = 64;
 const LISTED_ONCE: [Kind; 3] = [Kind::Event, Kind::Role, Kind::ClusterRole];
 
 /// Updates `facts`: reads the store, and then the sources in `only`, or all sources if `only` is `None`.
-pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Source>>) -> Result<(), ClientError> {
+pub async fn refresh(
+    client: &Client,
+    facts: &mut ClusterState,
+    only: Option<&BTreeSet<Source>>,
+) -> Result<(), ClientError> {
     // Frees the previous copy first, so that a large store is not in memory twice.
-    facts.store = Stored::default();
+    facts.store = StoreSnapshot::default();
     facts.store = stored(client).await?;
     let had_policies = params::has_policies(facts);
-    let Facts { store, objects, lists, members, kernels, .. } = facts;
+    let ClusterState { store, objects, lists, members, kernels, .. } = facts;
     let is_wanted = |source: Source| only.is_none_or(|only| only.contains(&source));
     kernels.retain(|name, _| store.nodes.contains_key(name));
 
@@ -53,7 +57,7 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
             let items = match list {
                 // An API server of an earlier release does not know these kinds.
                 Err(ClientError::Invalid { .. }) if is_recent(kind) => Ok(Vec::new()),
-                list => list.map(|list| list.items).map_err(unanswered),
+                list => list.map(|list| list.items).map_err(source_error),
             };
             objects.insert(kind, items);
         }
@@ -61,7 +65,7 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
 
     let read_members = async {
         if is_wanted(Source::Members) {
-            *members = Some((store.revision, client.inspect_members(store.revision).await.map_err(unanswered)));
+            *members = Some((store.revision, client.inspect_members(store.revision).await.map_err(source_error)));
         }
     };
 
@@ -75,18 +79,18 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
 
     // Missing parameters give only warnings, so the checker asks again only if a list of policies has failed.
     if !had_policies {
-        let needs = params::needs(facts);
+        let needs = params::requirements(facts);
         facts.missing_params = params::missing(client, needs).await;
     }
     Ok(())
 }
 
-async fn problems(client: &Client) -> Result<ProblemList, Unanswered> {
+async fn problems(client: &Client) -> Result<ProblemList, SourceError> {
     client.problems("").await.map_err(|error| match error {
         ClientError::Unsupported { .. } => {
-            Unanswered { reason: "the API server is too old to list them; upgrade it".to_owned(), is_transient: false }
+            SourceError { reason: "the API server is too old to list them; upgrade it".to_owned(), is_transient: false }
         }
-        error => unanswered(error),
+        error => source_error(error),
     })
 }
 
@@ -95,8 +99,8 @@ fn is_recent(kind: Kind) -> bool {
         || matches!(kind, Kind::MutatingAdmissionPolicy | Kind::MutatingAdmissionPolicyBinding)
 }
 
-async fn stored(client: &Client) -> Result<Stored, ClientError> {
-    let mut store = Stored::default();
+async fn stored(client: &Client) -> Result<StoreSnapshot, ClientError> {
+    let mut store = StoreSnapshot::default();
     let read = client.inspect_store(|piece| {
         (store.revision, store.now_ms) = (piece.revision, piece.now_ms);
         store.settings = piece.settings;
@@ -129,35 +133,35 @@ fn decode<K: Resource>(stored: StoredObject, damaged: &mut Vec<(Kind, String, St
     }
 }
 
-async fn all_lists(client: &Client) -> BTreeMap<String, Result<Listed, Unanswered>> {
+async fn all_lists(client: &Client) -> BTreeMap<String, Result<ListedRevisions, SourceError>> {
     let servers: Vec<Client> = client.each().collect();
     let answers = join_all(servers.iter().map(listed)).await;
     servers.iter().map(Client::servers).zip(answers).collect()
 }
 
-async fn listed(server: &Client) -> Result<Listed, Unanswered> {
-    let mut all = Listed::new();
+async fn listed(server: &Client) -> Result<ListedRevisions, SourceError> {
+    let mut all = ListedRevisions::new();
     for kind in [Kind::Node, Kind::Pod] {
-        let list = server.list_objects(kind, &Query::all()).await.map_err(unanswered)?;
+        let list = server.list_objects(kind, &Query::all()).await.map_err(source_error)?;
         let revision = |object: &Object| object.meta().resource_version.parse().unwrap_or(0);
         all.extend(list.items.iter().map(|object| ((kind, object.key()), revision(object))));
     }
     Ok(all)
 }
 
-async fn named_kernel(client: &Client, node: &Node) -> (String, Result<NodeInspection, Unanswered>) {
-    let not_asked = |reason: &str| Err(Unanswered { reason: reason.to_owned(), is_transient: false });
+async fn named_kernel(client: &Client, node: &Node) -> (String, Result<NodeInspection, SourceError>) {
+    let not_asked = |reason: &str| Err(SourceError { reason: reason.to_owned(), is_transient: false });
     let answer = if is_marked_silent(node) {
         not_asked("it is silent")
     } else if !node.declares(features::INSPECTION) {
         not_asked("its agent is too old to tell what the kernel has")
     } else {
-        client.inspect_node(node.name()).await.map_err(unanswered)
+        client.inspect_node(node.name()).await.map_err(source_error)
     };
     (node.name().to_owned(), answer)
 }
 
-fn unanswered(error: ClientError) -> Unanswered {
+fn source_error(error: ClientError) -> SourceError {
     let is_transient = !matches!(error, ClientError::Unsupported { .. } | ClientError::Denied { .. });
-    Unanswered { reason: error.to_string(), is_transient }
+    SourceError { reason: error.to_string(), is_transient }
 }

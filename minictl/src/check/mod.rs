@@ -13,21 +13,21 @@
 //! finding    the invariants, and what a rule can say about them
 //! ```
 
-mod facts;
+mod cluster_state;
 mod finding;
 mod gather;
-mod judge;
 mod params;
 mod report;
+mod rules;
 mod suspects;
 
 use std::time::Instant;
 
 use minipod_client::{Client, ClientError};
 
-use self::facts::Facts;
+use self::cluster_state::ClusterState;
 pub use self::report::Report;
-use self::suspects::Suspects;
+use self::suspects::FindingTracker;
 
 /// Checks the cluster. A healthy, idle cluster needs one look. With suspects the check takes about 15 s more, and at
 /// most about 45 s more.
@@ -36,16 +36,16 @@ use self::suspects::Suspects;
 /// When no API server can read the store, the user lacks a right, or the API server has version 0.1.0. It is not an
 /// error if a node or a member of the store does not answer: the report names it.
 pub async fn run(client: &Client) -> Result<Report, ClientError> {
-    let mut facts = Facts::default();
-    let mut suspects = Suspects::default();
-    gather::look(client, &mut facts, None).await?;
+    let mut facts = ClusterState::default();
+    let mut suspects = FindingTracker::default();
+    gather::refresh(client, &mut facts, None).await?;
     let begun = Instant::now();
     loop {
-        let judgement = judge::judge(&facts);
-        let Some(next) = suspects.note(&judgement, begun.elapsed()) else {
-            return Ok(Report::new(&facts, suspects.into_proven(), &judgement));
+        let evaluation = rules::evaluate(&facts);
+        let Some(next) = suspects.note(&evaluation, begun.elapsed()) else {
+            return Ok(Report::new(&facts, suspects.into_proven(), &evaluation));
         };
         tokio::time::sleep(next.pause).await;
-        gather::look(client, &mut facts, Some(&next.sources)).await?;
+        gather::refresh(client, &mut facts, Some(&next.sources)).await?;
     }
 }

@@ -11,7 +11,7 @@ use minipod_kube_schema::openapi::prefix;
 use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
 use serde::{Deserialize, de::IgnoredAny};
 
-use super::facts::Facts;
+use super::cluster_state::ClusterState;
 use crate::resources::HttpResource;
 
 /// The kinds of the policies, each with the kind of its bindings.
@@ -44,7 +44,7 @@ struct ParamList {
 
 /// A binding with parameters, whose policy refuses a write if it fails.
 #[derive(Debug)]
-pub struct Need {
+pub struct ParamRequirement {
     policy_kind: Kind,
     policy: String,
     binding: String,
@@ -54,7 +54,7 @@ pub struct Need {
 
 /// The reason why a binding gets no parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lack {
+pub enum MissingParams {
     /// The cluster does not serve their kind.
     Kind,
     /// The binding names a namespace, and the kind has none.
@@ -64,13 +64,13 @@ pub enum Lack {
 }
 
 /// Whether the facts have all lists of policies and bindings.
-pub fn has_policies(facts: &Facts) -> bool {
+pub fn has_policies(facts: &ClusterState) -> bool {
     let is_listed = |kind: Kind| matches!(facts.objects.get(&kind), Some(Ok(_)));
     POLICY_KINDS.into_iter().all(|(policy_kind, binding_kind)| is_listed(policy_kind) && is_listed(binding_kind))
 }
 
 /// The bindings that depend on parameters.
-pub fn needs(facts: &Facts) -> Vec<Need> {
+pub fn requirements(facts: &ClusterState) -> Vec<ParamRequirement> {
     let mut all = Vec::new();
     for (policy_kind, binding_kind) in POLICY_KINDS {
         let is_mutating = policy_kind == Kind::MutatingAdmissionPolicy;
@@ -98,7 +98,13 @@ pub fn needs(facts: &Facts) -> Vec<Need> {
                 (spec.policy_name, spec.param_ref)
             };
             if let (Some(kind), Some(reference)) = (kinds.get(policy.as_str()).cloned(), reference) {
-                all.push(Need { policy_kind, policy, binding: object.meta().name.clone(), kind, reference });
+                all.push(ParamRequirement {
+                    policy_kind,
+                    policy,
+                    binding: object.meta().name.clone(),
+                    kind,
+                    reference,
+                });
             }
         }
     }
@@ -107,21 +113,21 @@ pub fn needs(facts: &Facts) -> Vec<Need> {
 }
 
 /// Asks the cluster for the parameters of each binding. A request without an answer shows no lack.
-pub async fn missing(client: &Client, needs: Vec<Need>) -> Vec<(Need, Lack)> {
+pub async fn missing(client: &Client, needs: Vec<ParamRequirement>) -> Vec<(ParamRequirement, MissingParams)> {
     let mut all = Vec::new();
     for need in needs {
-        if let Some(lack) = find_lack(client, &need).await {
+        if let Some(lack) = find_missing(client, &need).await {
             all.push((need, lack));
         }
     }
     all
 }
 
-async fn find_lack(client: &Client, need: &Need) -> Option<Lack> {
+async fn find_missing(client: &Client, need: &ParamRequirement) -> Option<MissingParams> {
     let request = HttpRequest::get(prefix(&need.kind.api_version));
     let served = match client.http(Operation::new("list", "the kinds"), &request).await {
         Ok(served) => serde_json::from_value::<ResourceList>(served).ok()?,
-        Err(error) => return error.is_not_found().then_some(Lack::Kind),
+        Err(error) => return error.is_not_found().then_some(MissingParams::Kind),
     };
     let request = match need.path_of_params(&served) {
         Ok(path) => HttpRequest::get(path?),
@@ -129,17 +135,17 @@ async fn find_lack(client: &Client, need: &Need) -> Option<Lack> {
     };
     let list = client.http(Operation::new("list", "the parameters of a policy"), &request).await.ok()?;
     let list: ParamList = serde_json::from_value(list).ok()?;
-    list.items.unwrap_or_default().is_empty().then_some(Lack::Object)
+    list.items.unwrap_or_default().is_empty().then_some(MissingParams::Object)
 }
 
-impl Need {
+impl ParamRequirement {
     /// The path of the list that must not be empty; `None` if the binding also works without parameters. `served` has
     /// the resources of the parameters' API version. Without a namespace in the binding, the list is that of all
     /// namespaces.
-    fn path_of_params(&self, served: &ResourceList) -> Result<Option<String>, Lack> {
-        let Need { kind, reference, .. } = self;
+    fn path_of_params(&self, served: &ResourceList) -> Result<Option<String>, MissingParams> {
+        let ParamRequirement { kind, reference, .. } = self;
         let is_wanted = |resource: &&ServedResource| resource.kind == kind.kind && !resource.name.contains('/');
-        let found = served.resources.iter().flatten().find(is_wanted).ok_or(Lack::Kind)?;
+        let found = served.resources.iter().flatten().find(is_wanted).ok_or(MissingParams::Kind)?;
         let resource = HttpResource {
             api_version: kind.api_version.clone(),
             plural: found.name.clone(),
@@ -147,7 +153,7 @@ impl Need {
             ..HttpResource::default()
         };
         if !resource.is_namespaced && !reference.namespace.is_empty() {
-            return Err(Lack::Scope);
+            return Err(MissingParams::Scope);
         }
         if reference.parameter_not_found_action != ParameterNotFoundAction::Deny {
             return Ok(None);
@@ -162,15 +168,16 @@ impl Need {
     }
 
     /// The sentence for the report.
-    pub fn warning(&self, lack: Lack) -> String {
-        let Need { policy_kind, policy, binding, kind: ParamKind { api_version, kind, .. }, reference } = self;
+    pub fn warning(&self, lack: MissingParams) -> String {
+        let ParamRequirement { policy_kind, policy, binding, kind: ParamKind { api_version, kind, .. }, reference } =
+            self;
         let advice = match lack {
-            Lack::Kind => {
+            MissingParams::Kind => {
                 format!("the cluster has no kind {kind} in {api_version}: correct paramKind, or add the kind")
             }
-            Lack::Scope => format!("a {kind} has no namespace: remove paramRef.namespace"),
-            Lack::Object if reference.selector.is_some() => format!("paramRef selects no {kind}: create one"),
-            Lack::Object => {
+            MissingParams::Scope => format!("a {kind} has no namespace: remove paramRef.namespace"),
+            MissingParams::Object if reference.selector.is_some() => format!("paramRef selects no {kind}: create one"),
+            MissingParams::Object => {
                 let name = format!("{}/{}", reference.namespace, reference.name);
                 format!("its parameter, the {kind} {}, is missing: create it", name.trim_start_matches('/'))
             }
@@ -189,9 +196,9 @@ mod tests {
 
     use super::*;
 
-    fn needs_of(policy_kind: Kind, is_marked: bool, on_failure: &str, reference: &str) -> Vec<Need> {
+    fn needs_of(policy_kind: Kind, is_marked: bool, on_failure: &str, reference: &str) -> Vec<ParamRequirement> {
         let binding_kind = Kind::from_name(&format!("{policy_kind}Binding")).expect("a kind");
-        let mut facts = Facts::default();
+        let mut facts = ClusterState::default();
         for (kind, spec) in [
             (policy_kind, format!("failurePolicy: {on_failure}, paramKind: {{apiVersion: v1, kind: ConfigMap}}")),
             (binding_kind, format!("policyName: a, paramRef: {{{reference}}}")),
@@ -204,7 +211,7 @@ mod tests {
             facts.objects.insert(kind, Ok(vec![object]));
         }
 
-        needs(&facts)
+        requirements(&facts)
     }
 
     #[test]

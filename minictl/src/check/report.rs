@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use super::facts::Facts;
-use super::finding::{Gap, Invariant, Judgement};
+use super::cluster_state::ClusterState;
+use super::finding::{CoverageGap, Evaluation, Invariant};
 use crate::view::text;
 
 /// The text shows this many violations and gaps of each invariant. JSON has all of them.
@@ -26,15 +26,15 @@ pub struct Report {
 }
 
 impl Report {
-    pub(super) fn new(facts: &Facts, violations: Vec<(Invariant, String)>, judgement: &Judgement) -> Report {
-        let of_gap = |gap: &Gap| gap.invariants.iter().map(|one| (*one, gap.text.clone())).collect::<Vec<_>>();
-        let mut gaps: Vec<_> = judgement.gaps.iter().flat_map(of_gap).collect();
+    pub(super) fn new(facts: &ClusterState, violations: Vec<(Invariant, String)>, evaluation: &Evaluation) -> Report {
+        let of_gap = |gap: &CoverageGap| gap.invariants.iter().map(|one| (*one, gap.text.clone())).collect::<Vec<_>>();
+        let mut gaps: Vec<_> = evaluation.gaps.iter().flat_map(of_gap).collect();
         gaps.sort();
         Report {
             violations,
             gaps,
-            warnings: judgement.warnings.clone(),
-            notes: judgement.notes.clone(),
+            warnings: evaluation.warnings.clone(),
+            notes: evaluation.notes.clone(),
             settings: facts.store.settings.clone(),
             revision: facts.store.revision,
             nodes: facts.store.nodes.len(),
@@ -149,12 +149,12 @@ mod tests {
     #[test]
     fn each_invariant_has_a_line() {
         let invariants = &[Invariant::Orphans, Invariant::Alive];
-        let gap = Gap { invariants, source: Source::Lists, text: "node a: old".into(), is_transient: false };
+        let gap = CoverageGap { invariants, source: Source::Lists, text: "node a: old".into(), is_transient: false };
         let violations = (0..12).map(|n| (Invariant::Orphans, format!("\x1b[2J{n}"))).collect();
         let warnings = vec!["a\x1b risk".into(); 15];
         let notes = vec!["plain".into()];
-        let judgement = Judgement { gaps: vec![gap], warnings, notes, ..Judgement::default() };
-        let report = Report::new(&Facts::default(), violations, &judgement);
+        let evaluation = Evaluation { gaps: vec![gap], warnings, notes, ..Evaluation::default() };
+        let report = Report::new(&ClusterState::default(), violations, &evaluation);
         let shown = report.to_string();
         let results: Vec<&str> =
             shown.lines().filter(|line| line[1..].starts_with("  ") && !line.starts_with(' ')).collect();

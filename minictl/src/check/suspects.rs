@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::finding::{Finding, Invariant, Judgement, Proof, Source};
+use super::finding::{Confirmation, Evaluation, Finding, Invariant, Source};
 
-/// A finding with [`Proof::Lasting`] must last this long. A pod that was deleted by force gets 2 s to end, and the rest
+/// A finding with [`Confirmation::Lasting`] must last this long. A pod that was deleted by force gets 2 s to end, and the rest
 /// is a margin for a busy node. The checker also retries a source that does not answer for this long.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// A finding with [`Proof::Probed`] must last this long. Agents probe each other at least every 30 s.
-const PROBE_PATIENCE: Duration = Duration::from_secs(45);
-/// The pause after the first look. Each following pause is twice as long as the one before, up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+const CONFIRMATION_PERIOD: Duration = Duration::from_secs(15);
+/// A finding with [`Confirmation::Probed`] must last this long. Agents probe each other at least every 30 s.
+const PROBE_CONFIRMATION_PERIOD: Duration = Duration::from_secs(45);
+/// The pause after the first look. Each following pause is twice as long as the one before, up to [`MAX_BACKOFF`].
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
 
 /// The findings of the looks so far.
 #[derive(Debug, Default)]
-pub struct Suspects {
-    looks: u32,
+pub struct FindingTracker {
+    passes: u32,
     /// The time at which each unproven finding was first seen.
     open: BTreeMap<(Invariant, String), Duration>,
     proven: BTreeMap<(Invariant, String), String>,
@@ -27,29 +27,29 @@ pub struct Suspects {
 
 /// When to take the next look, and which sources it reads.
 #[derive(Debug, PartialEq, Eq)]
-pub struct NextLook {
+pub struct NextPass {
     pub pause: Duration,
     pub sources: BTreeSet<Source>,
 }
 
-impl Suspects {
+impl FindingTracker {
     /// Records the result of a look. `now` is the time since the first look. Returns `None` if no more looks are
     /// needed.
-    pub fn note(&mut self, judgement: &Judgement, now: Duration) -> Option<NextLook> {
+    pub fn note(&mut self, evaluation: &Evaluation, now: Duration) -> Option<NextPass> {
         let before = std::mem::take(&mut self.open);
         let mut sources = BTreeSet::new();
-        for finding in &judgement.findings {
+        for finding in &evaluation.findings {
             let key = (finding.invariant, finding.id.clone());
             let since = before.get(&key).copied();
             if self.proven.contains_key(&key) || since.is_none() && !self.admits(finding) {
                 continue;
             }
 
-            let is_proven = match finding.proof {
-                Proof::Once => true,
-                Proof::Twice => since.is_some(),
-                Proof::Lasting => since.is_some_and(|since| now >= since + PATIENCE),
-                Proof::Probed => since.is_some_and(|since| now >= since + PROBE_PATIENCE),
+            let is_proven = match finding.confirmation {
+                Confirmation::Once => true,
+                Confirmation::Twice => since.is_some(),
+                Confirmation::Lasting => since.is_some_and(|since| now >= since + CONFIRMATION_PERIOD),
+                Confirmation::Probed => since.is_some_and(|since| now >= since + PROBE_CONFIRMATION_PERIOD),
             };
 
             if is_proven {
@@ -60,20 +60,20 @@ impl Suspects {
             }
         }
 
-        let gaps = || judgement.gaps.iter().filter(|_| now < PATIENCE);
+        let gaps = || evaluation.gaps.iter().filter(|_| now < CONFIRMATION_PERIOD);
         self.retried = gaps().map(|gap| gap.source.clone()).collect();
         sources.extend(self.retried.iter().cloned());
-        let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.looks)).min(LONGEST_PAUSE);
-        self.looks += 1;
-        (!self.open.is_empty() || gaps().any(|gap| gap.is_transient)).then_some(NextLook { pause, sources })
+        let pause = INITIAL_BACKOFF.saturating_mul(2_u32.saturating_pow(self.passes)).min(MAX_BACKOFF);
+        self.passes += 1;
+        (!self.open.is_empty() || gaps().any(|gap| gap.is_transient)).then_some(NextPass { pause, sources })
     }
 
     /// Whether a new finding counts. After the first look, most sources are not read again, and a busy cluster has new
     /// suspects at every moment. So a later finding counts only if it needs no confirmation, or if one of its sources
     /// had not answered in the previous look.
     fn admits(&self, finding: &Finding) -> bool {
-        self.looks == 0
-            || finding.proof == Proof::Once
+        self.passes == 0
+            || finding.confirmation == Confirmation::Once
             || finding.sources.iter().any(|source| self.retried.contains(source))
     }
 
@@ -85,37 +85,37 @@ impl Suspects {
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Gap;
+    use super::super::finding::CoverageGap;
     use super::*;
 
     /// Builds the result of a look from a short notation. `1x`, `2x`, `Lx` and `Px` are findings on node x with the
     /// proofs Once, Twice, Lasting and Probed. `?x` and `!x` say that node x has not answered, for a transient and for
     /// a permanent reason.
-    fn judgement(words: &str) -> Judgement {
-        let mut judgement = Judgement::default();
+    fn evaluation(words: &str) -> Evaluation {
+        let mut evaluation = Evaluation::default();
         for (sign, node) in words.split_whitespace().map(|word| word.split_at(1)) {
-            let proof = match sign {
-                "1" => Proof::Once,
-                "2" => Proof::Twice,
-                "L" => Proof::Lasting,
-                "P" => Proof::Probed,
+            let confirmation = match sign {
+                "1" => Confirmation::Once,
+                "2" => Confirmation::Twice,
+                "L" => Confirmation::Lasting,
+                "P" => Confirmation::Probed,
                 _ => {
                     let source = Source::Node(node.to_owned());
                     let text = String::new();
-                    judgement.gaps.push(Gap { invariants: &[], source, text, is_transient: sign == "?" });
+                    evaluation.gaps.push(CoverageGap { invariants: &[], source, text, is_transient: sign == "?" });
                     continue;
                 }
             };
-            judgement.findings.push(Finding::new(Invariant::Orphans, proof, node.to_owned()).on([node]));
+            evaluation.findings.push(Finding::new(Invariant::Orphans, confirmation, node.to_owned()).on([node]));
         }
 
-        judgement
+        evaluation
     }
 
     #[test]
     fn only_proven_findings_are_reported() {
         // `|` separates the looks, which are 6 s apart. Each row has exactly the looks that the check must ask for.
-        for (why, looks, proven) in [
+        for (why, passes, proven) in [
             ("healthy", "", ""),
             ("one revision is proof", "1a", "a"),
             ("seen once", "2a|", ""),
@@ -131,19 +131,19 @@ mod tests {
             ("a late node's suspects get their whole time", "?a|La|La|La|La", "a"),
             ("a suspect's node is away in between", "La|?a|La|La|La|La", "a"),
         ] {
-            let mut suspects = Suspects::default();
-            let looks = looks.split('|').collect::<Vec<_>>();
-            for (index, look) in looks.iter().enumerate() {
-                let next = suspects.note(&judgement(look), Duration::from_secs(6 * index as u64));
-                assert_eq!(next.is_some(), index + 1 < looks.len(), "{why}: after look {index}");
+            let mut suspects = FindingTracker::default();
+            let passes = passes.split('|').collect::<Vec<_>>();
+            for (index, look) in passes.iter().enumerate() {
+                let next = suspects.note(&evaluation(look), Duration::from_secs(6 * index as u64));
+                assert_eq!(next.is_some(), index + 1 < passes.len(), "{why}: after look {index}");
             }
             assert_eq!(suspects.into_proven().into_iter().map(|(_, text)| text).collect::<String>(), proven, "{why}");
         }
     }
 
     #[test]
-    fn the_next_look_reads_only_suspects_and_missing_nodes() {
-        let next = Suspects::default().note(&judgement("1a Lb ?c"), Duration::ZERO).expect("another look");
+    fn the_next_pass_reads_only_suspects_and_missing_nodes() {
+        let next = FindingTracker::default().note(&evaluation("1a Lb ?c"), Duration::ZERO).expect("another look");
         assert_eq!(next.sources, ["b", "c"].map(|node| Source::Node(node.to_owned())).into());
     }
 }

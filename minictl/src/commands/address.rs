@@ -134,7 +134,7 @@ async fn set(client: &Client, options: &SetArgs, nodes: &[Node]) -> Result<(), C
         let written = if old.is_some() { client.update(new).await? } else { client.create(new).await? };
         Ok((Pool::read(&old.unwrap_or_default().data).given, Pool::read(&written.data)))
     };
-    let (given, Pool { given: kept, retired, .. }) = waiting::despite_conflicts(write).await?;
+    let (given, Pool { given: kept, retired, .. }) = waiting::retry_on_conflict(write).await?;
     for (key, address) in given.iter().filter(|(key, _)| !kept.contains_key(*key)) {
         print_warning!("service {key} loses its address {address}");
     }

@@ -7,7 +7,7 @@ use crate::connection::Connection;
 use crate::containers::streams::{self, AttachOptions};
 use crate::containers::{self, ContainerArgs};
 use crate::error::CliError;
-use crate::waking::Visit;
+use crate::waking::WakeOptions;
 
 #[derive(Debug, Args)]
 pub struct AttachArgs {
@@ -26,7 +26,7 @@ pub struct AttachArgs {
 /// Connects to the input and output of the container's main process.
 pub async fn run(connection: &Connection, options: &AttachArgs) -> Result<(), CliError> {
     let visit =
-        Visit { command: "attach", timeout: options.choice.pod_running_timeout, is_quiet: options.choice.quiet };
+        WakeOptions { command: "attach", timeout: options.choice.pod_running_timeout, is_quiet: options.choice.quiet };
     let name = &visit.pod_name(connection, &options.pod).await?;
     let container = containers::choose(connection, (&connection.namespace, name), &options.choice).await?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;

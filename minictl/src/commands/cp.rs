@@ -18,7 +18,7 @@ use crate::console::print_stderr;
 use crate::containers::{self, ContainerArgs};
 use crate::error::CliError;
 use crate::view::text;
-use crate::waking::Visit;
+use crate::waking::WakeOptions;
 use crate::{pod_choice, waiting};
 
 /// Number of frames (pieces of the copy) in the queue between the connection and the thread that writes files. With a
@@ -157,7 +157,7 @@ async fn start(
     (namespace, pod, path): (&str, &str, &str),
     container: &str,
 ) -> Result<CopyStart, CliError> {
-    let visit = Visit { command: "cp", timeout: None, is_quiet: false };
+    let visit = WakeOptions { command: "cp", timeout: None, is_quiet: false };
     let (namespace, pod) = if names_workload(connection, namespace, pod).await {
         (connection.namespace.as_str(), visit.pod_name(connection, &format!("{namespace}/{pod}")).await?)
     } else {

@@ -13,7 +13,7 @@ use crate::args::{dry_run, dry_run_note, duration_or_unlimited};
 use crate::connection::Connection;
 use crate::console::{self, print, print_stderr, print_warning};
 use crate::error::{CliError, if_found};
-use crate::resources::{self, Catalog, HttpResource};
+use crate::resources::{self, HttpResource, ResourceCatalog};
 use crate::targets::{self, ChosenObject, SelectArgs};
 use crate::view::text;
 use crate::{manifests, waiting};
@@ -115,7 +115,7 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
 
     // Custom resources are deleted first, because their finalizers need an operator that the same manifests may
     // describe.
-    let mut catalog = Catalog::default();
+    let mut catalog = ResourceCatalog::default();
     for object in custom {
         match delete_custom(connection, &mut catalog, &object, options).await {
             Err(CliError::Client(error)) if error.is_not_found() && options.ignore_not_found => {}
@@ -239,7 +239,7 @@ async fn delete_built_in(
 /// Deletes a custom resource. Unless `--wait` is false, waits until its finalizers are done.
 async fn delete_custom(
     connection: &Connection,
-    catalog: &mut Catalog,
+    catalog: &mut ResourceCatalog,
     object: &Object,
     options: &DeleteArgs,
 ) -> Result<(), CliError> {

@@ -11,8 +11,8 @@ use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::targets::{self, TargetArgs};
 use crate::view::describe;
-use crate::view::network::Survey;
-use crate::{resources, sleepers};
+use crate::view::network::NetworkReports;
+use crate::{resources, sleep_workloads};
 
 /// Prints a page for each object.
 pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), CliError> {
@@ -37,7 +37,7 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
 
     let nodes: Vec<&Node> = objects.iter().filter_map(Object::as_node).collect();
     let all_nodes = super::network::nodes_around(&connection.client, &nodes).await;
-    let survey = Survey::new(&all_nodes);
+    let survey = NetworkReports::new(&all_nodes);
     let now = minipod_clock::now().into();
     for (index, object) in objects.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n\n" };
@@ -53,7 +53,7 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
                 let query = Query::namespace(claim.namespace());
                 let measured = super::why_claims::measure(connection, claim).await;
                 let mut pods = readable_pods(connection, &query).await?;
-                let stand_ins = sleepers::stand_ins(connection, claim.namespace(), &pods).await;
+                let stand_ins = sleep_workloads::placeholder_pods(connection, claim.namespace(), &pods).await;
                 pods.extend(stand_ins);
                 describe::claim(claim, measured.as_ref(), &pods, &events, now)
             }

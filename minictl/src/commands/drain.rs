@@ -267,7 +267,7 @@ mod tests {
     use minipod_proto::v1::Volume;
 
     use super::*;
-    use crate::view::helpers::tests::pod_in_handover;
+    use crate::view::injected_sidecars::tests::pod_in_handover;
 
     #[test]
     fn only_the_pods_own_volumes_count_as_data() {

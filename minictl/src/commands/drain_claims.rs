@@ -12,7 +12,7 @@ use minipod_volume_binding::anchor::HostPathAnchor;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_warning};
 use crate::error::{CliError, if_found};
-use crate::operations::{self, Meter};
+use crate::operations::{self, ProgressMeter};
 use crate::waiting;
 
 /// The beginning of the message of a move that has failed for lack of a target.
@@ -139,7 +139,7 @@ fn removal_error(group: &ClaimGroup, why: &str, state: &str) -> CliError {
 struct RunningMove {
     group: ClaimGroup,
     meta: ObjectMeta,
-    meter: Meter,
+    meter: ProgressMeter,
 }
 
 /// The moves of one `drain`.
@@ -277,7 +277,7 @@ impl<'a> VolumeMoves<'a> {
         let spec = MoveSpec { claim: group.claims.first().cloned().unwrap_or_default(), ..MoveSpec::default() };
         match operations::start_move(self.connection, &group.namespace, &spec).await {
             Ok(started) => {
-                let meter = Meter::new(&format!("volumemove/{}", started.metadata.name), false);
+                let meter = ProgressMeter::new(&format!("volumemove/{}", started.metadata.name), false);
                 self.running.push(RunningMove { group, meta: started.metadata, meter });
             }
             Err(error) if waiting::is_temporary(&error) => return Err(error.into()),

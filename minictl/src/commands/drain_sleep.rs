@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_warning};
 use crate::error::CliError;
-use crate::sleepers::{self, Sleeper};
-use crate::waking::{self, Want};
+use crate::sleep_workloads::{self, SleepWorkload};
+use crate::waking::{self, AwaitedPods};
 
 /// The time for the pods of all woken workloads to become ready. The drain then goes on without them. The first
 /// workload must stay awake for as long.
@@ -39,9 +39,9 @@ pub async fn wake_owners_of_claims(
 
     let keys: BTreeSet<(&str, &str)> = claims.iter().map(|claim| (claim.namespace(), claim.name())).collect();
     let has_data = |pod: &Pod| claims::of_pod(pod).into_iter().any(|name| keys.contains(&(pod.namespace(), name)));
-    let mut owners = sleepers::all(connection, "").await;
+    let mut owners = sleep_workloads::all(connection, "").await;
     owners.retain(|it| it.can_stop() && it.replicas > 0 && templates::pods_of(&it.object).iter().any(has_data));
-    if !owners.iter().any(Sleeper::lacks_pods) {
+    if !owners.iter().any(SleepWorkload::lacks_pods) {
         return Ok(());
     }
 
@@ -58,7 +58,7 @@ pub async fn wake_owners_of_claims(
     let begun = Instant::now();
     for owner in woken {
         let left = WAKE_TIMEOUT.saturating_sub(begun.elapsed());
-        if let Err(error) = waking::until_awake(connection, &owner, Want::All, left).await {
+        if let Err(error) = waking::until_awake(connection, &owner, AwaitedPods::All, left).await {
             print_warning!("{}", error.sentence());
         }
     }
@@ -67,7 +67,7 @@ pub async fn wake_owners_of_claims(
 }
 
 /// Returns whether the workload wakes.
-async fn wake(connection: &Connection, owner: &Sleeper) -> Result<bool, CliError> {
+async fn wake(connection: &Connection, owner: &SleepWorkload) -> Result<bool, CliError> {
     let result = match waking::request(connection, owner, WAKE_TIMEOUT, PURPOSE).await {
         Err(ClientError::Denied { .. } | ClientError::Unsupported { .. }) => wake_by_status(connection, owner).await,
         result => result,
@@ -84,7 +84,10 @@ async fn wake(connection: &Connection, owner: &Sleeper) -> Result<bool, CliError
 }
 
 /// For a role that may patch only the status, and for an API server without the call `Wake`.
-async fn wake_by_status(connection: &Connection, Sleeper { kind, object, .. }: &Sleeper) -> Result<(), ClientError> {
+async fn wake_by_status(
+    connection: &Connection,
+    SleepWorkload { kind, object, .. }: &SleepWorkload,
+) -> Result<(), ClientError> {
     let meta = object.meta();
     let message = format!("{WOKEN_BY}{PURPOSE}");
     let conditions =

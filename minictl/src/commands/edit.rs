@@ -18,7 +18,7 @@ use crate::error::CliError;
 use crate::manifests::encoding;
 use crate::objects;
 use crate::targets::{self, ChosenObject, SelectArgs};
-use crate::view::helpers;
+use crate::view::injected_sidecars;
 
 #[derive(Debug, Args)]
 pub struct EditArgs {
@@ -58,7 +58,7 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         };
 
         if let Some((live, edited)) = live.as_pod().zip(after.first().and_then(Object::as_pod)) {
-            for title in edited_sidecars(live, edited).map(helpers::title) {
+            for title in edited_sidecars(live, edited).map(injected_sidecars::title) {
                 print_warning!("the {title} stays as it is: edit its Sidecar instead");
             }
         }
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn an_edit_of_an_injected_sidecar_is_noticed() {
-        let live = helpers::tests::pod_in_handover();
+        let live = injected_sidecars::tests::pod_in_handover();
         let mut edited = live.clone();
         edited.spec_mut().containers[0].image = "other".into();
         assert_eq!(edited_sidecars(&live, &edited).count(), 0);

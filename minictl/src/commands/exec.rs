@@ -11,7 +11,7 @@ use crate::console::print_stderr;
 use crate::containers::{self, ContainerArgs, streams, terminal};
 use crate::error::CliError;
 use crate::manifests;
-use crate::waking::Visit;
+use crate::waking::WakeOptions;
 
 #[derive(Debug, Args)]
 pub struct ExecArgs {
@@ -47,7 +47,8 @@ pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliE
         return Err(CliError::usage(format!("unexpected argument {word:?}"), hint));
     }
 
-    let visit = Visit { command: "exec", timeout: options.choice.pod_running_timeout, is_quiet: options.choice.quiet };
+    let visit =
+        WakeOptions { command: "exec", timeout: options.choice.pod_running_timeout, is_quiet: options.choice.quiet };
     let (namespace, name) = match (&options.pod, &options.file) {
         (Some(pod), _) => (connection.namespace.clone(), visit.pod_name(connection, pod).await?),
         (None, file) => {

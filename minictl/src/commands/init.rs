@@ -62,7 +62,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     }
 
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
-    let login = StoreDir::of(&server_options).admin_login();
+    let login = StoreDir::of(&server_options).admin_kubeconfig();
     let address_before = own_server(&login).ok().map(|client| client.servers());
     address::open_ipv6_if_new(&mut server_options);
     if let Some(snapshot) = &options.restore {
@@ -133,7 +133,7 @@ fn remind_of_encryption() {
 
 /// Starts the API server, and waits until it answers.
 pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArgs) -> Result<Client, CliError> {
-    let login = StoreDir::of(server_options).admin_login();
+    let login = StoreDir::of(server_options).admin_kubeconfig();
     if let Some(name) = &machine.name {
         server_options.set("MINIPOD_NAME", name);
     }

@@ -67,7 +67,7 @@ pub async fn join_as_server(
     }
     address::open_ipv6_if_new(&mut options);
     let dir = StoreDir::of(&options);
-    let login = dir.admin_login();
+    let login = dir.admin_kubeconfig();
     let own_authority = std::fs::read_to_string(login.with_file_name(CA_CERTIFICATE));
     if own_authority.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
         let message = "this machine has the API server of another cluster";
@@ -91,7 +91,7 @@ pub async fn join_as_server(
     if !joining.node_machine.is_empty() {
         options.set("MINIPOD_NODE_KUBECONFIG", &node_kubeconfig(&OptionsFile::read(Service::Agent)?).to_string_lossy());
     }
-    daemon::check_names(&dir.join_login(), token, joining).await?;
+    daemon::check_names(&dir.join_kubeconfig(), token, joining).await?;
 
     // A token that this machine has used may not let it join a second time.
     let is_new_token = options.get("MINIPOD_APISERVER_JOIN") != Some(token.to_string());
@@ -124,7 +124,7 @@ pub async fn join_as_server(
     }
     print(&format!("API server {name} has joined; its store has {} members\n", voters.len()))?;
     if is_embedded {
-        members::warn_of_two(&voters);
+        members::warn_if_two_voters(&voters);
     }
     Ok(client)
 }
@@ -187,7 +187,7 @@ fn in_place_of_default(default: Option<IpAddr>, sources: &[IpAddr]) -> Option<Ip
 /// Makes room for a new member if this machine's store no longer works with the token's cluster: the address has
 /// changed, the data is damaged, the member was removed, or the cluster was restored elsewhere.
 async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), CliError> {
-    let login = dir.admin_login();
+    let login = dir.admin_kubeconfig();
     let cluster = client_at(&login, &token.servers)?;
     match dir.member() {
         // The server continues to join when it starts.
@@ -195,7 +195,7 @@ async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), C
         Some(record) => {
             let all = cluster.store_status().await?.members;
             match all.iter().find(|member| member.peer_urls.contains(&record.url)) {
-                Some(own) if members::answers(own) => return Ok(()),
+                Some(own) if members::is_responsive(own) => return Ok(()),
                 Some(own) => {
                     members::remove(&cluster.each().collect::<Vec<_>>(), own).await?;
                 }
@@ -227,8 +227,8 @@ async fn give_up_join_at_other_address(token: &JoinToken, dir: &StoreDir, advert
     }
 
     // A server that has never had the store has written no administrator's login.
-    DaemonLogin::join(&dir.join_login(), token, "").await?;
-    let cluster = client_at(&dir.join_login(), &[])?;
+    DaemonLogin::join(&dir.join_kubeconfig(), token, "").await?;
+    let cluster = client_at(&dir.join_kubeconfig(), &[])?;
     let all = cluster.store_status().await?.members;
     let own = all.iter().find(|member| member.peer_urls.contains(&record.url));
     if own.is_some_and(|own| !own.is_learner) {

@@ -70,7 +70,7 @@ pub async fn run(connection: &Connection, options: &PatchArgs) -> Result<(), Cli
         let patched = patched(kind, &live, options.kind, &patch).map_err(wrong)?;
         Ok((connection.client.update_object(patched, options.dry_run).await?, live))
     };
-    let (updated, live) = waiting::despite_conflicts(update).await?;
+    let (updated, live) = waiting::retry_on_conflict(update).await?;
     if let Some(format) = &options.output {
         return console::print_object(format, &updated);
     }

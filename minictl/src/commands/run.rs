@@ -12,7 +12,7 @@ use crate::commands::logs;
 use crate::connection::Connection;
 use crate::console::{print, print_bytes, print_object, print_stderr};
 use crate::containers::streams::{self, AttachOptions};
-use crate::containers::terminal::EndSignals;
+use crate::containers::terminal::TerminationSignals;
 use crate::error::CliError;
 use crate::{objects, operations, waiting};
 
@@ -100,7 +100,7 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
     }
 
     // minictl catches signals only with `--rm`, because it then has to delete the pod before it ends.
-    let mut signals = if options.rm { EndSignals::listen()? } else { EndSignals::default() };
+    let mut signals = if options.rm { TerminationSignals::listen()? } else { TerminationSignals::default() };
 
     // It is safe to cancel `show_output` at any point, because nothing resumes it after a signal.
     let outcome = tokio::select! {

@@ -67,7 +67,7 @@ pub async fn run(connection: &Connection, options: &TaintArgs) -> Result<(), Cli
     check_removals(&nodes, &changes)?;
     for node in nodes {
         let attempt = async || change_node(connection, options, node.name(), &changes).await;
-        let result = waiting::despite_conflicts(attempt).await?;
+        let result = waiting::retry_on_conflict(attempt).await?;
         print(&format!("node/{} {result}{}\n", text::line(node.name()), dry_run_note(options.dry_run)))?;
     }
 

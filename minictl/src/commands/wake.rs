@@ -13,10 +13,10 @@ use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::objects;
-use crate::sleepers::{self, Sleeper};
+use crate::sleep_workloads::{self, SleepWorkload};
 use crate::targets::{self, TargetArgs};
 use crate::view::text;
-use crate::waking::{self, Want};
+use crate::waking::{self, AwaitedPods};
 
 /// The number of workloads that wake side by side. Each asks the API server several times a second.
 const MAX_CONCURRENT_WAKES: usize = 8;
@@ -67,7 +67,7 @@ pub async fn run(connection: &Connection, options: &WakeArgs) -> Result<(), CliE
 }
 
 /// Each workload once, even if several Services lead to it.
-async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<Sleeper>, CliError> {
+async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<SleepWorkload>, CliError> {
     let TargetArgs { targets: words, select } = &options.objects;
     let can_sleep = |kind: &Kind| *kind == Kind::Service || templates::SLEEPING_KINDS.contains(kind);
     if let Some(kind) = targets::parse(words)?.iter().map(|target| target.kind).find(|kind| !can_sleep(kind)) {
@@ -85,7 +85,7 @@ async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<Sleep
         let kind = target.kind;
         let is_named = target.object.is_none();
         let object = target.read(connection).await?;
-        let mut found = sleepers::behind(connection, &object).await;
+        let mut found = sleep_workloads::behind(connection, &object).await;
 
         // A workload that is scaled to 0 is an error only for a user who has asked for just that one.
         found.retain(|it| it.replicas > 0 || (is_named && kind != Kind::Service));
@@ -99,7 +99,7 @@ async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<Sleep
     Ok(by_uid.into_values().collect())
 }
 
-async fn wake(connection: &Connection, options: &WakeArgs, sleeper: &Sleeper) -> Result<(), CliError> {
+async fn wake(connection: &Connection, options: &WakeArgs, sleeper: &SleepWorkload) -> Result<(), CliError> {
     if sleeper.replicas == 0 {
         let hint = format!("give it one: minictl scale {} --replicas=1", sleeper.argument());
         return Err(CliError::failed(format!("{} has 0 replicas", sleeper.name()), hint));
@@ -108,7 +108,7 @@ async fn wake(connection: &Connection, options: &WakeArgs, sleeper: &Sleeper) ->
     waking::request(connection, sleeper, options.hold, "").await?;
     if options.wait {
         let timeout = options.timeout.unwrap_or_else(|| sleeper.time_to_wake());
-        waking::until_awake(connection, sleeper, Want::All, timeout).await?;
+        waking::until_awake(connection, sleeper, AwaitedPods::All, timeout).await?;
     }
     print(&format!("{} {}\n", sleeper.name(), if options.wait { "is awake" } else { "wakes" }))
 }

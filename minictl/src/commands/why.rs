@@ -13,9 +13,11 @@ use crate::args::ExplanationFormat;
 use crate::connection::Connection;
 use crate::console::{print, print_note, print_stderr};
 use crate::error::CliError;
-use crate::sleepers::{self, Sleeper};
-use crate::view::network::{self, Survey, Weight};
-use crate::view::{claim_data, explanation, outlook, refusals, sidecar, text, why, why_held, why_workload};
+use crate::sleep_workloads::{self, SleepWorkload};
+use crate::view::network::{self, NetworkReports, Severity};
+use crate::view::{
+    admission_denials, claim_data, eviction_forecast, explanation, sidecar, text, why, why_blocked, why_workload,
+};
 use crate::{fields, loaded_images, objects, targets};
 
 /// Maximum number of nodes that are read for a workload or a Service.
@@ -37,7 +39,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         if options.output == Some(ExplanationFormat::Json) {
             return Err(CliError::usage("only the explanation of a pod has a JSON form", "leave out -o json"));
         }
-        return match crate::sites::Served::parse(&options.pod) {
+        return match crate::sites::RouteObject::parse(&options.pod) {
             Some(served) => super::why_route::object(connection, served).await,
             None if options.pod.contains("://") => super::why_route::url(connection, &options.pod).await,
             None => print(&of_object(connection, &options.pod).await?),
@@ -46,7 +48,9 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
 
     let pod = match connection.client.get::<Pod>(&connection.namespace, name).await {
         Err(error) if error.is_not_found() && options.output != Some(ExplanationFormat::Json) => {
-            let set = sleepers::set_of(connection, &connection.namespace, name).await.filter(Sleeper::lacks_pods);
+            let set = sleep_workloads::stateful_set_of(connection, &connection.namespace, name)
+                .await
+                .filter(SleepWorkload::lacks_pods);
             return print(&of_object(connection, &set.ok_or(error)?.name()).await?);
         }
         pod => pod?,
@@ -107,7 +111,7 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
     let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
     let named = targets::OneObjectArgs { object: vec![word.to_owned()] };
     let without_pods = [Kind::PersistentVolumeClaim, Kind::Node, Kind::APIService];
-    let kinds = [&SCALABLE[..], &others, &sidecars::KINDS, &why_held::CONTAINERS, &without_pods];
+    let kinds = [&SCALABLE[..], &others, &sidecars::KINDS, &why_blocked::PARENT_KINDS, &without_pods];
     let (kind, object) = named.get(connection, &kinds.concat()).await?;
 
     if let Some(node) = object.as_node() {
@@ -115,17 +119,17 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
         let ready = if node.is_ready() { joined(&[format!("node {name} is ready")]) } else { String::new() };
         let problems = why::node_problems(name, Some(node), minipod_clock::now().into());
         let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, name).await };
-        return Ok(ready + &problems + &unusual_paths(connection, node, Weight::Note).await + &joined(&affected));
+        return Ok(ready + &problems + &unusual_paths(connection, node, Severity::Note).await + &joined(&affected));
     }
 
     if let Some(claim) = object.as_claim() {
         let mut lines = super::why_claims::of_claim(connection, claim).await;
-        let stopped = sleepers::stand_ins(connection, &connection.namespace, &[]).await;
+        let stopped = sleep_workloads::placeholder_pods(connection, &connection.namespace, &[]).await;
         lines.extend(claim_data::users(claim, &stopped).iter().map(|user| format!("  used by {user}")));
         if object.meta().deletion_timestamp.is_some() {
             // A user who may not list the pods still gets the other facts.
             let pods = connection.client.list::<Pod>(&Query::namespace(&connection.namespace)).await;
-            lines.extend(why_held::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
+            lines.extend(why_blocked::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
         }
         return Ok(joined(&lines));
     }
@@ -136,8 +140,8 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
     if let Some(found) = objects::sidecar(&object)? {
         return Ok(joined(&sidecar::why::lines(&found)));
     }
-    if why_held::CONTAINERS.contains(&kind) {
-        return Ok(joined(&why_held::deletion(kind, &object)));
+    if why_blocked::PARENT_KINDS.contains(&kind) {
+        return Ok(joined(&why_blocked::deletion(kind, &object)));
     }
 
     let mut pods = Vec::new();
@@ -153,7 +157,7 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
         lines.splice(1..1, refused.iter().map(|line| format!("  {line}")));
     }
 
-    why_held::add_to(&mut lines, &object, &pods, &events);
+    why_blocked::add_to(&mut lines, &object, &pods, &events);
     super::why_rollout::add_to(&mut lines, connection, &object, &pods).await;
     super::why_sleep::add_to(&mut lines, connection, &object, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
@@ -169,7 +173,7 @@ async fn replica_set_rejections(connection: &Connection, deployment: &str) -> Ve
     let is_own = |name: &str| name.rsplit_once('-').is_some_and(|(owner, _)| owner == deployment);
     let own = events.iter().filter(|event| event.involved_object.as_ref().is_some_and(|set| is_own(&set.name)));
     let now: Time = minipod_clock::now().into();
-    refusals::lines(own, now.unix_ms())
+    admission_denials::lines(own, now.unix_ms())
 }
 
 fn joined(lines: &[String]) -> String {
@@ -190,9 +194,9 @@ async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
 }
 
 /// A line for each remark on the paths of a node that has at least the weight `least`.
-async fn unusual_paths(connection: &Connection, node: &Node, least: Weight) -> String {
+async fn unusual_paths(connection: &Connection, node: &Node, least: Severity) -> String {
     let all = super::network::nodes_around(&connection.client, &[node]).await;
-    let mut remarks = Survey::new(&all).remarks_on(node);
+    let mut remarks = NetworkReports::new(&all).remarks_on(node);
     remarks.retain(|remark| remark.weight <= least);
     network::shortened(remarks).iter().map(|remark| format!("{}\n", text::line(&remark.text))).collect()
 }
@@ -213,7 +217,7 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
     let problems = why::node_problems(name, node.as_ref(), now);
     let is_movable = node_loss::is_movable(pod);
     let Some(node) = node else {
-        let moves = is_movable && !pod.is_terminating() && !outlook::waits_for_promotion(pod);
+        let moves = is_movable && !pod.is_terminating() && !eviction_forecast::waits_for_promotion(pod);
         return Ok(problems + if moves { "this pod is then made anew for another node\n" } else { "" });
     };
 
@@ -224,6 +228,6 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
         all = connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
     }
 
-    let paths = unusual_paths(connection, &node, Weight::Fault).await;
-    Ok(problems + &paths + &outlook::outlook(pod, &node, &all, now))
+    let paths = unusual_paths(connection, &node, Severity::Fault).await;
+    Ok(problems + &paths + &eviction_forecast::forecast(pod, &node, &all, now))
 }

@@ -15,17 +15,17 @@ use crate::view::why_operations;
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn node_state(connection: &Connection, claim: &PersistentVolumeClaim) -> NodeState {
-    let Some(name) = claim.node() else { return NodeState::Heard };
+    let Some(name) = claim.node() else { return NodeState::Reachable };
     match connection.client.get::<Node>("", name).await {
-        Ok(node) if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) => NodeState::Silent,
+        Ok(node) if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) => NodeState::Unreachable,
         Err(error) if error.is_not_found() => NodeState::Deleted,
-        _ => NodeState::Heard,
+        _ => NodeState::Reachable,
     }
 }
 
 /// The size of a claim's data.
 pub async fn measure(connection: &Connection, claim: &PersistentVolumeClaim) -> Option<Measured> {
-    if claim.node().is_none() || claim.is_lost() || node_state(connection, claim).await != NodeState::Heard {
+    if claim.node().is_none() || claim.is_lost() || node_state(connection, claim).await != NodeState::Reachable {
         return None;
     }
     let measuring = connection.client.measure_claims(claim.namespace(), claim.name());

@@ -8,8 +8,8 @@ use minipod_proto::v1::{Object, Pod, Secret};
 use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
-use crate::view::{release, sidecar::in_namespace, text};
-use crate::{objects, releases, targets};
+use crate::view::{guarded_rollout, sidecar::in_namespace, text};
+use crate::{objects, rollouts, targets};
 
 /// Adds lines to the explanation of a workload, before its last hint. `pods` are those that it selects.
 pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment: &Object, pods: &[Pod]) {
@@ -17,7 +17,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
         return;
     }
 
-    let mut more = releases::last_lines(connection, deployment).await;
+    let mut more = rollouts::last_lines(connection, deployment).await;
     let sets = targets::owned(connection, deployment, Kind::ReplicaSet).await.unwrap_or_default();
     let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
     let is_gone = |name: &str| verdict.phase.has_failed() && pods.iter().all(|pod| pod.name() != name);
@@ -29,9 +29,11 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
 
     let [newest, stable] = [&verdict.set, &verdict.stable].map(|name| sets.iter().find(|set| set.meta().name == *name));
     if let Some((stable, newest)) = stable.zip(newest).filter(|_| verdict.phase.has_failed()) {
-        let changed = release::changed_sources(stable.meta(), newest.meta());
-        more.extend((!changed.is_empty()).then(|| release::earlier_contents(&changed)));
-        more.extend(release::changed_images(stable.meta(), newest.meta()).into_iter().map(|(_, sentence)| sentence));
+        let changed = guarded_rollout::changed_sources(stable.meta(), newest.meta());
+        more.extend((!changed.is_empty()).then(|| guarded_rollout::earlier_contents(&changed)));
+        more.extend(
+            guarded_rollout::changed_images(stable.meta(), newest.meta()).into_iter().map(|(_, sentence)| sentence),
+        );
     }
 
     for set in &sets {
@@ -42,7 +44,9 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
             let users = count_users(&own, source.kind, &copy);
             if source.kind == Kind::Secret && suffix != ABSENT && users > 0 {
                 let by_records = newest.is_some_and(|newest| {
-                    release::changed_sources(set.meta(), newest.meta()).iter().any(|(changed, _)| *changed == source)
+                    guarded_rollout::changed_sources(set.meta(), newest.meta())
+                        .iter()
+                        .any(|(changed, _)| *changed == source)
                 });
                 if is_old(connection, &set.meta().namespace, &source, &copy).await.unwrap_or(by_records) {
                     more.push(format!("{users} of its pods still use an old content of {source}"));

@@ -15,7 +15,7 @@ use crate::connection::Connection;
 use crate::console::print;
 use crate::error::CliError;
 use crate::local::SitePorts;
-use crate::view::network::{self, Survey, Weight};
+use crate::view::network::{self, NetworkReports, Severity};
 use crate::{sites, view};
 
 /// Time limit for the resolver of this machine.
@@ -43,7 +43,7 @@ impl Destination {
 }
 
 /// Explains a Gateway, or each rule of an Ingress or of a route.
-pub async fn object(connection: &Connection, served: sites::Served<'_>) -> Result<(), CliError> {
+pub async fn object(connection: &Connection, served: sites::RouteObject<'_>) -> Result<(), CliError> {
     let request = ExplainRouteRequest {
         name: served.name.to_owned(),
         kind: served.kind.to_owned(),
@@ -113,8 +113,8 @@ async fn node_addresses(connection: &Connection, nodes: Option<&[Node]>) -> Opti
 
 /// A step for each fault of the network between the nodes. These are warnings, because a request may take another path.
 fn network_steps(nodes: &[Node]) -> Vec<Step> {
-    let mut faults = Survey::new(nodes).remarks();
-    faults.retain(|remark| remark.weight == Weight::Fault);
+    let mut faults = NetworkReports::new(nodes).remarks();
+    faults.retain(|remark| remark.weight == Severity::Fault);
     let faults = network::shortened(faults).into_iter();
     faults.map(|fault| Step { name: "network".to_owned(), ..warning(fault.text) }).collect()
 }

@@ -7,7 +7,7 @@ use minipod_proto::v1::{Object, Pod, PodUseRequest};
 use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
-use crate::sleepers;
+use crate::sleep_workloads;
 use crate::view::why_sleep;
 
 /// `why` asks the nodes for the clients of at most this many pods.
@@ -21,7 +21,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, object: &O
     let mut may_replace = object.kind_of() != Some(Kind::Service) || pods.iter().all(Pod::is_terminating);
     let now = minipod_clock::now().into();
     let mut added = Vec::new();
-    for sleeper in sleepers::behind(connection, object).await {
+    for sleeper in sleep_workloads::behind(connection, object).await {
         let is_itself = object.kind_of() == Some(sleeper.kind);
         let workload = if is_itself { String::new() } else { format!("{}: ", sleeper.name()) };
         let facts = why_sleep::of_workload(&sleeper.object.to_json()["status"], now);

@@ -97,7 +97,7 @@ fn open_or(
     let found = settings(args, std::env::var(SERVER_VARIABLE).ok(), &config)?;
     let mut chosen = found.kubeconfig.map(|context| context.read(args.bearer_token.as_deref())).transpose()?;
     let servers = match (found.servers, &chosen) {
-        (Some(servers), Some(context)) if has_limited_rights(context) => with_tls(&servers),
+        (Some(servers), Some(context)) if has_limited_permissions(context) => with_tls(&servers),
         (Some(servers), _) => servers,
         (None, Some(context)) => context.servers().join(","),
         (None, None) => {
@@ -122,7 +122,7 @@ fn open_or(
 }
 
 /// Whether the context logs in as somebody else than an administrator.
-fn has_limited_rights(context: &ResolvedContext) -> bool {
+fn has_limited_permissions(context: &ResolvedContext) -> bool {
     match &context.login.certificate {
         Some(own) => !Certificate::from_pem(&own.certificate).is_ok_and(|own| own.user.is_in(MASTERS)),
         None => context.login.token.is_some(),

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::connection::Connection;
 use crate::console::{print_bytes, print_stderr};
-use crate::containers::terminal::{self, EndSignals, RawMode};
+use crate::containers::terminal::{self, RawMode, TerminationSignals};
 use crate::error::CliError;
 use crate::view::text;
 
@@ -98,9 +98,9 @@ pub async fn connect(mut process: Exec) -> Result<(), CliError> {
     let (_raw, mut signals) = match process.take_terminal() {
         Some(remote) => {
             tokio::spawn(pass_size(remote));
-            (Some(RawMode::begin()?), EndSignals::listen()?)
+            (Some(RawMode::begin()?), TerminationSignals::listen()?)
         }
-        None => (None, EndSignals::default()),
+        None => (None, TerminationSignals::default()),
     };
 
     if let Some(stdin) = process.take_stdin() {

@@ -74,9 +74,9 @@ pub fn size() -> TerminalSize {
 
 /// Catches the signals that ask a program to end, so that minictl can clean up first. The default catches none.
 #[derive(Debug, Default)]
-pub struct EndSignals(Vec<(Signal, i32)>);
+pub struct TerminationSignals(Vec<(Signal, i32)>);
 
-impl EndSignals {
+impl TerminationSignals {
     /// Catches the signals from now on: they no longer end minictl by themselves.
     ///
     /// # Errors

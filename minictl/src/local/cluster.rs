@@ -10,15 +10,15 @@ use minipod_identity::user::{MASTERS, NODES, SCHEDULER, User};
 use minipod_proto::v1::Node;
 use minipod_proto::{Kind, Resource};
 
-use super::claim::claim;
+use super::allocation::allocate;
+use super::directories;
 use super::error::LocalError;
-use super::logins::{self, Logins};
 use super::network;
 use super::options::{Options, Store};
-use super::places;
-use super::process::{self, Daemon, Launch};
+use super::pki::{self, LocalPki};
+use super::process::{self, Daemon, DaemonCommand};
 use super::remove::{power_off, remove};
-use super::saved::Saved;
+use super::saved::SavedCluster;
 use super::servers::{self, ServerAddresses};
 use super::site_ports::{self, SitePorts};
 use super::slot::Slot;
@@ -27,7 +27,7 @@ use super::uplink::{self, Nameservers};
 /// How long the nodes may take to become ready. An emulated machine can need most of a minute.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The pause between two checks of the nodes' readiness.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// An object of each task that fills a new cluster: its kind, namespace and name.
 const FIRST_OBJECTS: [(Kind, &str, &str); 4] = [
     (Kind::Service, "default", "kubernetes"),
@@ -66,16 +66,18 @@ impl LocalCluster {
             Store::Embedded => None,
         };
 
-        if !options.is_on_loopback && !places::is_root() {
+        if !options.is_on_loopback && !directories::is_root() {
             return Err(LocalError::NotRoot);
         }
 
-        let slot = claim(&options.name)?;
+        let slot = allocate(&options.name)?;
         let own_host = if options.is_on_loopback { Ipv4Addr::LOCALHOST } else { slot.gateway() };
         let host = |index| options.machine_of_server(index).map_or(own_host, |machine| slot.node_ip(machine));
-        let servers = match Saved::read(slot.number()) {
+        let servers = match SavedCluster::read(slot.number()) {
             Some(saved) if saved.shape == options.shape() => saved.servers,
-            Some(Saved { name, shape, .. }) => return remove(&slot).and(Err(LocalError::OtherShape { name, shape })),
+            Some(SavedCluster { name, shape, .. }) => {
+                return remove(&slot).and(Err(LocalError::FlagsMismatch { name, shape }));
+            }
             None => servers::choose_addresses(host, options.apiservers)?,
         };
         let addresses: Vec<String> = servers.iter().map(ServerAddresses::url).collect();
@@ -90,7 +92,8 @@ impl LocalCluster {
             LocalCluster { slot, is_owned: true, options, daemons, server, all_urls, client, nameservers, warnings };
         cluster.start_all(etcd, &servers).await?;
         if cluster.options.keeps_data {
-            Saved { name: cluster.options.name.clone(), shape: cluster.options.shape(), servers }.write(number)?;
+            SavedCluster { name: cluster.options.name.clone(), shape: cluster.options.shape(), servers }
+                .write(number)?;
         }
 
         Ok(cluster)
@@ -103,12 +106,12 @@ impl LocalCluster {
 
         let etcd = etcd.map(|etcd| self.start_etcd(&etcd)).transpose()?;
         let secure = servers.iter().map(ServerAddresses::secure_url).collect();
-        let logins = Logins::create(&self.slot.data().join("certs"), &servers::peers(servers), secure)?;
+        let logins = LocalPki::create(&self.slot.data().join("certs"), &servers::peers(servers), secure)?;
         let admin = self.admin_kubeconfig();
         logins.write(&admin, "admin", MASTERS)?;
         if self.options.has_servers_apart || self.options.is_on_loopback {
             self.server = logins.servers().join(",");
-            self.client = connect(&self.server, Some(logins::credentials(&admin)?))?;
+            self.client = connect(&self.server, Some(pki::credentials(&admin)?))?;
         }
 
         for (index, server) in servers.iter().enumerate() {
@@ -158,7 +161,7 @@ impl LocalCluster {
         Ok(format!("etcd://{host}:{client_port}"))
     }
 
-    fn start_scheduler(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
+    fn start_scheduler(&mut self, index: usize, logins: &LocalPki) -> Result<(), LocalError> {
         let name = format!("scheduler-{index}");
         let login = self.slot.data().join(format!("{name}.conf"));
         logins.write(&login, SCHEDULER, "")?;
@@ -172,7 +175,7 @@ impl LocalCluster {
         self.spawn(&name, "minipod-scheduler", &arguments, None)
     }
 
-    fn start_agent(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
+    fn start_agent(&mut self, index: usize, logins: &LocalPki) -> Result<(), LocalError> {
         let slot = &self.slot;
         let node = self.options.nodes[index].clone();
         let login = slot.data().join(format!("agent-{index}.conf"));
@@ -234,7 +237,7 @@ impl LocalCluster {
         let slot = &self.slot;
         let node = machine.and_then(|index| self.options.nodes.get(index));
         let own_variables = node.into_iter().flat_map(|node| &node.environment);
-        let launch = Launch {
+        let launch = DaemonCommand {
             program: program.to_owned(),
             arguments: arguments.to_vec(),
             environment: self.options.environment.iter().chain(own_variables).cloned().collect(),
@@ -295,7 +298,7 @@ impl LocalCluster {
             if start.elapsed() > START_TIMEOUT {
                 return Err(LocalError::NotReady { seconds: START_TIMEOUT.as_secs(), state, logs: self.slot.data() });
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -329,7 +332,7 @@ impl LocalCluster {
     fn check_alive(&mut self) -> Result<(), LocalError> {
         for (name, daemon) in &mut self.daemons {
             if let Some(how) = daemon.ended() {
-                return Err(LocalError::Ended { name: name.clone(), how, log: daemon.tail() });
+                return Err(LocalError::DaemonExited { name: name.clone(), how, log: daemon.tail() });
             }
         }
         Ok(())

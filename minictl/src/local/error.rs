@@ -16,7 +16,7 @@ pub enum LocalError {
         "{} is missing: it has to be beside minictl, or where --bin-dir says; in a checkout: cargo build --workspace --bins",
         .0.display()
     )]
-    NoProgram(PathBuf),
+    MissingBinary(PathBuf),
     /// minictl does not run as root.
     #[error(
         "a cluster on this machine needs root: it makes network namespaces, mounts and cgroups; `minictl up --no-nodes` needs none"
@@ -40,7 +40,7 @@ pub enum LocalError {
     #[error(
         "the data of cluster {name} belongs to {shape}; give these flags again, or delete it: minictl down {name} --delete-data"
     )]
-    OtherShape {
+    FlagsMismatch {
         /// The cluster's name.
         name: String,
         /// The flags with which the cluster was created.
@@ -70,7 +70,7 @@ pub enum LocalError {
     },
     /// A daemon ended while the cluster was starting.
     #[error("{name} ended ({how}); the end of its log:\n{log}")]
-    Ended {
+    DaemonExited {
         /// The daemon's name.
         name: String,
         /// The exit status of the daemon.
@@ -99,7 +99,7 @@ pub enum LocalError {
     NoSuchDaemon(String),
     /// Some parts of the cluster could not be removed.
     #[error("could not remove everything of the cluster:\n{0}")]
-    Remains(String),
+    Leftovers(String),
 }
 
 impl LocalError {

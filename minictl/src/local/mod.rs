@@ -2,11 +2,11 @@
 //! the real programs, and each node has its own network namespace.
 //!
 //! - [`cluster`] starts the daemons in order, and waits until all nodes are ready. Its options are in [`options`].
-//! - [`claim`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number, so
-//!   they are unique on this machine. [`places`] has the directories of root and of other users.
+//! - [`allocation`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number, so
+//!   they are unique on this machine. [`directories`] has the directories of root and of other users.
 //! - [`network`] connects the nodes: one bridge, and one veth pair for each node. [`uplink`] lets the nodes reach other
 //!   machines. [`site_ports`] lets a browser on this machine reach the nodes' gateways.
-//! - [`servers`] computes the flags of one or several API servers. [`logins`] makes the certificates of all daemons.
+//! - [`servers`] computes the flags of one or several API servers. [`pki`] makes the certificates of all daemons.
 //! - [`saved`] marks a cluster's data as saved, so that the data stays when the cluster is removed.
 //! - [`process`] starts, stops and finds processes. [`port`] reserves their ports.
 //! - [`mod@remove`] removes the cluster. It uses only files and the kernel's state, so it also works after a crash and
@@ -14,13 +14,13 @@
 //!
 //! Nothing is simulated. The only difference from several machines is that all nodes share one kernel.
 
-mod claim;
+mod allocation;
 mod cluster;
+mod directories;
 mod error;
-mod logins;
 mod network;
 mod options;
-mod places;
+mod pki;
 mod port;
 mod process;
 mod remove;
@@ -31,11 +31,11 @@ mod slot;
 mod uplink;
 
 pub use cluster::LocalCluster;
+pub use directories::has_clusters_of_root;
 pub use error::LocalError;
-pub use logins::Logins;
 pub use options::{NodeOptions, Options, Store};
-pub use places::has_clusters_of_root;
-pub use process::{Daemon, Launch};
+pub use pki::LocalPki;
+pub use process::{Daemon, DaemonCommand};
 pub(crate) use process::{find, find_daemon, run, start_ticks};
 pub(crate) use remove::{CLAIM_DISKS, attached_claim_disks, mounts_below, unmount};
 pub use remove::{delete_data, remove, remove_abandoned, remove_all, remove_one};

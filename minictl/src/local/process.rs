@@ -16,7 +16,7 @@ const TAIL_LINES: usize = 15;
 
 /// The command and environment of a daemon.
 #[derive(Debug, Clone)]
-pub struct Launch {
+pub struct DaemonCommand {
     /// The executable file.
     pub program: PathBuf,
     /// The arguments, each flag in the form `--NAME=VALUE`.
@@ -27,7 +27,7 @@ pub struct Launch {
     pub(super) log: PathBuf,
 }
 
-impl Launch {
+impl DaemonCommand {
     /// Sets the flag `--name` to `value`, and replaces any previous value. `None` removes the flag.
     pub fn set_flag(&mut self, name: &str, value: Option<&str>) {
         let prefix = format!("--{name}=");
@@ -65,12 +65,12 @@ impl Launch {
 pub struct Daemon {
     child: Child,
     start_ticks: u64,
-    launch: Launch,
+    launch: DaemonCommand,
 }
 
 impl Daemon {
     /// The command of the daemon. Changes take effect when the daemon is restarted.
-    pub fn launch(&mut self) -> &mut Launch {
+    pub fn launch(&mut self) -> &mut DaemonCommand {
         &mut self.launch
     }
 
@@ -156,7 +156,7 @@ pub(crate) fn find_daemon(dir: &Path, name: &str) -> Result<(PathBuf, Vec<String
     match (own.is_file(), shared.is_file()) {
         (true, _) => Ok((own, Vec::new())),
         (false, true) => Ok((shared, vec![name.to_owned()])),
-        (false, false) => Err(LocalError::NoProgram(own)),
+        (false, false) => Err(LocalError::MissingBinary(own)),
     }
 }
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use minipod_fs::mountinfo;
 use rustix::process::Signal;
 
+use super::directories::{self, BaseDir};
 use super::error::LocalError;
-use super::places::{self, Place};
 use super::slot::{Slot, saved_file};
 use super::{network, process, uplink};
 
@@ -21,19 +21,19 @@ const GRACE: Duration = Duration::from_secs(5);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The directory, within the data of a node, with the files and the mounts of the claims that have a standby copy.
 pub(crate) const CLAIM_DISKS: &str = "claim-disks";
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Removes all parts of a cluster, whatever state the cluster is in. Only saved data stays.
 ///
 /// # Errors
-/// [`LocalError::Remains`] with all parts that could not be removed.
+/// [`LocalError::Leftovers`] with all parts that could not be removed.
 pub fn remove(slot: &Slot) -> Result<(), LocalError> {
-    end_daemons(slot);
+    stop_daemons(slot);
     let mut remains = Vec::new();
 
     // Only root's clusters have nodes. For another user, the links and cgroups with this number are not the cluster's.
-    if places::is_root() {
-        end_pods(&slot.run(), || cgroups(slot));
+    if directories::is_root() {
+        kill_pods(&slot.run(), || cgroups(slot));
         remains.extend(network::remove(slot));
         remains.extend(uplink::remove(slot).err().map(|error| error.to_string()));
         remains.extend(remove_cgroups(cgroups(slot)));
@@ -42,7 +42,7 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     let mounts = unmount(&[slot.run(), slot.data()]);
     if !mounts.is_empty() {
         // Removing the directories would delete the files of a mounted volume.
-        return Err(LocalError::Remains([remains, mounts].concat().join("\n")));
+        return Err(LocalError::Leftovers([remains, mounts].concat().join("\n")));
     }
 
     remains.extend(attached_claim_disks(&slot.data()));
@@ -58,7 +58,7 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
         }
     }
 
-    if remains.is_empty() { Ok(()) } else { Err(LocalError::Remains(remains.join("\n"))) }
+    if remains.is_empty() { Ok(()) } else { Err(LocalError::Leftovers(remains.join("\n"))) }
 }
 
 /// Removes the parts of a node that a machine loses when it is switched off: processes, cgroups, mounts, the run
@@ -67,12 +67,12 @@ pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
     let run = slot.node_run_dir(index);
     let name = slot.node_cgroup(index);
     let own_cgroups = || cgroups(slot).into_iter().filter(|dir| dir.ends_with(&name)).collect();
-    end_pods(&run, own_cgroups);
+    kill_pods(&run, own_cgroups);
     let mut remains = remove_cgroups(own_cgroups());
     remains.extend(unmount(&[run.clone(), slot.node_data_dir(index)]));
     remains.extend(attached_claim_disks(&slot.node_data_dir(index)));
     if !remains.is_empty() {
-        return Err(LocalError::Remains(remains.join("\n")));
+        return Err(LocalError::Leftovers(remains.join("\n")));
     }
 
     fs::remove_dir_all(&run).map_err(LocalError::file("remove", &run))?;
@@ -86,7 +86,7 @@ pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
 /// The same errors as [`remove`].
 pub fn remove_abandoned() -> Result<Vec<u8>, LocalError> {
     let mut removed = Vec::new();
-    for number in Place::Run.numbers() {
+    for number in BaseDir::Run.numbers() {
         if let Some(slot) = Slot::lock(number)? {
             remove(&slot)?;
             removed.push(number);
@@ -119,15 +119,15 @@ pub fn delete_data(number: u8) -> Result<(), LocalError> {
 /// # Errors
 /// As [`remove_one`].
 pub fn remove_all(keeps_data: bool) -> Result<(), LocalError> {
-    for number in [Place::Run, Place::Data].into_iter().flat_map(Place::numbers) {
+    for number in [BaseDir::Run, BaseDir::Data].into_iter().flat_map(BaseDir::numbers) {
         if keeps_data { remove_one(number)? } else { delete_data(number)? }
     }
     // Errors are expected: a directory may be missing, or still contain saved data.
-    let _ = (fs::remove_dir_all(Place::Run.path()), fs::remove_dir(Place::Data.path()));
+    let _ = (fs::remove_dir_all(BaseDir::Run.path()), fs::remove_dir(BaseDir::Data.path()));
     Ok(())
 }
 
-fn end_daemons(slot: &Slot) {
+fn stop_daemons(slot: &Slot) {
     let daemons = slot.recorded_processes();
     let living =
         || daemons.iter().filter(|(pid, start)| process::start_ticks(*pid) == Some(*start)).map(|(pid, _)| *pid);
@@ -140,7 +140,7 @@ fn end_daemons(slot: &Slot) {
 
 /// Kills the containers of all pods, and each pod's supervisor (`minipod-podshim`), because they outlive the node
 /// agents. Supervisors are found by the directory `run` in their command line, and containers by their cgroups.
-fn end_pods(run: &Path, cgroups: impl Fn() -> Vec<PathBuf>) {
+fn kill_pods(run: &Path, cgroups: impl Fn() -> Vec<PathBuf>) {
     let run = format!("{}/", run.display());
     let supervisors = || process::all().into_iter().filter(|(_, command)| command.contains(&run)).map(|(pid, _)| pid);
     let contained = || cgroups().iter().flat_map(|dir| members(dir)).collect::<Vec<u32>>();
@@ -254,6 +254,6 @@ fn wait(timeout: Duration, mut done: impl FnMut() -> bool) -> bool {
         if start.elapsed() > timeout {
             return false;
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -13,7 +13,7 @@ use crate::files::write_private;
 
 /// The settings that `minictl up` saves for the next start of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Saved {
+pub(super) struct SavedCluster {
     /// The cluster's name.
     pub(super) name: String,
     /// The flags with which the cluster was created, see [`super::Options::shape`].
@@ -22,9 +22,9 @@ pub(super) struct Saved {
     pub(super) servers: Vec<ServerAddresses>,
 }
 
-impl Saved {
+impl SavedCluster {
     /// Reads the saved settings of the cluster with this number. `None` if the file is missing or unreadable.
-    pub(super) fn read(number: u8) -> Option<Saved> {
+    pub(super) fn read(number: u8) -> Option<SavedCluster> {
         serde_json::from_slice(&fs::read(saved_file(number)).ok()?).ok()
     }
 

@@ -20,8 +20,8 @@ use minipod_routing::{HTTP_PORT, HTTPS_PORT};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
+use super::directories::BaseDir;
 use super::error::LocalError;
-use super::places::Place;
 use super::process;
 use super::slot::Slot;
 
@@ -36,7 +36,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a client waits for a gateway. The first request may follow the first Ingress at once.
 const START_TIME: Duration = Duration::from_secs(2);
 /// The pause after a failed `accept`, which mostly means that the process has no free descriptor.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The loopback ports that lead to the gateways of one cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,9 +58,9 @@ impl SitePorts {
     /// The ports of the cluster on this machine that has one of these API servers. `servers` has commas between URLs.
     #[must_use]
     pub fn of_cluster(servers: &str) -> Option<SitePorts> {
-        let read = |number: u8| fs::read(Place::Run.of(number).join(FILE)).ok();
+        let read = |number: u8| fs::read(BaseDir::Run.of(number).join(FILE)).ok();
         let mut records =
-            Place::Run.numbers().into_iter().filter_map(|it| serde_json::from_slice::<Record>(&read(it)?).ok());
+            BaseDir::Run.numbers().into_iter().filter_map(|it| serde_json::from_slice::<Record>(&read(it)?).ok());
         let is_meant = |own: &String| servers.split(',').any(|server| server.trim().trim_end_matches('/') == own);
         records.find(|record| record.servers.iter().any(is_meant)).map(|record| record.ports)
     }
@@ -115,7 +115,7 @@ async fn serve(listener: tokio::net::TcpListener, nodes: &Arc<[Ipv4Addr]>, port:
     loop {
         match listener.accept().await {
             Ok((client, _)) => drop(tokio::spawn(pass_on(client, Arc::clone(nodes), port))),
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
         }
     }
 }

@@ -9,9 +9,9 @@ use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use super::directories::{self, BaseDir};
 use super::error::LocalError;
-use super::places::{self, Place};
-use super::saved::Saved;
+use super::saved::SavedCluster;
 
 /// Maximum number of clusters on one machine at the same time. The number N of a cluster is part of its addresses:
 /// 172.29.N.0/24 for the nodes, and 10.(100+N).0.0/16 for the pods.
@@ -41,8 +41,8 @@ pub struct Slot {
 impl Slot {
     /// Locks a number. `None` if another process holds the lock, or is just removing the number's directory.
     pub(super) fn lock(number: u8) -> Result<Option<Slot>, LocalError> {
-        places::prepare()?;
-        let dir = Place::Run.of(number);
+        directories::prepare()?;
+        let dir = BaseDir::Run.of(number);
         make_dir(&dir)?;
         let path = dir.join("lock");
         let open = File::options().create(true).truncate(false).write(true).open(&path);
@@ -70,13 +70,13 @@ impl Slot {
     /// The directory for locks, PIDs and sockets.
     #[must_use]
     pub fn run(&self) -> PathBuf {
-        Place::Run.of(self.number)
+        BaseDir::Run.of(self.number)
     }
 
     /// The directory for logs, the store, and the nodes' images and volumes.
     #[must_use]
     pub fn data(&self) -> PathBuf {
-        Place::Data.of(self.number)
+        BaseDir::Data.of(self.number)
     }
 
     /// The agent's `--run-dir`.
@@ -239,12 +239,14 @@ impl KnownCluster {
 #[must_use]
 pub fn clusters() -> Vec<KnownCluster> {
     let known = |number: u8| {
-        let read = |file| fs::read_to_string(Place::Run.of(number).join(file)).unwrap_or_default();
+        let read = |file| fs::read_to_string(BaseDir::Run.of(number).join(file)).unwrap_or_default();
         KnownCluster { number, name: read(NAME_FILE), server: read(KEPT_FILE) }
     };
-    let mut all: Vec<KnownCluster> = Place::Run.numbers().into_iter().map(known).collect();
+    let mut all: Vec<KnownCluster> = BaseDir::Run.numbers().into_iter().map(known).collect();
 
-    for (number, saved) in Place::Data.numbers().into_iter().filter_map(|number| Some((number, Saved::read(number)?))) {
+    for (number, saved) in
+        BaseDir::Data.numbers().into_iter().filter_map(|number| Some((number, SavedCluster::read(number)?)))
+    {
         match all.iter_mut().find(|known| known.number == number) {
             Some(known) => known.name = saved.name,
             None => all.push(KnownCluster { number, name: saved.name, server: String::new() }),
@@ -255,9 +257,9 @@ pub fn clusters() -> Vec<KnownCluster> {
     all
 }
 
-/// The file that marks the data of a cluster as saved, see [`Saved`].
+/// The file that marks the data of a cluster as saved, see [`SavedCluster`].
 pub(super) fn saved_file(number: u8) -> PathBuf {
-    Place::Data.of(number).join("saved.json")
+    BaseDir::Data.of(number).join("saved.json")
 }
 
 /// The clusters that are kept.

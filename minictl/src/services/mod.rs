@@ -24,7 +24,7 @@ pub const DATA_DIR: &str = "/var/lib/minipod";
 const SYSTEMD: &str = "/run/systemd/system";
 /// How long a service may take until it works.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of lines of a service's log that an error shows.
 const LOG_LINES: &str = "--lines=5";
 
@@ -121,7 +121,7 @@ impl Service {
                 let hint = format!("systemd keeps trying; follow it: journalctl -f -u {unit}");
                 return Err(CliError::failed(message, hint));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -39,13 +39,13 @@ impl StoreDir {
     }
 
     /// The file with the administrator's login, which the API server writes.
-    pub fn admin_login(&self) -> PathBuf {
+    pub fn admin_kubeconfig(&self) -> PathBuf {
         self.0.join(KEYS).join("admin.conf")
     }
 
     /// The file for a login that a join token of an API server gives. The machine's id lies beside it, with which the
     /// server has used the token.
-    pub fn join_login(&self) -> PathBuf {
+    pub fn join_kubeconfig(&self) -> PathBuf {
         self.0.join(KEYS).join("join.conf")
     }
 
@@ -112,7 +112,7 @@ impl StoreDir {
     /// Sets the store and the keys aside, but keeps the machine's id, so that the server may use its token again.
     pub fn set_aside_to_join_again(&self) -> Result<(), CliError> {
         let keys = self.0.join(KEYS);
-        let id_file = self.join_login().with_extension("machine");
+        let id_file = self.join_kubeconfig().with_extension("machine");
         let id = fs::read(&id_file).map_err(CliError::file("read", &id_file))?;
         self.set_aside(true)?;
         DirBuilder::new().mode(0o700).create(&keys).map_err(CliError::file("create", &keys))?;

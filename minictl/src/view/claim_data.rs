@@ -16,9 +16,9 @@ const CLOCK_SLACK_SECONDS: i64 = 60;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeState {
     /// The node sends heartbeats, or its state is unknown.
-    Heard,
+    Reachable,
     /// The node sends no heartbeats.
-    Silent,
+    Unreachable,
     /// The Node is deleted.
     Deleted,
 }
@@ -172,8 +172,10 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
     let place = match (claim.node(), state) {
         (Some(node), NodeState::Deleted) => format!("its data was on node {node}, which is deleted"),
         (Some(node), _) if claim.is_lost() => format!("node {node} no longer has its directory"),
-        (Some(node), NodeState::Silent) => format!("its data is on node {node}, which does not answer"),
-        (Some(node), NodeState::Heard) => format!("its data is on node {node}, in {}", why_placement::directory(claim)),
+        (Some(node), NodeState::Unreachable) => format!("its data is on node {node}, which does not answer"),
+        (Some(node), NodeState::Reachable) => {
+            format!("its data is on node {node}, in {}", why_placement::directory(claim))
+        }
         (None, _) if claim.is_directory() => "it has no node and no data yet".to_owned(),
         (None, _) if !claim.volume_name().is_empty() => format!("its data is in the volume {}", claim.volume_name()),
         (None, _) => claim.why_no_directory().unwrap_or_else(|| "it has no volume yet".to_owned()),
@@ -181,15 +183,15 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
     let mut lines = vec![format!("claim {}: {place}", claim.name())];
     let facts = facts(claim, measured, now).into_iter();
     lines.extend(facts.map(|(title, fact)| format!("  {}: {fact}", title.to_ascii_lowercase())));
-    if claim.node().is_some() && (claim.is_lost() || state != NodeState::Heard) {
-        lines.extend(ways_out(claim, state, now));
+    if claim.node().is_some() && (claim.is_lost() || state != NodeState::Reachable) {
+        lines.extend(recovery_commands(claim, state, now));
     }
 
     lines
 }
 
 /// The commands that give a claim its data back without its node.
-fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<String> {
+fn recovery_commands(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<String> {
     let data = claim.data();
     let node = claim.node().unwrap_or_default();
     let words = format!("{} -n {}", claim.name(), claim.namespace());
@@ -225,7 +227,7 @@ fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<S
         ));
     } else if lines.is_empty() {
         lines.push(format!("  the cluster knows no copy of this data outside of node {node}"));
-    } else if state == NodeState::Silent && !is_automatic {
+    } else if state == NodeState::Unreachable && !is_automatic {
         lines.push(format!(
             "  a pod without a lease may still write on {node}. So first turn that machine off, and then: \
              minictl node remove {node}"
@@ -259,13 +261,13 @@ mod tests {
         let promote = "minictl volume promote data -n shop";
         let restore = "minictl backup restore nightly-1 --from nas --claim data -n shop";
         for (is_automatic, has_backup, state, want, unwanted) in [
-            (None, false, NodeState::Heard, "last backup: none", "no copy"),
-            (None, false, NodeState::Silent, "no copy of this data outside of node a", "minictl"),
-            (None, true, NodeState::Silent, "minictl node remove a", promote),
+            (None, false, NodeState::Reachable, "last backup: none", "no copy"),
+            (None, false, NodeState::Unreachable, "no copy of this data outside of node a", "minictl"),
+            (None, true, NodeState::Unreachable, "minictl node remove a", promote),
             (None, true, NodeState::Deleted, restore, "node remove"),
-            (Some(false), false, NodeState::Heard, "standby copy: on node b, 7s old", promote),
-            (Some(false), false, NodeState::Silent, promote, "automatic"),
-            (Some(true), false, NodeState::Silent, "automatic failover", promote),
+            (Some(false), false, NodeState::Reachable, "standby copy: on node b, 7s old", promote),
+            (Some(false), false, NodeState::Unreachable, promote, "automatic"),
+            (Some(true), false, NodeState::Unreachable, "automatic failover", promote),
         ] {
             let mut claim = PersistentVolumeClaim::default();
             claim.meta_mut().namespace = "shop".into();

@@ -1,29 +1,29 @@
 //! Formats objects for the user. Pure functions of objects and the time, without I/O.
 
+pub mod access_points;
+pub mod admission_denials;
 pub mod backups;
 pub mod claim_data;
 pub mod columns;
 pub mod copying;
+pub mod deleted_pods;
 pub mod describe;
-pub mod entrances;
+pub mod eviction_forecast;
 pub mod explanation;
 pub mod gateway;
-pub mod gone_pods;
-pub mod helpers;
+pub mod guarded_rollout;
 pub mod images;
+pub mod injected_sidecars;
 pub mod network;
-pub mod outlook;
 pub mod problems;
 pub mod progress;
-pub mod refusals;
-pub mod release;
 pub mod sidecar;
 pub mod table;
 pub mod text;
 pub mod timeline;
 pub mod usage;
 pub mod why;
-pub mod why_held;
+pub mod why_blocked;
 pub mod why_operations;
 pub mod why_placement;
 pub mod why_sleep;

@@ -5,7 +5,7 @@ use minipod_proto::Kind;
 use minipod_proto::sleep::CannotWake;
 use minipod_proto::v1::Object;
 
-use super::release;
+use super::guarded_rollout;
 
 /// The state of an update.
 #[derive(Debug, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub enum UpdateProgress {
     /// All pods are available, and all have the current template, except those that a partition holds back.
     Done,
     /// The update is in progress. The text says what has not happened yet.
-    Going(String),
+    InProgress(String),
     /// Waiting will not help. The text says why, as the end of a sentence about the workload, such as `is stuck: …`.
     Stuck(String),
 }
@@ -73,27 +73,27 @@ pub fn of(workload: &Object) -> UpdateProgress {
     let [wanted, all, updated, available] = facts.pods;
     let to_update = wanted - facts.partition.min(wanted);
 
-    if workload.kind_of() == Some(Kind::Deployment) && release::awaits_changes(workload) {
-        UpdateProgress::Going("the release waits a moment for further changes".to_owned())
+    if workload.kind_of() == Some(Kind::Deployment) && guarded_rollout::awaits_changes(workload) {
+        UpdateProgress::InProgress("the release waits a moment for further changes".to_owned())
     } else if facts.observed_generation < workload.meta().generation {
-        UpdateProgress::Going("the controller has not seen the last change yet".to_owned())
-    } else if let Some(failure) = release::failure(workload) {
+        UpdateProgress::InProgress("the controller has not seen the last change yet".to_owned())
+    } else if let Some(failure) = guarded_rollout::failure(workload) {
         UpdateProgress::Stuck(format!("is not rolled out: {failure}"))
     } else if let Some(late) = facts.missed_deadline {
         UpdateProgress::Stuck(format!("is stuck: {}", late.message))
     } else if let Some(obstacle) = CannotWake::while_down(&workload.to_json()["status"]) {
-        UpdateProgress::Going(format!("cannot wake: {}", obstacle.message))
+        UpdateProgress::InProgress(format!("cannot wake: {}", obstacle.message))
     } else if updated < to_update && facts.strategy == UpdateStrategyType::OnDelete {
         UpdateProgress::Stuck("updates a pod only when you delete it (updateStrategy: OnDelete)".to_owned())
     } else if updated < to_update {
         let pause = if facts.is_paused { "; the update is paused" } else { "" };
-        UpdateProgress::Going(format!("{updated} of {to_update} pods have the present template{pause}"))
+        UpdateProgress::InProgress(format!("{updated} of {to_update} pods have the present template{pause}"))
     } else if all > wanted {
-        UpdateProgress::Going(format!("{} of {all} pods must still end", all - wanted))
+        UpdateProgress::InProgress(format!("{} of {all} pods must still end", all - wanted))
     } else if available < wanted {
-        UpdateProgress::Going(format!("{available} of {wanted} pods are available"))
-    } else if workload.kind_of() == Some(Kind::Deployment) && release::is_open(workload.meta()) {
-        UpdateProgress::Going("the controller still watches the new pods".to_owned())
+        UpdateProgress::InProgress(format!("{available} of {wanted} pods are available"))
+    } else if workload.kind_of() == Some(Kind::Deployment) && guarded_rollout::is_undecided(workload.meta()) {
+        UpdateProgress::InProgress("the controller still watches the new pods".to_owned())
     } else {
         UpdateProgress::Done
     }

@@ -310,8 +310,8 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_of_a_helper_has_no_stages() {
-        let mut pod = crate::view::helpers::tests::pod_in_handover();
+    fn a_later_sidecar_version_has_no_stages() {
+        let mut pod = crate::view::injected_sidecars::tests::pod_in_handover();
         let stages = |pod: &Pod| rows(pod, &Timeline::default()).iter().filter(|row| row.container == "proxy").count();
         assert_eq!(stages(&pod), 0);
         pod.spec_mut().helpers.pop();

@@ -8,7 +8,7 @@ use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodHel
 use minipod_proto::{Phase, Resource, resize};
 
 use super::pod_status::summary;
-use super::{age, columns, helpers, text, why_sleep};
+use super::{age, columns, injected_sidecars, text, why_sleep};
 use crate::container_states::waiting_state;
 
 /// Maximum number of events that are shown, the newest first.
@@ -51,12 +51,12 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
 
 /// The first reason why a pod does not serve, as the end of a sentence about the pod, such as `has no node: …`. `None`
 /// if the pod has succeeded, or is ready and not terminating.
-pub fn trouble(pod: &Pod) -> Option<String> {
+pub fn first_problem(pod: &Pod) -> Option<String> {
     let status = pod.status();
     let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
     let of_container = containers.find_map(|it| {
-        let title = match helpers::shown_version(pod, it) {
-            Some(helper) => helper.required.then(|| helpers::title(helper))?,
+        let title = match injected_sidecars::shown_version(pod, it) {
+            Some(helper) => helper.required.then(|| injected_sidecars::title(helper))?,
             None => format!("container {}", it.name),
         };
         Some(format!("{title}: {}", container_problem(it)?))
@@ -175,8 +175,8 @@ fn containers(out: &mut String, pod: &Pod) {
         .chain(status.container_statuses.iter().map(|container| ("container", container)))
     {
         if let Some(text) = container_problem(container) {
-            match helpers::shown_version(pod, container) {
-                Some(helper) => troubled_helper(out, pod, helper, &text),
+            match injected_sidecars::shown_version(pod, container) {
+                Some(helper) => unready_sidecar(out, pod, helper, &text),
                 None => line(out, 0, &format!("{what} {}: {text}", container.name)),
             }
         }
@@ -187,9 +187,9 @@ fn containers(out: &mut String, pod: &Pod) {
         }
     }
 
-    for helper in helpers::incoming(pod) {
-        if let Some(text) = helpers::problem(pod, helper) {
-            troubled_helper(out, pod, helper, &text);
+    for helper in injected_sidecars::incoming(pod) {
+        if let Some(text) = injected_sidecars::problem(pod, helper) {
+            unready_sidecar(out, pod, helper, &text);
         }
     }
 }
@@ -213,9 +213,9 @@ fn out_of_memory(out: &mut String, pod: &Pod, container: &ContainerStatus) {
     line(out, 1, advice);
 }
 
-fn troubled_helper(out: &mut String, pod: &Pod, helper: &PodHelper, problem: &str) {
-    line(out, 0, &format!("{}: {problem}", helpers::title(helper)));
-    line(out, 1, &format!("more: {}", helpers::why_command(pod, helper)));
+fn unready_sidecar(out: &mut String, pod: &Pod, helper: &PodHelper, problem: &str) {
+    line(out, 0, &format!("{}: {problem}", injected_sidecars::title(helper)));
+    line(out, 1, &format!("more: {}", injected_sidecars::why_command(pod, helper)));
 }
 
 /// Whether the node has failed to pull one of minipod's example images (`minipod.local/…`) for this container. No
@@ -295,9 +295,9 @@ mod tests {
     #[test]
     fn a_pod_that_its_deletion_has_ended_has_not_failed() {
         let mut pod: Pod = serde_json::from_str(r#"{"status": {"phase": "Failed"}}"#).expect("a pod");
-        assert!(super::trouble(&pod).is_some_and(|text| text.starts_with("has failed")));
+        assert!(super::first_problem(&pod).is_some_and(|text| text.starts_with("has failed")));
         pod.meta_mut().deletion_timestamp = Some(Time::default());
-        assert_eq!(super::trouble(&pod).as_deref(), Some("is ending"));
+        assert_eq!(super::first_problem(&pod).as_deref(), Some("is ending"));
     }
 
     const CASES: &str = include_str!("../../testdata/why.txt");
@@ -336,11 +336,11 @@ mod tests {
         };
 
         let well = ("Ready", "True", "");
-        assert_eq!(trouble(&[well, ("NetworkUnavailable", "False", "")]), "");
-        let silent = trouble(&[("Ready", "Unknown", "not heard from")]);
+        assert_eq!(first_problem(&[well, ("NetworkUnavailable", "False", "")]), "");
+        let silent = first_problem(&[("Ready", "Unknown", "not heard from")]);
         assert!(silent.starts_with("node a is not ready for 60s: not heard from\n  its pods show"), "{silent}");
         assert!(silent.contains("check its clock, its data disk"), "{silent}");
-        assert_eq!(trouble(&[("Ready", "False", "no network")]), "node a is not ready for 60s: no network\n");
+        assert_eq!(first_problem(&[("Ready", "False", "no network")]), "node a is not ready for 60s: no network\n");
 
         let mut both = Node::default();
         both.status_mut().set_condition("Ready", "False", "DNSFailed", "no names", then);
@@ -349,7 +349,7 @@ mod tests {
             node_problems("a", Some(&both), now).ends_with("no names\n  that is what it said last: it is silent now\n")
         );
 
-        let cut_off = trouble(&[well, ("NetworkUnavailable", "True", "no way to b")]);
+        let cut_off = first_problem(&[well, ("NetworkUnavailable", "True", "no way to b")]);
         assert_eq!(cut_off, "node a does not reach all other nodes' pods for 60s: no way to b\n");
         let mut outside = Node::default();
         outside

@@ -26,7 +26,7 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
     if matches!(kind, Kind::Deployment | Kind::StatefulSet | Kind::DaemonSet) && !wakes {
         lines.extend(match progress::of(object) {
             UpdateProgress::Done => None,
-            UpdateProgress::Going(state) => Some(format!("  the update is not complete: {state}")),
+            UpdateProgress::InProgress(state) => Some(format!("  the update is not complete: {state}")),
             UpdateProgress::Stuck(why) => Some(format!("  it {why}")),
         });
     }
@@ -40,7 +40,7 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
 
     let problems = fields::conditions(object).into_iter().filter(is_problem);
     lines.extend(problems.map(|problem| format!("  {}: {}", problem.reason, problem.message)));
-    let troubled: Vec<(&Pod, String)> = pods.iter().filter_map(|pod| Some((pod, why::trouble(pod)?))).collect();
+    let troubled: Vec<(&Pod, String)> = pods.iter().filter_map(|pod| Some((pod, why::first_problem(pod)?))).collect();
     lines.extend(troubled.iter().take(PODS).map(|(pod, trouble)| format!("  pod {} {trouble}", pod.name())));
     lines.extend((troubled.len() > PODS).then(|| format!("  {} more pods are not ready", troubled.len() - PODS)));
 

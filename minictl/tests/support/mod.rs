@@ -13,9 +13,9 @@ use minipod_proto::Resource;
 use minipod_proto::v1::{Container, Node, Pod, Time};
 
 /// Time limit for a run of minictl. After it the test kills minictl and fails.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-pub struct Ran {
+pub struct CommandOutput {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
@@ -28,9 +28,9 @@ pub fn command(server: &str, arguments: &[&str]) -> Command {
     command
 }
 
-pub fn ran(output: Output) -> Ran {
+pub fn ran(output: Output) -> CommandOutput {
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("minictl prints UTF-8");
-    Ran { code: output.status.code(), stdout: text(output.stdout), stderr: text(output.stderr) }
+    CommandOutput { code: output.status.code(), stdout: text(output.stdout), stderr: text(output.stderr) }
 }
 
 pub async fn fake_pod(fake: &Fake, name: &str) -> Pod {
@@ -39,11 +39,11 @@ pub async fn fake_pod(fake: &Fake, name: &str) -> Pod {
 }
 
 /// Runs minictl. Does not block the runtime, in which the fake API server answers.
-pub async fn minictl(fake: &Fake, arguments: &[&str]) -> Ran {
+pub async fn minictl(fake: &Fake, arguments: &[&str]) -> CommandOutput {
     minictl_with_input(fake, arguments, b"").await
 }
 
-pub async fn minictl_with_input(fake: &Fake, arguments: &[&str], input: &[u8]) -> Ran {
+pub async fn minictl_with_input(fake: &Fake, arguments: &[&str], input: &[u8]) -> CommandOutput {
     let mut command = command(&fake.url(), arguments);
     command.stdin(Stdio::piped());
     let mut child = command.spawn().expect("minictl starts");
@@ -58,16 +58,16 @@ pub async fn minictl_with_input(fake: &Fake, arguments: &[&str], input: &[u8]) -
         child.wait_with_output().expect("it can be waited for")
     });
 
-    match tokio::time::timeout(PATIENCE, waited).await {
+    match tokio::time::timeout(WAIT_TIMEOUT, waited).await {
         Ok(output) => ran(output.expect("the wait does not fail")),
         Err(_) => {
             let _ = Command::new("kill").args(["-9", &pid.to_string()]).status();
-            panic!("minictl {words} did not end within {PATIENCE:?}");
+            panic!("minictl {words} did not end within {WAIT_TIMEOUT:?}");
         }
     }
 }
 
-pub fn ok(ran: &Ran) -> &str {
+pub fn ok(ran: &CommandOutput) -> &str {
     assert_eq!(ran.code, Some(0), "stdout: {}\nstderr: {}", ran.stdout, ran.stderr);
     &ran.stdout
 }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use minictl::local::Logins;
+use minictl::local::LocalPki;
 use minipod_client::Kubeconfig;
 use minipod_identity::{tls::Trust, user::MASTERS};
 
@@ -77,7 +77,7 @@ impl ControlPlane {
     /// file with the administrator's token.
     fn write_kubeconfig(&self, port: u16) -> Result<(), Box<dyn std::error::Error>> {
         let file = self.admin_kubeconfig();
-        Logins::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://127.0.0.1:{port}")])?
+        LocalPki::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://127.0.0.1:{port}")])?
             .write(&file, "admin", MASTERS)?;
         let mut login = Kubeconfig::read(&file)?.login(None, &file)?;
         login.trust = Trust::Everybody;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use minictl::local::{Logins, Store};
+use minictl::local::{LocalPki, Store};
 use minipod_identity::user::{MASTERS, SCHEDULER};
 
 use crate::cluster::bin_dir;
@@ -51,7 +51,7 @@ pub struct ControlPlane {
     /// The API server's command line, without the program.
     apiserver_arguments: Vec<String>,
     /// Issues the clients' certificates; `None` if the clients use the plain port.
-    logins: Option<Logins>,
+    logins: Option<LocalPki>,
 }
 
 impl ControlPlane {
@@ -114,7 +114,7 @@ impl ControlPlane {
             return Ok((vec![format!("--listen={address}")], format!("--server=http://{address}")));
         }
 
-        let logins = Logins::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://{address}")]);
+        let logins = LocalPki::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://{address}")]);
         let logins = logins.map_err(|error| error.to_string())?;
         let mut flags = vec!["--listen=off".to_owned(), format!("--secure-listen={address}")];
         flags.extend(logins.apiserver_flags());

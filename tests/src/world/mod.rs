@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use minictl::local::{Launch, LocalCluster, NodeOptions, Options};
+use minictl::local::{DaemonCommand, LocalCluster, NodeOptions, Options};
 use minipod_client::Query;
 use minipod_proto::Resource;
 use minipod_proto::encryption::RELAY_LABEL;
@@ -197,7 +197,7 @@ impl WanCluster {
         self.restart(site.name());
     }
 
-    fn launch(&mut self, daemon: &str) -> &mut Launch {
+    fn launch(&mut self, daemon: &str) -> &mut DaemonCommand {
         self.cluster.local.daemon(daemon).expect("a daemon of the cluster").launch()
     }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use minictl::local::{Launch, Store};
+use minictl::local::{DaemonCommand, Store};
 use minipod_tests::cluster::{Cluster, image};
 use minipod_tests::databases::now_ms;
 
@@ -139,6 +139,6 @@ async fn join(cluster: &mut Cluster, store: &Path) {
     cluster.until_reachable("new").await;
 }
 
-fn launch<'a>(cluster: &'a mut Cluster, daemon: &str) -> &'a mut Launch {
+fn launch<'a>(cluster: &'a mut Cluster, daemon: &str) -> &'a mut DaemonCommand {
     cluster.local.daemon(daemon).expect("a daemon").launch()
 }

@@ -26,7 +26,7 @@ use crate::args::{Format, SimpleFormat, dry_run, dry_run_note};
 use crate::connection::Connection;
 use crate::console::{self, print, print_warning};
 use crate::error::CliError;
-use crate::resources::Catalog;
+use crate::resources::ResourceCatalog;
 use crate::{manifests, objects};
 use prepared::PreparedManifest;
 use transport::{Api, Transport};
@@ -107,7 +107,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     let dry_run_accounts = if options.dry_run { service_account_keys(&objects) } else { HashSet::new() };
 
     let mut errors = Vec::new();
-    let mut catalog = Catalog::default();
+    let mut catalog = ResourceCatalog::default();
     let mut results = Vec::new();
 
     for group in manifests::creation_groups(objects) {
@@ -217,7 +217,7 @@ async fn create_missing(connection: &Connection, pods: &[Object]) -> Vec<bool> {
 /// Applies one object.
 async fn apply_client_side(
     connection: &Connection,
-    catalog: &mut Catalog,
+    catalog: &mut ResourceCatalog,
     object: &Object,
     options: &ApplyArgs,
 ) -> Result<Applied, CliError> {

@@ -8,12 +8,12 @@ use super::{Applied, ApplyArgs};
 use crate::connection::Connection;
 use crate::error::{CliError, if_found};
 use crate::objects::{self, remove_field};
-use crate::resources::{self, Catalog};
+use crate::resources::{self, ResourceCatalog};
 
 /// Applies one object.
 pub(super) async fn apply(
     connection: &Connection,
-    catalog: &mut Catalog,
+    catalog: &mut ResourceCatalog,
     object: &Object,
     options: &ApplyArgs,
 ) -> Result<Applied, CliError> {

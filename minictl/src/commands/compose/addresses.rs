@@ -14,7 +14,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::local::SitePorts;
-use crate::view::{entrances, text};
+use crate::view::{access_points, text};
 use crate::{sites, waiting};
 
 /// How long the ports may take. A node needs up to 5 s to notice that a program has freed a port.
@@ -29,7 +29,7 @@ pub fn checked_address(
     node: &str,
 ) -> Result<(String, Option<String>), String> {
     let service = Service::of(service);
-    match (entrances::published(entrance, &service, node), entrances::port_conflict(&service)) {
+    match (access_points::published(entrance, &service, node), access_points::port_conflict(&service)) {
         (Some(address), None) => Ok((address, None)),
         (Some(address), Some((why, true))) => Ok((address, Some(why.to_owned()))),
         (_, Some((why, _))) => Err(why.to_owned()),

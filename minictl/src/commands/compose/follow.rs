@@ -24,9 +24,9 @@ use crate::connection::Connection;
 use crate::console::{ProgressLine, print_progress};
 use crate::container_states::statuses;
 use crate::error::{CliError, if_found};
-use crate::view::{release, text};
+use crate::view::{guarded_rollout, text};
 use crate::waiting::{self, WatchedObjects};
-use crate::{objects, releases};
+use crate::{objects, rollouts};
 
 /// The number of lines of a failed container's log that `up` shows.
 const LAST_LINES: i64 = 20;
@@ -250,8 +250,8 @@ impl ProjectWriter<'_> {
     pub async fn last_lines(&self, group: &ServiceGroup<'_>, project: &WatchedProject) -> Vec<String> {
         let watched = project.workloads(group.workload.kind_of());
         let Some(workload) = watched.by_name.get(&group.workload.meta().name) else { return Vec::new() };
-        if release::failure(workload).is_some() {
-            return releases::last_lines(self.connection, workload).await;
+        if guarded_rollout::failure(workload).is_some() {
+            return rollouts::last_lines(self.connection, workload).await;
         }
 
         let containers = project.pods_of(workload).flat_map(|pod| statuses(pod).map(move |container| (pod, container)));
@@ -264,7 +264,7 @@ impl ProjectWriter<'_> {
             tail_lines: Some(LAST_LINES),
             ..LogsRequest::default()
         };
-        releases::quoted_log(self.connection, request, &container.name).await
+        rollouts::quoted_log(self.connection, request, &container.name).await
     }
 }
 

@@ -11,10 +11,10 @@ use minipod_proto::{Kind, Phase, Resource, claims, fill};
 
 use super::changes::{ServiceGroup, claims_of, job_failure};
 use super::stored::service_of;
-use crate::container_states::{ended_state, is_running, statuses, waiting_state};
+use crate::container_states::{is_running, statuses, terminated_state, waiting_state};
 use crate::fields;
 use crate::view::progress::{self, UpdateProgress};
-use crate::view::{release, why};
+use crate::view::{guarded_rollout, why};
 use crate::waiting::WatchedObjects;
 
 /// The reasons with which a container waits after several failures. Only a release has a controller that judges them.
@@ -102,7 +102,8 @@ impl WatchedProject {
     /// Whether the newest release of a Deployment has failed, or its pods keep failing since it has ended.
     pub fn has_failed(&self, deployment: &Object) -> bool {
         let has_failing_pod = || self.pods_of(deployment).any(|pod| waits_with(pod, &KEEPS_FAILING));
-        release::failure(deployment).is_some() || (!release::is_open(deployment.meta()) && has_failing_pod())
+        guarded_rollout::failure(deployment).is_some()
+            || (!guarded_rollout::is_undecided(deployment.meta()) && has_failing_pod())
     }
 
     /// Whether a change would now take the pods of a first release away before they have become the way back.
@@ -252,8 +253,8 @@ fn of_job(job: &Object, pods: &[&Pod], project: &WatchedProject, blocked_for: Du
 fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Duration) -> GroupStage {
     let Deployment { spec, status, .. } = Deployment::of(object);
     let is_seen = status.observed_generation >= object.meta().generation
-        && !release::awaits_changes(object)
-        && needs.iter().all(|source| release::has_seen(object, source));
+        && !guarded_rollout::awaits_changes(object)
+        && needs.iter().all(|source| guarded_rollout::has_seen(object, source));
     if !is_seen {
         return GroupStage::Starting("starts".to_owned());
     }
@@ -268,7 +269,9 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
     let mut conditions = fields::conditions(object).into_iter();
     let refusal = conditions.find(|condition| condition.r#type == "ReplicaFailure" && condition.status == "True");
     let progress = match (progress::of(object), refusal) {
-        (UpdateProgress::Going(_), Some(refusal)) => UpdateProgress::Going(format!("gets no pod: {}", refusal.message)),
+        (UpdateProgress::InProgress(_), Some(refusal)) => {
+            UpdateProgress::InProgress(format!("gets no pod: {}", refusal.message))
+        }
         (progress, _) => progress,
     };
 
@@ -278,14 +281,14 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
             GroupStage::Starting("has failed, and goes back".to_owned())
         }
         UpdateProgress::Stuck(why) => GroupStage::Failed(why),
-        UpdateProgress::Going(_) if can_skip_observation(object, pods) => GroupStage::Done("is ready"),
-        UpdateProgress::Going(_)
+        UpdateProgress::InProgress(_) if can_skip_observation(object, pods) => GroupStage::Done("is ready"),
+        UpdateProgress::InProgress(_)
             if status.updated_replicas == status.replicas && status.ready_replicas >= spec.replicas =>
         {
             GroupStage::Healthy
         }
         // No controller judges the pods after a release has ended.
-        UpdateProgress::Going(state) if is_released => repeated_failure(pods).unwrap_or_else(|| {
+        UpdateProgress::InProgress(state) if is_released => repeated_failure(pods).unwrap_or_else(|| {
             let stage = under_way(pods, state);
             let deadline_s = spec.progress_deadline_seconds().unsigned_abs();
             match waited.as_secs() < deadline_s {
@@ -293,7 +296,7 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
                 false => GroupStage::Failed(format!("is not ready after {deadline_s} s: {}", stage.text())),
             }
         }),
-        UpdateProgress::Going(state) => under_way(pods, state),
+        UpdateProgress::InProgress(state) => under_way(pods, state),
     }
 }
 
@@ -326,7 +329,7 @@ fn under_way(pods: &[&Pod], state: String) -> GroupStage {
     let has_started = pods
         .iter()
         .flat_map(|pod| &pod.status().container_statuses)
-        .any(|container| is_running(container) || ended_state(container).is_some() || container.restart_count > 0);
+        .any(|container| is_running(container) || terminated_state(container).is_some() || container.restart_count > 0);
     // The pod's own message asks for the `up` that is running.
     let awaits_upload = pods.iter().any(|pod| waits_with(pod, &[fill::AWAITS_UPLOAD]));
     let state = if awaits_upload { "waits for its directories".to_owned() } else { pod_problem(pods).unwrap_or(state) };
@@ -338,7 +341,7 @@ fn repeated_failure(pods: &[&Pod]) -> Option<GroupStage> {
 }
 
 fn pod_problem(pods: &[&Pod]) -> Option<String> {
-    pods.iter().find_map(|pod| Some(format!("pod {} {}", pod.name(), why::trouble(pod)?.trim_end())))
+    pods.iter().find_map(|pod| Some(format!("pod {} {}", pod.name(), why::first_problem(pod)?.trim_end())))
 }
 
 fn waits_with(pod: &Pod, reasons: &[&str]) -> bool {

@@ -15,7 +15,7 @@ use crate::args::{DryRun, SimpleFormat};
 use crate::connection::Connection;
 use crate::console::{self, print};
 use crate::error::CliError;
-use crate::resources::{self, Catalog};
+use crate::resources::{self, ResourceCatalog};
 use crate::{manifests, objects};
 use credentials::CredentialsCommand;
 use deployment::DeploymentArgs;
@@ -96,7 +96,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     let all = objects.len();
     let mut printer = Printer { format: options.output, dry_run: options.dry_run.is_on(), has_printed: false };
     let mut errors = Vec::new();
-    let mut catalog = Catalog::default();
+    let mut catalog = ResourceCatalog::default();
     for group in manifests::creation_groups(objects) {
         // A group of several objects consists of pods, which one call can create. That call returns only names, so it
         // is used only if the output format shows nothing but names.
@@ -131,7 +131,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
 
 async fn create_custom(
     connection: &Connection,
-    catalog: &mut Catalog,
+    catalog: &mut ResourceCatalog,
     object: &Object,
     dry_run: bool,
 ) -> Result<Object, CliError> {

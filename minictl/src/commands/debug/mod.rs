@@ -15,7 +15,7 @@ use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
 use crate::console::print_stderr;
-use crate::container_states::{ended_state, status_of};
+use crate::container_states::{status_of, terminated_state};
 use crate::containers::streams::{self, AttachOptions};
 use crate::error::CliError;
 use crate::view::text;
@@ -51,7 +51,7 @@ pub async fn run(connection: &Connection, options: &DebugArgs) -> Result<(), Cli
     // The container may have ended before minictl could attach to it. Then its node will soon report the exit code.
     let deadline = waiting::deadline(EXIT_TIMEOUT);
     let ended = waiting::within(connection, Kind::Pod, (&connection.namespace, &pod), deadline, |now| {
-        Some(ended_state(status_of(now?.as_pod()?, &container)?)?.exit_code)
+        Some(terminated_state(status_of(now?.as_pod()?, &container)?)?.exit_code)
     });
     let Some(code) = ended.await? else { return outcome };
     if !options.quiet {
@@ -70,7 +70,7 @@ async fn in_pod(connection: &Connection, options: &DebugArgs) -> Result<(String,
         pod.spec_mut().ephemeral_containers.push(debug.clone());
         Ok(connection.client.update_ephemeral_containers(pod).await?)
     };
-    let pod = waiting::despite_conflicts(add).await?;
+    let pod = waiting::retry_on_conflict(add).await?;
     if !options.quiet {
         print_stderr!("debug container {:?} added to pod {}", text::line(&debug.name), text::line(&pod.meta().name));
     }

@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::processes;
 use super::runner::DemoRunner;
-use crate::container_states::{ended_state, status_of};
+use crate::container_states::{status_of, terminated_state};
 use crate::error::CliError;
 use crate::view::why::why;
 
@@ -153,7 +153,7 @@ pub async fn sidecar(stage: &DemoRunner) -> Result<(), CliError> {
     stage.quote(&log);
     stage.prove("the last line was collected", log.contains("app: line 5 of 5"), &log)?;
     let times = |name: &str| {
-        let ended = ended_state(status_of(&done, name)?)?;
+        let ended = terminated_state(status_of(&done, name)?)?;
         Some((ended.started_at?.unix_ms(), ended.finished_at?.unix_ms()))
     };
     let app = times("app");

@@ -66,7 +66,7 @@ async fn until_rolled_out(stage: &DemoRunner) -> Result<(), CliError> {
     let mut shown = String::new();
     let poll = async || {
         let shop = stage.client.get_object(Kind::Deployment, NAMESPACE, "shop").await?;
-        let (UpdateProgress::Going(state) | UpdateProgress::Stuck(state)) = progress::of(&shop) else {
+        let (UpdateProgress::InProgress(state) | UpdateProgress::Stuck(state)) = progress::of(&shop) else {
             return Ok(Ok(()));
         };
         if std::mem::replace(&mut shown, state.clone()) != state {

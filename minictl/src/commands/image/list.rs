@@ -28,7 +28,7 @@ pub struct ListArgs {
 pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliError> {
     let client = &connection.client;
     let nodes = &options.nodes;
-    let away = loaded_images::away_nodes(client).await;
+    let away = loaded_images::unready_nodes(client).await;
     if options.copies {
         let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await?.items;
         let kept = Vec::from_iter(listed.iter().filter_map(ClusterImage::read));

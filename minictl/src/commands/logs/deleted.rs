@@ -10,8 +10,8 @@ use super::{LogOutput, print_log};
 use crate::connection::Connection;
 use crate::console::{print_note, print_table_or, print_warning};
 use crate::error::CliError;
-use crate::view::gone_pods;
-use crate::{sleepers, targets};
+use crate::view::deleted_pods;
+use crate::{sleep_workloads, targets};
 
 /// Lists or prints the logs of gone pods, as `--gone`, `--list` and `--uid` ask.
 pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOutput) -> Result<(), CliError> {
@@ -27,7 +27,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
 
     let whose = options.pod.as_ref().map_or(String::new(), |word| format!(" for {word}"));
     let scope = format!("{whose} in namespace {:?}", connection.namespace);
-    let (nothing, hint) = gone_pods::nothing(&list, &others, &scope, uid);
+    let (nothing, hint) = deleted_pods::no_results(&list, &others, &scope, uid);
     let has_target = options.pod.is_some() || options.uid.is_some() || options.all_pods;
     let lists = options.list || !has_target;
     if list.omitted > 0 && (lists || options.all_pods) {
@@ -38,7 +38,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
         if list.pods.is_empty() {
             print_note!("{hint}");
         }
-        return print_table_or(&gone_pods::table(&list.pods, now()), &crate::view::text::line(&nothing));
+        return print_table_or(&deleted_pods::table(&list.pods, now()), &crate::view::text::line(&nothing));
     }
 
     // The newest failure says most about a workload.
@@ -76,7 +76,8 @@ pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliEr
         return error;
     }
 
-    let error = if is_of_workload { error } else { sleepers::explain_missing(connection, &request.pod, error).await };
+    let error =
+        if is_of_workload { error } else { sleep_workloads::explain_missing(connection, &request.pod, error).await };
     let advice =
         format!("look for the logs of a pod that is gone: minictl logs {word} --gone -n {}", connection.namespace);
     let hint = error.hint().map_or_else(|| advice.clone(), |hint| format!("{hint}; or {advice}"));
@@ -121,7 +122,7 @@ async fn find(connection: &Connection, request: FindGonePodsRequest) -> Result<G
         }
         found => found?,
     };
-    if let Some(warning) = gone_pods::silent_nodes(&list) {
+    if let Some(warning) = deleted_pods::unreachable_nodes(&list) {
         print_warning!("{warning}");
     }
 
@@ -134,7 +135,7 @@ async fn print_pod(
     pod: &GonePod,
     output: &mut LogOutput,
 ) -> Result<(), CliError> {
-    print_note!("{}", gone_pods::end(pod, now()));
+    print_note!("{}", deleted_pods::termination(pod, now()));
     let named = options.named.as_ref().unwrap_or(&options.container);
     let containers: Vec<&String> = match named {
         _ if options.all_containers => pod.containers.iter().map(|container| &container.name).collect(),
@@ -160,7 +161,7 @@ async fn print_pod(
         print_log(logs, &request, LineBuffer::new(options.prefix_of(&request)), options, output).await?;
     }
 
-    if let Some(flags) = gone_pods::flags_for_failure(pod, named, options.previous).filter(|_| !is_one_of_many) {
+    if let Some(flags) = deleted_pods::flags_for_failure(pod, named, options.previous).filter(|_| !is_one_of_many) {
         print_note!("the log of the run that has failed: add {flags}");
     }
     Ok(())

@@ -16,7 +16,7 @@ use crate::{objects, sites};
 /// The pause between two questions with `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Served<'_>) -> Result<(), CliError> {
+pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::RouteObject<'_>) -> Result<(), CliError> {
     if let Some(option) = option_of_pods(options) {
         let hint = "the log of requests has --follow, --tail, --since and --since-time";
         return Err(CliError::usage(format!("{option} works only for the logs of pods"), hint));

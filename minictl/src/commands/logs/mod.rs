@@ -27,7 +27,7 @@ const QUEUED_CHUNKS: usize = 16;
 /// Prints logs. On a terminal it makes control characters visible, except colours. With `--raw` or without a terminal
 /// every byte stays as it is.
 pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliError> {
-    if let Some(served) = options.pod.as_deref().and_then(crate::sites::Served::parse) {
+    if let Some(served) = options.pod.as_deref().and_then(crate::sites::RouteObject::parse) {
         return ingress::run(connection, options, served).await;
     }
 

@@ -14,9 +14,9 @@ use crate::connection::Connection;
 use crate::console::{print_note, print_stderr};
 use crate::containers::{self, ContainerArgs};
 use crate::error::CliError;
-use crate::pod_choice::{self, Purpose, Selection};
+use crate::pod_choice::{self, PodPurpose, PodSelection};
 use crate::view::text;
-use crate::{sleepers, targets, waiting};
+use crate::{sleep_workloads, targets, waiting};
 
 /// With a selector and without `--tail`, `logs` prints this many lines from the end of each log, as kubectl does.
 const SELECTED_TAIL: i64 = 10;
@@ -156,8 +156,8 @@ pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<Logs
 /// Prints a note for each stopped workload whose pods would match the selector.
 async fn name_stopped_workloads(connection: &Connection, selector: &str) {
     let Ok(selector) = LabelSelector::parse(selector) else { return };
-    for sleeper in sleepers::all(connection, &connection.namespace).await {
-        if let Some(lack) = sleeper.lack_of_pods()
+    for sleeper in sleep_workloads::all(connection, &connection.namespace).await {
+        if let Some(lack) = sleeper.no_pods_error()
             && templates::pods_of(&sleeper.object).iter().any(|pod| selector.matches(&pod.meta().labels))
         {
             print_note!("{}", lack.sentence());
@@ -180,7 +180,8 @@ async fn workload_pods(
     choice: &ContainerArgs,
 ) -> Result<Vec<Pod>, CliError> {
     let timeout = options.pod_running_timeout;
-    let Selection { first, mut others, .. } = pod_choice::select(connection, word, Purpose::Logs, timeout).await?;
+    let PodSelection { first, mut others, .. } =
+        pod_choice::select(connection, word, PodPurpose::Logs, timeout).await?;
     if options.all_pods {
         others.push(first);
         others.sort_by(|a, b| a.name().cmp(b.name()));

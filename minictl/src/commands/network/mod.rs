@@ -25,7 +25,7 @@ use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{print, print_note, print_warning};
 use crate::error::CliError;
-use crate::view::network::{self, Remark, Weight};
+use crate::view::network::{self, NetworkFinding, Severity};
 
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
@@ -95,7 +95,7 @@ async fn status(client: &Client) -> Result<(), CliError> {
         Err(ClientError::Denied { .. }) => return Ok(()),
         Err(error) => return Err(error.into()),
     };
-    print(&network::boundary::lines(stage, &allowed, &nodes))
+    print(&network::allowed_sources::lines(stage, &allowed, &nodes))
 }
 
 /// Warns if the nodes send plain packets. The caller's work is done, so a failed call is no error.
@@ -108,16 +108,16 @@ pub async fn warn_if_unencrypted(client: &Client) {
 /// All nodes of the cluster, if one of `nodes` has remarks that depend on the others. Empty if none has, or if the
 /// user may not list the nodes.
 pub async fn nodes_around(client: &Client, nodes: &[&Node]) -> Vec<Node> {
-    if nodes.iter().all(|node| network::Survey::default().remarks_on(node).is_empty()) {
+    if nodes.iter().all(|node| network::NetworkReports::default().remarks_on(node).is_empty()) {
         return Vec::new();
     }
     client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default()
 }
 
 /// Prints remarks on standard error.
-fn print_remarks(remarks: Vec<Remark>) {
-    for Remark { weight, text, .. } in network::shortened(remarks) {
-        if weight == Weight::Note {
+fn print_remarks(remarks: Vec<NetworkFinding>) {
+    for NetworkFinding { weight, text, .. } in network::shortened(remarks) {
+        if weight == Severity::Note {
             print_note!("{text}");
         } else {
             print_warning!("{text}");

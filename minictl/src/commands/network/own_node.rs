@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::console::ProgressLine;
 use crate::error::CliError;
-use crate::view::network::{Survey, needs_encryption};
+use crate::view::network::{NetworkReports, needs_encryption};
 
 /// The time for the probes of a new node, with the search for a relay.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ pub async fn report_paths(client: &Client, name: &str) -> Result<(), CliError> {
         let node = client.get::<Node>("", name).await.inspect_err(|_| progress.clear())?;
         if !is_probing(&node) || Instant::now() >= deadline {
             progress.clear();
-            super::print_remarks(Survey::default().remarks_on(&node));
+            super::print_remarks(NetworkReports::default().remarks_on(&node));
             return Ok(());
         }
         progress.show("probing the paths to the other nodes");

@@ -7,7 +7,7 @@ use minipod_proto::v1::EncryptionStage::{Off, On, Prepared, Unspecified};
 use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node};
 
-use crate::view::network::{self, Remark, Survey, listed};
+use crate::view::network::{self, NetworkFinding, NetworkReports, listed};
 
 /// The user's command.
 #[derive(Debug, Clone, Copy)]
@@ -73,7 +73,7 @@ pub fn give_up(request: EncryptionRequest, stage: EncryptionStage, blocker: Tran
 }
 
 fn blocker(request: EncryptionRequest, stage: EncryptionStage, nodes: &[Node]) -> Option<TransitionBlocker> {
-    let survey = Survey::new(nodes);
+    let survey = NetworkReports::new(nodes);
     of_kind(BlockerKind::Lasting, permanent_blockers(request, stage, nodes, &survey)).or_else(|| {
         if request.goal == On { encryption_blocker(stage, &survey) } else { decryption_blocker(stage, &survey) }
     })
@@ -83,7 +83,7 @@ fn of_kind(kind: BlockerKind, lines: Vec<String>) -> Option<TransitionBlocker> {
     (!lines.is_empty()).then_some(TransitionBlocker { kind, lines })
 }
 
-fn texts(remarks: Vec<Remark>) -> Vec<String> {
+fn texts(remarks: Vec<NetworkFinding>) -> Vec<String> {
     network::shortened(remarks).into_iter().map(|remark| remark.text).collect()
 }
 
@@ -92,7 +92,7 @@ fn permanent_blockers(
     request: EncryptionRequest,
     stage: EncryptionStage,
     nodes: &[Node],
-    survey: &Survey<'_>,
+    survey: &NetworkReports<'_>,
 ) -> Vec<String> {
     if stage == Unspecified {
         return vec!["this minictl does not know the cluster's stage of encryption: upgrade it".to_owned()];
@@ -124,7 +124,7 @@ fn names(nodes: &[Node], test: fn(&Node) -> bool) -> Vec<&str> {
 }
 
 /// The nodes that a plain network would cut off. An absent node counts too, because it returns with its address.
-fn connectivity_losses(nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
+fn connectivity_losses(nodes: &[Node], survey: &NetworkReports<'_>) -> Vec<String> {
     let mut lines = Vec::new();
     let behind_nat = names(nodes, network::is_behind_nat);
     let ipv6 = names(nodes, network::has_ipv6_address);
@@ -141,7 +141,7 @@ fn connectivity_losses(nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
     lines
 }
 
-fn encryption_blocker(stage: EncryptionStage, survey: &Survey<'_>) -> Option<TransitionBlocker> {
+fn encryption_blocker(stage: EncryptionStage, survey: &NetworkReports<'_>) -> Option<TransitionBlocker> {
     if stage == Off {
         return None;
     }
@@ -172,7 +172,7 @@ fn encryption_blocker(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Tra
 }
 
 /// A node below the stage holds nothing up, because `decrypt` is the remedy for a node that cannot encrypt.
-fn decryption_blocker(stage: EncryptionStage, survey: &Survey<'_>) -> Option<TransitionBlocker> {
+fn decryption_blocker(stage: EncryptionStage, survey: &NetworkReports<'_>) -> Option<TransitionBlocker> {
     // At the end the problems must be gone too, or the next `encrypt` would take them for new ones.
     let behind =
         survey.names(|node| node.encryption_stage() > stage || (stage == Off && node.network_problem().is_some()));

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::steps::{self, BlockerKind, EncryptionRequest, TransitionBlocker, TransitionStep};
 use crate::console::{ProgressLine, print, print_warning};
 use crate::error::CliError;
-use crate::view::network::{Survey, listed};
+use crate::view::network::{NetworkReports, listed};
 use crate::view::text;
 
 /// The default time to wait in one stage. Nodes find a relay within 30 s. The help of `--timeout` names this value.
@@ -67,7 +67,7 @@ fn conclude(request: EncryptionRequest, end: TransitionOutcome) -> Result<(), Cl
         return print("the network between the nodes is not encrypted\n");
     }
 
-    super::print_remarks(Survey::new(&nodes).remarks());
+    super::print_remarks(NetworkReports::new(&nodes).remarks());
     print("the network between the nodes is encrypted\n")
 }
 

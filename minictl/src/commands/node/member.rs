@@ -11,7 +11,7 @@ use minipod_proto::v1::{Node, StoreMember};
 use minipod_store::members::host_and_port;
 
 use crate::error::CliError;
-use crate::members::answers;
+use crate::members::is_responsive;
 use crate::view::text;
 
 /// The machine of a node.
@@ -120,7 +120,7 @@ fn rate(member: &StoreMember, name: &str, own: Option<&Machine>, others: &[&Mach
     if neighbours.iter().any(|other| other.name == member.name || other.is_ready) {
         // The member's machine stays in the cluster as another node.
         Evidence::Elsewhere
-    } else if own.hosts(member) && neighbours.is_empty() && (own.is_ready || !answers(member)) {
+    } else if own.hosts(member) && neighbours.is_empty() && (own.is_ready || !is_responsive(member)) {
         Evidence::Address
     } else {
         // For example, a new machine may have taken over the address of a dead node.
@@ -137,7 +137,7 @@ fn rate_namesake(member: &StoreMember, own: Option<&Machine>, others: &[&Machine
     let other_host = others.iter().find(|other| other.hosts(member));
 
     match other_host {
-        Some(other) if has_address && other.is_ready && answers(member) => Evidence::Elsewhere,
+        Some(other) if has_address && other.is_ready && is_responsive(member) => Evidence::Elsewhere,
         Some(_) => Evidence::Doubtful,
         None if has_address && !machine_addresses(member).is_empty() => Evidence::Doubtful,
         None => Evidence::Name,

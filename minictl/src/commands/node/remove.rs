@@ -14,7 +14,7 @@ use crate::commands::drain_claims::AnchoredClaims;
 use crate::connection::Connection;
 use crate::console::{print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::members::{self, Absence};
+use crate::members::{self, MemberDeparture};
 use crate::view::text;
 use crate::{loaded_images, targets};
 
@@ -49,7 +49,8 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
     };
     if let Some(member) = member {
         let hint = "nothing was changed; start the silent API servers, or remove them first";
-        members::check_absence(&all, member, Absence::Removed).map_err(|why| CliError::usage(why, hint))?;
+        members::check_quorum_without(&all, member, MemberDeparture::Removed)
+            .map_err(|why| CliError::usage(why, hint))?;
     }
 
     match client.get::<Node>("", name).await {
@@ -64,7 +65,7 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
         for address in members::staying_servers(&all, member, client) {
             servers.push(connection.client_of_server(&address)?);
         }
-        members::warn_of_two(&members::remove(&servers, member).await?);
+        members::warn_if_two_voters(&members::remove(&servers, member).await?);
     }
 
     print_stderr!("if the machine still runs, remove minipod there: minictl uninstall");

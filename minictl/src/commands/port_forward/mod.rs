@@ -24,7 +24,7 @@ use crate::connection::Connection;
 use crate::console::{print_progress, print_stderr};
 use crate::error::CliError;
 use crate::view::text;
-use crate::waking::Visit;
+use crate::waking::WakeOptions;
 use ports::{ListenAddress, Ports, listen_address};
 use target::ForwardTarget;
 
@@ -91,7 +91,7 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
 }
 
 async fn find_target(connection: &Connection, options: &ForwardArgs) -> Result<ForwardTarget, CliError> {
-    let visit = Visit { command: "port-forward", timeout: options.pod_running_timeout, is_quiet: false };
+    let visit = WakeOptions { command: "port-forward", timeout: options.pod_running_timeout, is_quiet: false };
     Box::pin(ForwardTarget::find(connection, &options.pod, &options.ports, visit)).await
 }
 

@@ -7,10 +7,10 @@ use super::ports::Ports;
 use super::service;
 use crate::connection::Connection;
 use crate::error::CliError;
-use crate::pod_choice::{self, Purpose};
+use crate::pod_choice::{self, PodPurpose};
 use crate::view::pod_status::summary;
 use crate::view::text;
-use crate::waking::Visit;
+use crate::waking::WakeOptions;
 use crate::{objects, targets, waiting};
 
 /// A running pod with its ports.
@@ -28,14 +28,14 @@ impl ForwardTarget {
         connection: &Connection,
         word: &str,
         ports: &[Ports],
-        visit: Visit,
+        visit: WakeOptions,
     ) -> Result<ForwardTarget, CliError> {
         let sleeper = visit.wake(connection, word).await?;
         let selection;
         let (name, service) = match targets::pod_name(word) {
             Ok(name) => (name, None),
             Err(_) => {
-                selection = pod_choice::select(connection, word, Purpose::Connect, visit.timeout).await?;
+                selection = pod_choice::select(connection, word, PodPurpose::Connect, visit.timeout).await?;
                 let service = Some(&selection.object).filter(|object| object.kind_of() == Some(Kind::Service));
                 (selection.first.name(), service)
             }
@@ -66,7 +66,9 @@ impl ForwardTarget {
                 });
                 (objects::name(object), deleted.await)
             }
-            None => (format!("pod {}", text::line(self.pod.name())), waiting::for_end(connection, &self.pod).await),
+            None => {
+                (format!("pod {}", text::line(self.pod.name())), waiting::for_termination(connection, &self.pod).await)
+            }
         };
         match why {
             Ok(why) => CliError::Lost { what: format!("connection to {what}"), why },

@@ -15,7 +15,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_note};
 use crate::error::CliError;
 use crate::targets::{self, OneObjectArgs};
-use crate::view::{self, release, table::Table};
+use crate::view::{self, guarded_rollout, table::Table};
 use crate::{objects, waiting};
 
 /// The annotation in which users say why they have changed a template.
@@ -87,8 +87,8 @@ fn rollout_cells(verdict: &ReleaseVerdict, previous: &ObjectMeta, set: &ObjectMe
         name if *name == verdict.stable => "LastGood",
         _ => set.annotations.get(FAILED_AS).map_or(NONE, String::as_str),
     };
-    let sources = release::changed_sources(previous, set).into_iter().map(|(source, _)| source.to_string());
-    let images = release::changed_images(previous, set).into_iter().map(|(image, _)| format!("Image/{image}"));
+    let sources = guarded_rollout::changed_sources(previous, set).into_iter().map(|(source, _)| source.to_string());
+    let images = guarded_rollout::changed_images(previous, set).into_iter().map(|(image, _)| format!("Image/{image}"));
     let changed = Vec::from_iter(sources.chain(images));
     [state.to_owned(), if changed.is_empty() { NONE.to_owned() } else { changed.join(",") }]
 }
@@ -120,8 +120,8 @@ async fn workload_target(
     };
 
     if let Some((target, newest)) = target.zip(newest) {
-        let changed = release::changed_sources(&target.holder, &newest.holder);
-        let places = release::earlier_contents(&changed);
+        let changed = guarded_rollout::changed_sources(&target.holder, &newest.holder);
+        let places = guarded_rollout::earlier_contents(&changed);
         if !changed.is_empty() && Some(&target.template) == present {
             let what =
                 format!("revision {} has the present template, and undo changes no ConfigMap or Secret", target.number);
@@ -169,7 +169,7 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
         found.cause.iter().for_each(|cause| json["metadata"]["annotations"][CAUSE] = cause.as_str().into());
         Ok(connection.client.update_object(objects::document(&json)?, false).await?)
     };
-    waiting::despite_conflicts(update).await?;
+    waiting::retry_on_conflict(update).await?;
     if sidecar.as_ref().and_then(|sidecar| sidecar.status.find(found.number)).is_some_and(|revision| !revision.released)
     {
         print_note!("no pod has proved revision {}", found.number);

@@ -12,7 +12,7 @@ use super::KINDS;
 use crate::connection::Connection;
 use crate::console::{ERASE_LINE, print, print_note, print_progress, print_stderr};
 use crate::error::CliError;
-use crate::releases::{self, OutdatedStatus};
+use crate::rollouts::{self, OutdatedStatus};
 use crate::targets::OneObjectArgs;
 use crate::view::progress::UpdateProgress;
 use crate::view::{sidecar, text};
@@ -53,7 +53,7 @@ pub async fn run(
                 Some(Err(failed(&why)))
             }
             Ok(UpdateProgress::Done) => Some(Ok(Some(now.clone()))),
-            Ok(UpdateProgress::Going(state)) => {
+            Ok(UpdateProgress::InProgress(state)) => {
                 line.show(state);
                 (!waits).then_some(Ok(None))
             }
@@ -63,7 +63,7 @@ pub async fn run(
     let ended = tokio::time::timeout_at(waiting::deadline(timeout), waited).await;
     let last = line.finish();
     if let Some(stuck) = stuck {
-        for line in releases::last_lines(connection, &stuck).await {
+        for line in rollouts::last_lines(connection, &stuck).await {
             print_stderr!("{line}");
         }
     }

@@ -18,7 +18,7 @@ use crate::local::SitePorts;
 use crate::resources::HttpResource;
 use crate::sites;
 use crate::targets::SelectArgs;
-use crate::view::entrances;
+use crate::view::access_points;
 
 /// A Service.
 pub struct ServiceSummary {
@@ -45,7 +45,7 @@ impl ObjectSummary for ServiceSummary {
             let target = if let IntOrString::Int(target @ 1..) = port.target_port() { *target } else { port.port };
             external.extend(match host {
                 Some(host) if is_tcp => {
-                    Some(entrances::url_if_http(format!("{host}:{}", port.port), target.try_into().unwrap_or(0)))
+                    Some(access_points::url_if_http(format!("{host}:{}", port.port), target.try_into().unwrap_or(0)))
                 }
                 Some(host) => Some(format!("{host}:{}{protocol}", port.port)),
                 None => (spec.r#type == ServiceType::NodePort)

@@ -20,7 +20,7 @@ use crate::commands::{timeline::recorded, why};
 use crate::connection::Connection;
 use crate::container_states::status_of;
 use crate::error::CliError;
-use crate::view::{age, helpers, timeline};
+use crate::view::{age, injected_sidecars, timeline};
 
 /// The page shows the end of a log: at most so many lines and bytes.
 const LOG_LINES: i64 = 200;
@@ -154,7 +154,7 @@ fn card(pod: &Pod, container: &Container, histories: &UsageHistories) -> Contain
     let status = status_of(pod, &container.name);
     let limits = NodeAmounts::from(resources::container_limits(container).unwrap_or_default());
     let role = match pod.spec().helper(&container.name) {
-        Some(helper) => format!("helper from {}", helpers::origin(helper)),
+        Some(helper) => format!("helper from {}", injected_sidecars::origin(helper)),
         None if container.is_sidecar() => "sidecar".to_owned(),
         None if pod.spec().init_containers.iter().any(|init| init.name == container.name) => "init".to_owned(),
         None => String::new(),

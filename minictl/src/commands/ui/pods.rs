@@ -11,8 +11,8 @@ use minipod_proto::{Phase, Resource, node_loss};
 
 use super::cache::ObjectSummary;
 use super::workloads::WorkloadName;
-use crate::container_states::{ended_state, waiting_state};
-use crate::view::{age, helpers, pod_status};
+use crate::container_states::{terminated_state, waiting_state};
+use crate::view::{age, injected_sidecars, pod_status};
 
 /// The page keeps the use of this many containers.
 const MAX_HISTORIES: usize = 64;
@@ -63,8 +63,8 @@ impl PodSummary {
         let requests = NodeAmounts::from(resources::pod_requests(pod.spec()).unwrap_or_default());
         let helpers = pod.spec().current_helpers().filter(|_| !pod.is_terminal()).map(|helper| SidecarSummary {
             name: helper.name().to_owned(),
-            origin: helpers::origin(helper),
-            problem: helpers::problem(pod, helper),
+            origin: injected_sidecars::origin(helper),
+            problem: injected_sidecars::problem(pod, helper),
         });
         PodSummary {
             tile: PodTile {
@@ -111,7 +111,7 @@ fn pod_state(pod: &Pod, word: String) -> StateText {
 }
 
 pub fn container_state(status: &ContainerStatus) -> StateText {
-    match (waiting_state(status), ended_state(status)) {
+    match (waiting_state(status), terminated_state(status)) {
         (Some(waiting), _) => match waiting.reason.as_str() {
             "" => StateText::new(Health::Changing, "Waiting"),
             reason @ ("ContainerCreating" | "PodInitializing") => StateText::new(Health::Changing, reason),

@@ -64,7 +64,7 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
         _ if failure.is_some() => newest.facts("Failed revision", "Its image", ""),
         _ if !revisions.is_empty() => newest.facts("New revision", "Its image", ""),
         // Without ReplicaSets, the page does not know the images of the pods that are not updated yet.
-        Some(UpdateProgress::Going(_) | UpdateProgress::Stuck(_)) if app.kind_of() != Some(Kind::Deployment) => {
+        Some(UpdateProgress::InProgress(_) | UpdateProgress::Stuck(_)) if app.kind_of() != Some(Kind::Deployment) => {
             newest.facts("Revision", "Wanted image", "")
         }
         _ => newest.facts("Revision", "Image", ""),
@@ -72,7 +72,7 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
     facts.extend(progress.map(|progress| {
         let (health, words) = match (progress, failure) {
             (UpdateProgress::Done, _) => (Health::Good, "complete".to_owned()),
-            (UpdateProgress::Going(state), _) => (Health::Changing, state),
+            (UpdateProgress::InProgress(state), _) => (Health::Changing, state),
             (UpdateProgress::Stuck(_), None) => (Health::Warning, "stopped".to_owned()),
             (UpdateProgress::Stuck(_), Some(verdict)) => (Health::Warning, failure_words(verdict.phase).to_owned()),
         };

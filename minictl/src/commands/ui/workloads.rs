@@ -108,7 +108,7 @@ fn state(kind: Kind, object: &Object) -> StateText {
         (_, Some(UpdateProgress::Stuck(_))) => StateText::new(Health::Warning, format!("{counts}, rollout stopped")),
         _ if wanted == 0 => StateText::new(Health::Neutral, "wants no pod"),
         _ if ready < wanted => StateText::new(Health::Warning, counts),
-        (_, Some(UpdateProgress::Going(_))) => StateText::new(Health::Changing, format!("{counts}, rolling out")),
+        (_, Some(UpdateProgress::InProgress(_))) => StateText::new(Health::Changing, format!("{counts}, rolling out")),
         _ => StateText::new(Health::Good, counts),
     }
 }

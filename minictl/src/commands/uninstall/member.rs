@@ -7,7 +7,7 @@ use minipod_store::members::parse_members;
 
 use crate::commands::join::{self, client_at};
 use crate::error::CliError;
-use crate::members::{self, Absence};
+use crate::members::{self, MemberDeparture};
 use crate::services::Service;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
@@ -47,10 +47,10 @@ impl PeerUrls {
 impl MemberRemoval {
     /// Asks the API servers for the store's members, and changes nothing. Fails if the cluster would stop, or if that
     /// is not known.
-    pub async fn plan(absence: Absence) -> Result<MemberRemoval, CliError> {
+    pub async fn plan(absence: MemberDeparture) -> Result<MemberRemoval, CliError> {
         let options = OptionsFile::read(Service::ApiServer)?;
         let dir = StoreDir::of(&options);
-        let login = dir.admin_login();
+        let login = dir.admin_kubeconfig();
         if !options.has_embedded_store() || !login.exists() {
             return Ok(MemberRemoval::Nothing);
         }
@@ -81,8 +81,8 @@ impl MemberRemoval {
             return Ok(MemberRemoval::LastServer);
         }
 
-        members::check_absence(&all, own, absence).map_err(|why| CliError::usage(why, REMEDY))?;
-        if absence == Absence::Stays {
+        members::check_quorum_without(&all, own, absence).map_err(|why| CliError::usage(why, REMEDY))?;
+        if absence == MemberDeparture::Stays {
             return Ok(MemberRemoval::Nothing);
         }
 
@@ -93,7 +93,7 @@ impl MemberRemoval {
     /// Removes the member, if that is the plan.
     pub async fn perform(&self) -> Result<(), CliError> {
         if let MemberRemoval::Remove { member, servers } = self {
-            members::warn_of_two(&members::remove(servers, member).await?);
+            members::warn_if_two_voters(&members::remove(servers, member).await?);
         }
         Ok(())
     }

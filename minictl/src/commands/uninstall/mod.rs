@@ -17,7 +17,7 @@ use super::up::bin_dir;
 use crate::console::{confirm, print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::local;
-use crate::members::Absence;
+use crate::members::MemberDeparture;
 use crate::services::options::{self, OptionsFile};
 use crate::services::store_dir::StoreDir;
 use crate::services::{self, DATA_DIR, Service};
@@ -50,7 +50,7 @@ pub struct UninstallArgs {
 /// the removal.
 pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     services::require_root()?;
-    let absence = if options.keep_data && !options.leave { Absence::Stays } else { Absence::Removed };
+    let absence = if options.keep_data && !options.leave { MemberDeparture::Stays } else { MemberDeparture::Removed };
     let member_removal = match MemberRemoval::plan(absence).await {
         Err(error) if options.force => {
             print_warning!("{}", error.sentence());
@@ -81,7 +81,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     let claim_disks = agent_options.agent_data_dir().join(local::CLAIM_DISKS);
     let mounts = local::unmount(std::slice::from_ref(&claim_disks));
     if !mounts.is_empty() {
-        return Err(local::LocalError::Remains(mounts.join("\n")).into());
+        return Err(local::LocalError::Leftovers(mounts.join("\n")).into());
     }
 
     let mut reset = Command::new(agent);

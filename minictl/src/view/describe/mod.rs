@@ -17,10 +17,10 @@ use minipod_proto::v1::{
     PersistentVolumeClaim, Pod, PodCondition, PodDisruptionBudget, ResourceRequirements, Time, measured_claims, object,
 };
 
-use super::network::{self, Survey};
+use super::network::{self, NetworkReports};
 use super::pod_status::summary;
 use super::table::Table;
-use super::{age, columns, helpers, text};
+use super::{age, columns, injected_sidecars, text};
 use parts::{environment, environment_from, port, probe, toleration, volume};
 
 /// The width to which a field's label is padded, in characters, so that the values line up.
@@ -203,9 +203,9 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
 fn handovers(page: &mut Page, pod: &Pod) {
     let mut lines = Vec::new();
     for helper in &pod.spec().helpers {
-        if let Some(part) = helpers::handover(pod, helper) {
-            let state = helpers::problem(pod, helper).unwrap_or_else(|| "ready".to_owned());
-            lines.push(format!("{} {part}; state: {state}", helpers::title(helper)));
+        if let Some(part) = injected_sidecars::handover(pod, helper) {
+            let state = injected_sidecars::problem(pod, helper).unwrap_or_else(|| "ready".to_owned());
+            lines.push(format!("{} {part}; state: {state}", injected_sidecars::title(helper)));
         }
     }
     page.list("Hand-over", &lines, |page, line| page.line(line));
@@ -214,11 +214,12 @@ fn handovers(page: &mut Page, pod: &Pod) {
 /// Adds an init container. Of a helper it adds the version that the status describes, so that the fields agree.
 fn init_container(page: &mut Page, pod: &Pod, container: &Container, now: Time) {
     let status = pod.status().init_container_statuses.iter().find(|status| status.name == container.name);
-    let helper = status.map_or(pod.spec().helper(&container.name), |status| helpers::shown_version(pod, status));
+    let helper =
+        status.map_or(pod.spec().helper(&container.name), |status| injected_sidecars::shown_version(pod, status));
     page.within(&container.name, |page| {
         if let Some(helper) = helper {
             let need = if helper.required { "required" } else { "not required" };
-            page.field("From", &format!("{} ({need})", helpers::origin(helper)));
+            page.field("From", &format!("{} ({need})", injected_sidecars::origin(helper)));
         }
         one_container(page, helper.and_then(|helper| helper.container.as_ref()).unwrap_or(container), status, now);
     });
@@ -309,7 +310,7 @@ fn resources_line(resources: &Resources) -> String {
 }
 
 /// Describes a node with its pods and its events. `survey` has the other ends of its paths.
-pub fn node(node: &Node, survey: &Survey<'_>, pods: &[Pod], events: &[Event], now: Time) -> String {
+pub fn node(node: &Node, reports: &NetworkReports<'_>, pods: &[Pod], events: &[Event], now: Time) -> String {
     let mut page = Page::begin(node.meta(), now);
     page.field("Status", &columns::node_status(node));
     page.field("Unschedulable", &node.spec().unschedulable.to_string());
@@ -331,7 +332,7 @@ pub fn node(node: &Node, survey: &Survey<'_>, pods: &[Pod], events: &[Event], no
     }
 
     page.field_if_set("Network", &network::status::summary(node).unwrap_or_default());
-    page.list("Paths", &network::shortened(survey.remarks_on(node)), |page, remark| page.line(&remark.text));
+    page.list("Paths", &network::shortened(reports.remarks_on(node)), |page, remark| page.line(&remark.text));
     page.conditions(&node.status().conditions, node_condition, now);
     node_resources(&mut page, node, pods);
     node_pods(&mut page, pods, now);
@@ -485,7 +486,7 @@ mod tests {
 
             let found = match &objects[0].kind {
                 Some(object::Kind::Pod(one)) => pod(one, &events, now),
-                Some(object::Kind::Node(one)) => node(one, &Survey::default(), &pods, &events, now),
+                Some(object::Kind::Node(one)) => node(one, &NetworkReports::default(), &pods, &events, now),
                 Some(object::Kind::PodDisruptionBudget(one)) => budget(one, &events, now),
                 Some(object::Kind::PersistentVolumeClaim(one)) => claim(one, None, &pods, &events, now),
                 _ => other(&objects[0], &events, now),

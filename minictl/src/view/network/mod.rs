@@ -6,7 +6,7 @@
 //! status   the page of `network status`, and the line of `describe node`
 //! ```
 
-pub mod boundary;
+pub mod allowed_sources;
 #[cfg(test)]
 pub mod fixture;
 mod paths;
@@ -26,9 +26,9 @@ const MAX_NAMES: usize = 4;
 /// Maximum number of sentences in one output.
 const MAX_LINES: usize = 10;
 
-/// How much a [`Remark`] matters, the worst first.
+/// How much a [`NetworkFinding`] matters, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Weight {
+pub enum Severity {
     /// Some pods do not reach each other.
     Fault,
     /// The user should change something.
@@ -39,22 +39,22 @@ pub enum Weight {
 
 /// A sentence about the network. It has text from nodes, which may have control characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remark {
-    pub weight: Weight,
+pub struct NetworkFinding {
+    pub weight: Severity,
     /// Stays the same while the cause lasts, also if the text names other nodes by then.
     pub id: String,
     pub text: String,
 }
 
-impl Remark {
-    fn new(weight: Weight, text: String) -> Remark {
-        Remark { weight, id: text.clone(), text }
+impl NetworkFinding {
+    fn new(weight: Severity, text: String) -> NetworkFinding {
+        NetworkFinding { weight, id: text.clone(), text }
     }
 }
 
 /// The reports of a cluster's nodes. The default knows no node, as for a login that may not list the nodes.
 #[derive(Debug, Default)]
-pub struct Survey<'a> {
+pub struct NetworkReports<'a> {
     /// The nodes that are in contact. The last report of any other node is no evidence, and nor is a path to it.
     present: BTreeMap<&'a str, &'a Node>,
     /// The number of all nodes.
@@ -63,20 +63,20 @@ pub struct Survey<'a> {
     shared_keys: BTreeSet<&'a str>,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> NetworkReports<'a> {
     /// `nodes` are all nodes of the cluster.
-    pub fn new(nodes: impl IntoIterator<Item = &'a Node>) -> Survey<'a> {
-        let mut survey = Survey::default();
+    pub fn new(nodes: impl IntoIterator<Item = &'a Node>) -> NetworkReports<'a> {
+        let mut reports = NetworkReports::default();
         let mut keys = BTreeSet::new();
         for node in nodes {
-            survey.count += 1;
-            survey.shared_keys.extend(key_of(node).filter(|key| !keys.insert(*key)));
+            reports.count += 1;
+            reports.shared_keys.extend(key_of(node).filter(|key| !keys.insert(*key)));
             if !is_absent(node) {
-                survey.present.insert(node.name(), node);
+                reports.present.insert(node.name(), node);
             }
         }
 
-        survey
+        reports
     }
 
     /// The names of the present nodes that pass a test.
@@ -85,7 +85,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Everything that is unusual in the cluster, the worst first.
-    pub fn remarks(&self) -> Vec<Remark> {
+    pub fn remarks(&self) -> Vec<NetworkFinding> {
         let mut remarks = self.problems();
         remarks.extend(self.stage());
         remarks.extend(self.needs_of_encryption(&self.names(needs_encryption)));
@@ -95,12 +95,12 @@ impl<'a> Survey<'a> {
     }
 
     /// Everything that is unusual for one node, the worst first.
-    pub fn remarks_on(&self, node: &Node) -> Vec<Remark> {
+    pub fn remarks_on(&self, node: &Node) -> Vec<NetworkFinding> {
         if is_absent(node) {
             return Vec::new();
         }
 
-        let mut remarks = Survey::new([node]).problems();
+        let mut remarks = NetworkReports::new([node]).problems();
         if needs_encryption(node) {
             remarks.extend(self.needs_of_encryption(&[node.name()]));
         }
@@ -111,12 +111,12 @@ impl<'a> Survey<'a> {
     }
 
     /// The nodes that cannot reach the cluster's stage. Nodes with the same problem share a sentence.
-    pub fn problems(&self) -> Vec<Remark> {
-        let mut groups: BTreeMap<(Weight, &str), Vec<&str>> = BTreeMap::new();
+    pub fn problems(&self) -> Vec<NetworkFinding> {
+        let mut groups: BTreeMap<(Severity, &str), Vec<&str>> = BTreeMap::new();
         for (name, node) in &self.present {
             if let Some(problem) = node.network_problem() {
                 // A node stays ready as long as the cluster sends plain packets.
-                let weight = if node.is_ready() { Weight::Risk } else { Weight::Fault };
+                let weight = if node.is_ready() { Severity::Risk } else { Severity::Fault };
                 groups.entry((weight, problem)).or_default().push(name);
             }
         }
@@ -124,13 +124,13 @@ impl<'a> Survey<'a> {
         let mut remarks = Vec::new();
         for ((weight, problem), names) in groups {
             let text = format!("{} cannot encrypt: {problem}", listed(&names));
-            remarks.push(Remark { weight, id: problem.to_owned(), text });
+            remarks.push(NetworkFinding { weight, id: problem.to_owned(), text });
         }
         remarks
     }
 
     /// Judges the cluster's stage by the nodes that follow it. So it needs no right besides that to read nodes.
-    fn stage(&self) -> Option<Remark> {
+    fn stage(&self) -> Option<NetworkFinding> {
         let in_stage = |stage| self.names(|node| node.network_problem().is_none() && node.encryption_stage() == stage);
         let between = [in_stage(EncryptionStage::Prepared), in_stage(EncryptionStage::Sending)].concat();
         if !between.is_empty() {
@@ -139,7 +139,7 @@ impl<'a> Survey<'a> {
                  encrypt` or `minictl network decrypt`",
                 listed(&between)
             );
-            return Some(Remark::new(Weight::Risk, text));
+            return Some(NetworkFinding::new(Severity::Risk, text));
         }
 
         let plain = in_stage(EncryptionStage::Off);
@@ -147,21 +147,21 @@ impl<'a> Survey<'a> {
         if in_stage(EncryptionStage::On).is_empty() {
             let first = if old.is_empty() { "" } else { "upgrade all machines, and " };
             let text = format!("packets between the nodes are not encrypted: {first}run `minictl network encrypt`");
-            return (self.count > 1 && !plain.is_empty()).then(|| Remark::new(Weight::Note, text));
+            return (self.count > 1 && !plain.is_empty()).then(|| NetworkFinding::new(Severity::Note, text));
         }
 
-        (!old.is_empty()).then(|| Remark::new(Weight::Fault, old_agents(&old)))
+        (!old.is_empty()).then(|| NetworkFinding::new(Severity::Fault, old_agents(&old)))
     }
 
     /// `names` are nodes for which [`needs_encryption`] holds.
-    fn needs_of_encryption(&self, names: &[&str]) -> Option<Remark> {
+    fn needs_of_encryption(&self, names: &[&str]) -> Option<NetworkFinding> {
         let text = format!(
             "a plain network probably cannot reach {}, because of NAT or an IPv6 address: run `minictl network \
              encrypt`",
             listed(names)
         );
         let is_alone = self.count > 0 && self.present.len() < 2;
-        (!names.is_empty() && !is_alone).then(|| Remark::new(Weight::Risk, text))
+        (!names.is_empty() && !is_alone).then(|| NetworkFinding::new(Severity::Risk, text))
     }
 }
 
@@ -203,10 +203,10 @@ pub fn listed(names: &[&str]) -> String {
 }
 
 /// The first remarks, and a last one that counts the others.
-pub fn shortened(mut remarks: Vec<Remark>) -> Vec<Remark> {
+pub fn shortened(mut remarks: Vec<NetworkFinding>) -> Vec<NetworkFinding> {
     if let Some(first_hidden) = remarks.get(MAX_LINES) {
         let text = format!("and {} more; `minictl check -o json` shows all", remarks.len() - MAX_LINES);
-        let rest = Remark::new(first_hidden.weight, text);
+        let rest = NetworkFinding::new(first_hidden.weight, text);
         remarks.truncate(MAX_LINES);
         remarks.push(rest);
     }

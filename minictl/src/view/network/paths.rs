@@ -9,11 +9,11 @@ use minipod_proto::encryption::{RELAY_LABEL, is_relay};
 use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node, NodePath};
 
-use super::{MAX_NAMES, Remark, Survey, Weight, is_behind_nat, key_of, listed};
+use super::{MAX_NAMES, NetworkFinding, NetworkReports, Severity, is_behind_nat, key_of, listed};
 
 /// The way in which a path is unusual, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Shape<'a> {
+pub(super) enum PathAnomaly<'a> {
     Broken,
     Undecided,
     /// With the name of the relay.
@@ -22,13 +22,13 @@ pub(super) enum Shape<'a> {
     Narrow(i32),
 }
 
-impl Shape<'_> {
-    fn of(path: &NodePath) -> Option<Shape<'_>> {
+impl PathAnomaly<'_> {
+    fn of(path: &NodePath) -> Option<PathAnomaly<'_>> {
         match path.state() {
-            State::Broken => Some(Shape::Broken),
-            State::Undecided => Some(Shape::Undecided),
-            State::Works if !path.relay.is_empty() => Some(Shape::Relayed(&path.relay)),
-            State::Works => (path.mtu > 0).then_some(Shape::Narrow(path.mtu)),
+            State::Broken => Some(PathAnomaly::Broken),
+            State::Undecided => Some(PathAnomaly::Undecided),
+            State::Works if !path.relay.is_empty() => Some(PathAnomaly::Relayed(&path.relay)),
+            State::Works => (path.mtu > 0).then_some(PathAnomaly::Narrow(path.mtu)),
         }
     }
 }
@@ -46,40 +46,42 @@ enum Cause {
     SharedKey,
 }
 
-impl Survey<'_> {
+impl NetworkReports<'_> {
     /// All paths that are not direct, do not work or are narrow.
-    pub(super) fn unusual_paths(&self) -> Vec<Remark> {
+    pub(super) fn unusual_paths(&self) -> Vec<NetworkFinding> {
         self.paths_with(|_| true)
     }
 
     /// The paths that are not known to work.
-    pub fn failing_paths(&self) -> Vec<Remark> {
-        self.paths_with(|shape| shape <= Shape::Undecided)
+    pub fn failing_paths(&self) -> Vec<NetworkFinding> {
+        self.paths_with(|shape| shape <= PathAnomaly::Undecided)
     }
 
     /// The paths through a relay.
-    pub fn relayed_paths(&self) -> Vec<Remark> {
-        self.paths_with(|shape| matches!(shape, Shape::Relayed(_)))
+    pub fn relayed_paths(&self) -> Vec<NetworkFinding> {
+        self.paths_with(|shape| matches!(shape, PathAnomaly::Relayed(_)))
     }
 
     /// The unusual paths that one node reports.
-    pub(super) fn paths_of(&self, node: &Node) -> Vec<Remark> {
+    pub(super) fn paths_of(&self, node: &Node) -> Vec<NetworkFinding> {
         let mut remarks = self.sentences(node, self.shapes(node));
         if let Some(network) = node.network().filter(|network| network.more_paths > 0) {
             let text = format!("node {} has {} more unusual paths", node.name(), network.more_paths);
-            remarks.push(Remark::new(Weight::Note, text));
+            remarks.push(NetworkFinding::new(Severity::Note, text));
         }
         remarks
     }
 
     /// The other end and the shape of each path in a node's report that is evidence. A path of a node without a working
     /// device is none, and the condition NetworkUnavailable explains broken paths of a plain network.
-    pub(super) fn shapes<'n>(&self, node: &'n Node) -> Vec<(&'n str, Shape<'n>)> {
+    pub(super) fn shapes<'n>(&self, node: &'n Node) -> Vec<(&'n str, PathAnomaly<'n>)> {
         let mut shapes = Vec::new();
         for path in node.network().into_iter().flat_map(|network| &network.paths) {
             let other = self.present.get(path.node.as_str());
-            let Some(shape) = Shape::of(path).filter(|_| other.is_some() || self.count == 0) else { continue };
-            if matches!(shape, Shape::Narrow(_)) || (has_device(node) && other.is_none_or(|other| has_device(other))) {
+            let Some(shape) = PathAnomaly::of(path).filter(|_| other.is_some() || self.count == 0) else { continue };
+            if matches!(shape, PathAnomaly::Narrow(_))
+                || (has_device(node) && other.is_none_or(|other| has_device(other)))
+            {
                 shapes.push((path.node.as_str(), shape));
             }
         }
@@ -87,8 +89,8 @@ impl Survey<'_> {
     }
 
     /// Names each pair once, by the worse of its two reports, and under the end that has more such paths.
-    fn paths_with(&self, is_wanted: impl Fn(Shape<'_>) -> bool) -> Vec<Remark> {
-        let mut pairs: BTreeMap<[&str; 2], Shape<'_>> = BTreeMap::new();
+    fn paths_with(&self, is_wanted: impl Fn(PathAnomaly<'_>) -> bool) -> Vec<NetworkFinding> {
+        let mut pairs: BTreeMap<[&str; 2], PathAnomaly<'_>> = BTreeMap::new();
         for (&name, &node) in &self.present {
             for (other, shape) in self.shapes(node) {
                 let worst = pairs.entry([name.min(other), name.max(other)]).or_insert(shape);
@@ -97,14 +99,14 @@ impl Survey<'_> {
         }
 
         pairs.retain(|_, shape| is_wanted(*shape));
-        let mut counts: BTreeMap<(&str, Shape<'_>), usize> = BTreeMap::new();
+        let mut counts: BTreeMap<(&str, PathAnomaly<'_>), usize> = BTreeMap::new();
         for (&ends, &shape) in &pairs {
             for end in ends {
                 *counts.entry((end, shape)).or_default() += 1;
             }
         }
 
-        let mut by_node: BTreeMap<&str, Vec<(&str, Shape<'_>)>> = BTreeMap::new();
+        let mut by_node: BTreeMap<&str, Vec<(&str, PathAnomaly<'_>)>> = BTreeMap::new();
         for ([first, second], shape) in pairs {
             let ranks = [first, second].map(|end| (counts[&(end, shape)], is_behind_nat(self.present[end])));
             let (name, other) = if ranks[0] >= ranks[1] { (first, second) } else { (second, first) };
@@ -115,10 +117,10 @@ impl Survey<'_> {
     }
 
     /// A sentence for each group of a node's paths that have the same shape and the same cause.
-    fn sentences(&self, node: &Node, paths: Vec<(&str, Shape<'_>)>) -> Vec<Remark> {
-        let mut groups: BTreeMap<(Shape<'_>, Option<Cause>), Vec<&str>> = BTreeMap::new();
+    fn sentences(&self, node: &Node, paths: Vec<(&str, PathAnomaly<'_>)>) -> Vec<NetworkFinding> {
+        let mut groups: BTreeMap<(PathAnomaly<'_>, Option<Cause>), Vec<&str>> = BTreeMap::new();
         for (other, shape) in paths {
-            let is_indirect = !matches!(shape, Shape::Narrow(_));
+            let is_indirect = !matches!(shape, PathAnomaly::Narrow(_));
             let cause = is_indirect.then(|| self.cause(node, self.present.get(other).copied()));
             groups.entry((shape, cause)).or_default().push(other);
         }
@@ -129,28 +131,30 @@ impl Survey<'_> {
             let ends = listed(&others);
             let why = cause.map(|cause| self.advice(node, &others, shape, cause)).unwrap_or_default();
             let text = match shape {
-                Shape::Broken => format!("node {name} has no working path to {ends}: {why}"),
-                Shape::Undecided => format!("node {name} has no answer yet from {ends}; if none comes: {why}"),
-                Shape::Relayed(relay) => format!("node {name} reaches {ends} only through the relay {relay}: {why}"),
-                Shape::Narrow(bytes) => format!(
+                PathAnomaly::Broken => format!("node {name} has no working path to {ends}: {why}"),
+                PathAnomaly::Undecided => format!("node {name} has no answer yet from {ends}; if none comes: {why}"),
+                PathAnomaly::Relayed(relay) => {
+                    format!("node {name} reaches {ends} only through the relay {relay}: {why}")
+                }
+                PathAnomaly::Narrow(bytes) => format!(
                     "node {name} sends packets of at most {bytes} bytes to {ends}: a link on the way has a small MTU"
                 ),
             };
 
             let weight = match (shape, cause) {
-                (Shape::Broken, _) if node.encryption_stage().sends_encrypted() => Weight::Fault,
-                (Shape::Broken, _) | (Shape::Relayed(_), Some(Cause::ClosedPort)) => Weight::Risk,
-                _ => Weight::Note,
+                (PathAnomaly::Broken, _) if node.encryption_stage().sends_encrypted() => Severity::Fault,
+                (PathAnomaly::Broken, _) | (PathAnomaly::Relayed(_), Some(Cause::ClosedPort)) => Severity::Risk,
+                _ => Severity::Note,
             };
-            remarks.push(Remark { weight, id: format!("{name} {shape:?} {cause:?}"), text });
+            remarks.push(NetworkFinding { weight, id: format!("{name} {shape:?} {cause:?}"), text });
         }
 
         remarks
     }
 
     /// The cause in words, with its remedy if there is one.
-    fn advice(&self, node: &Node, others: &[&str], shape: Shape<'_>, cause: Cause) -> String {
-        let is_broken = shape <= Shape::Undecided;
+    fn advice(&self, node: &Node, others: &[&str], shape: PathAnomaly<'_>, cause: Cause) -> String {
+        let is_broken = shape <= PathAnomaly::Undecided;
         let off = if is_broken && self.count == 0 { "unless the other end is off, " } else { "" };
         let reason = match cause {
             Cause::ClosedPort => {

@@ -4,8 +4,8 @@ use minipod_proto::Resource;
 use minipod_proto::encryption::{is_absent, is_relay, network_word};
 use minipod_proto::v1::{EncryptionStage, Node};
 
-use super::paths::Shape;
-use super::{Survey, Weight, is_behind_nat, shortened};
+use super::paths::PathAnomaly;
+use super::{NetworkReports, Severity, is_behind_nat, shortened};
 use crate::view::{table::Table, text};
 
 /// The cluster's stage, a row for each node, and the remarks.
@@ -18,7 +18,7 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
         EncryptionStage::On => "nodes send and accept only encrypted packets",
     };
     let mut page = format!("encryption: {} ({meaning})\n", stage.name());
-    let survey = Survey::new(nodes);
+    let reports = NetworkReports::new(nodes);
     let mut table = Table::new(&["NAME", "STAGE", "WIREGUARD", "PORT", "NAT", "RELAY", "PATHS"]);
 
     for node in nodes {
@@ -29,7 +29,7 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
         };
         let [nat, relay] = [is_behind_nat(node), is_relay(node)].map(|holds| if holds { "yes" } else { "no" });
         let stage = node.encryption_stage().name();
-        let paths = paths_cell(&survey, node);
+        let paths = paths_cell(&reports, node);
         table.row([node.name(), stage, implementation, &port, nat, relay, &paths].map(str::to_owned));
     }
 
@@ -37,11 +37,11 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
         page += &table.render(true);
     }
 
-    for remark in shortened(survey.remarks()) {
+    for remark in shortened(reports.remarks()) {
         let title = match remark.weight {
-            Weight::Fault => "broken",
-            Weight::Risk => "warning",
-            Weight::Note => "note",
+            Severity::Fault => "broken",
+            Severity::Risk => "warning",
+            Severity::Note => "note",
         };
         page += &format!("{title}: {}\n", text::line(&remark.text));
     }
@@ -50,18 +50,18 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
 }
 
 /// Counts the unusual paths of a node: `1 broken, 2 relayed`.
-fn paths_cell(survey: &Survey<'_>, node: &Node) -> String {
+fn paths_cell(reports: &NetworkReports<'_>, node: &Node) -> String {
     if is_absent(node) {
         return "<out of contact>".to_owned();
     }
 
     let mut counts = [("broken", 0), ("undecided", 0), ("relayed", 0), ("narrow", 0), ("more", 0)];
-    for (_, shape) in survey.shapes(node) {
+    for (_, shape) in reports.shapes(node) {
         let position = match shape {
-            Shape::Broken => 0,
-            Shape::Undecided => 1,
-            Shape::Relayed(_) => 2,
-            Shape::Narrow(_) => 3,
+            PathAnomaly::Broken => 0,
+            PathAnomaly::Undecided => 1,
+            PathAnomaly::Relayed(_) => 2,
+            PathAnomaly::Narrow(_) => 3,
         };
         counts[position].1 += 1;
     }

@@ -41,20 +41,22 @@ fn is_observed(sidecar: &Sidecar) -> bool {
 /// The state of the newest release.
 pub fn progress(sidecar: &Sidecar) -> UpdateProgress {
     let Status { phase, message, ready_pods, .. } = &sidecar.status;
-    let delay = hold_up(&sidecar.status).map(|text| format!("; {text}")).unwrap_or_default();
+    let delay = first_blocked_pod(&sidecar.status).map(|text| format!("; {text}")).unwrap_or_default();
     match phase {
         _ if !is_observed(sidecar) => {
-            UpdateProgress::Going("the controller has not seen the last change yet".to_owned())
+            UpdateProgress::InProgress("the controller has not seen the last change yet".to_owned())
         }
         Phase::Complete => UpdateProgress::Done,
-        Phase::Progressing | Phase::Paused => UpdateProgress::Going(format!("{message}; {ready_pods} ready{delay}")),
-        Phase::RollingBack => UpdateProgress::Going(format!("{message}{delay}")),
+        Phase::Progressing | Phase::Paused => {
+            UpdateProgress::InProgress(format!("{message}; {ready_pods} ready{delay}"))
+        }
+        Phase::RollingBack => UpdateProgress::InProgress(format!("{message}{delay}")),
         Phase::RolledBack | Phase::Failed => UpdateProgress::Stuck(format!("is not rolled out: {message}")),
     }
 }
 
 /// The first pod whose change waits, with the reason.
-fn hold_up(status: &Status) -> Option<String> {
+fn first_blocked_pod(status: &Status) -> Option<String> {
     let problem =
         status.problems.iter().find(|it| reasons::find(&it.reason).is_some_and(|(it, _)| it == Effect::Waits))?;
     Some(format!("pod {} waits: {}", problem.pod, problem.message))

@@ -42,8 +42,8 @@ fn problem(reason: &str) -> PodProblem {
 }
 
 #[test]
-fn only_the_end_of_the_newest_release_ends_the_wait() {
-    let going = |text: &str| UpdateProgress::Going(text.to_owned());
+fn the_wait_lasts_until_the_newest_rollout_finishes() {
+    let going = |text: &str| UpdateProgress::InProgress(text.to_owned());
     let stuck = || UpdateProgress::Stuck("is not rolled out: the state".to_owned());
     let unseen = "the controller has not seen the last change yet";
     let cases: [(Change, UpdateProgress); 9] = [
@@ -66,7 +66,7 @@ fn only_the_end_of_the_newest_release_ends_the_wait() {
 }
 
 #[test]
-fn a_release_that_leaves_pods_out_has_a_note() {
+fn a_rollout_that_leaves_pods_out_has_a_note() {
     let mut complete = sidecar(|s| (s.status.updated_pods, s.status.ready_pods) = (9, 9));
     assert!(shortfall(&complete).is_some_and(|note| note.starts_with("no pod has proved this revision yet")));
     complete.status.stable_revision = 5;
@@ -78,7 +78,7 @@ fn a_release_that_leaves_pods_out_has_a_note() {
 }
 
 #[test]
-fn a_complete_release_that_is_not_stable_is_untried() {
+fn a_complete_rollout_that_is_not_stable_is_untried() {
     let status = sidecar(|s| s.status.phase = Phase::Complete).status;
     assert_eq!(outcome(&status, &status.revisions[4]), "Untried");
     let first = sidecar(|s| {

@@ -77,8 +77,8 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     if journal.stage < RecoveryStage::Joined {
         init::start_server(&mut server_options, &options.machine).await?;
     }
-    let server = Some(join::own_server(&store.admin_login())?.servers());
-    let login = ConnectionArgs { kubeconfig: Some(store.admin_login()), server, ..ConnectionArgs::default() };
+    let server = Some(join::own_server(&store.admin_kubeconfig())?.servers());
+    let login = ConnectionArgs { kubeconfig: Some(store.admin_kubeconfig()), server, ..ConnectionArgs::default() };
     let connection = &connection::open(&login)?;
     if let Err(error) = connection.client.who_am_i().await {
         return Err(CliError::failed(
@@ -126,7 +126,7 @@ async fn restore_store(
     journal: &mut RecoveryJournal,
 ) -> Result<(), CliError> {
     let store = StoreDir::of(server_options);
-    if journal.stage == RecoveryStage::Nothing && store.admin_login().exists() {
+    if journal.stage == RecoveryStage::Nothing && store.admin_kubeconfig().exists() {
         return Err(CliError::usage("this machine has the API server of a cluster already", start_over_hint(&store)));
     }
 

@@ -13,7 +13,7 @@ use crate::commands::backup::restore::workloads;
 use crate::connection::Connection;
 use crate::console::print_progress;
 use crate::error::CliError;
-use crate::resources::Catalog;
+use crate::resources::ResourceCatalog;
 use crate::{operations, waiting};
 
 /// How long the API server may take to mark the claims of the deleted nodes as Lost.
@@ -79,7 +79,7 @@ pub async fn restore_labels_and_taints(connection: &Connection, journal: &mut Re
             let present: Node = connection.client.get("", old.name()).await?;
             Ok(connection.client.update(with_settings_of(present, &old)).await?)
         };
-        waiting::despite_conflicts(update).await?;
+        waiting::retry_on_conflict(update).await?;
         journal.save_stage(journal.stage)?;
     }
 
@@ -109,7 +109,8 @@ pub async fn create_lost_pods(
     failures: &mut FailureCounter,
 ) -> Result<(), CliError> {
     for json in std::mem::take(&mut journal.lost_pods) {
-        let created = async { objects::create(connection, &mut Catalog::default(), &objects::parse(&json)?).await };
+        let created =
+            async { objects::create(connection, &mut ResourceCatalog::default(), &objects::parse(&json)?).await };
         if failures.count(created.await).is_none() {
             journal.lost_pods.push(json);
         }

@@ -18,7 +18,7 @@ use crate::console::{print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::loaded_images;
 use crate::operations;
-use crate::resources::Catalog;
+use crate::resources::ResourceCatalog;
 use crate::view::text;
 
 impl RestoreRun<'_> {
@@ -66,7 +66,7 @@ impl RestoreRun<'_> {
             created.into_iter().partition(|object| object.kind_of() == Some(Kind::BackupPlan));
         let quotas = Vec::from_iter(others.extract_if(.., |object| object.kind_of() == Some(Kind::ResourceQuota)));
         others.sort_by_key(choice::rank);
-        let mut catalog = Catalog::default();
+        let mut catalog = ResourceCatalog::default();
         for object in &others {
             failures.count(self.create_unless_empty(&mut catalog, object, &prepared.missing).await);
         }
@@ -175,7 +175,7 @@ impl RestoreRun<'_> {
 
     async fn create_unless_empty(
         &self,
-        catalog: &mut Catalog,
+        catalog: &mut ResourceCatalog,
         object: &Object,
         missing: &BTreeSet<String>,
     ) -> Result<(), CliError> {

@@ -11,7 +11,7 @@ use super::{choice, sanitize};
 use crate::connection::Connection;
 use crate::console::{self, print_escaped, print_warning};
 use crate::error::CliError;
-use crate::resources::Catalog;
+use crate::resources::ResourceCatalog;
 use crate::{objects, operations};
 
 /// Counts the failures of a restore. A failure does not stop the other steps.
@@ -101,7 +101,7 @@ pub fn require_not_terminating(existing: &Object) -> Result<(), CliError> {
 }
 
 /// Creates an object, unless one of its name exists.
-pub async fn create(connection: &Connection, catalog: &mut Catalog, saved: &Object) -> Result<(), CliError> {
+pub async fn create(connection: &Connection, catalog: &mut ResourceCatalog, saved: &Object) -> Result<(), CliError> {
     let object = sanitize::object(saved);
     let meta = object.meta();
 

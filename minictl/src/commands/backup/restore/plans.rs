@@ -11,7 +11,7 @@ use crate::connection::Connection;
 use crate::console::print_warning;
 use crate::error::CliError;
 use crate::operations;
-use crate::resources::Catalog;
+use crate::resources::ResourceCatalog;
 
 /// Creates a plan, unless one of its name exists. `is_whole` says that the rest of the namespace is back.
 pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> Result<(), CliError> {
@@ -33,7 +33,7 @@ pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> 
         }
     }
 
-    objects::create(connection, &mut Catalog::default(), &object).await?;
+    objects::create(connection, &mut ResourceCatalog::default(), &object).await?;
     if !reasons.is_empty() {
         print_warning!(
             "{name} is suspended: {}. It gets the rights of the user who resumes it: minictl backup resume {} -n {}",

@@ -12,8 +12,8 @@ use serde_json::Value as Json;
 
 use crate::console::{print_note, print_warning};
 use crate::objects;
+use crate::view::guarded_rollout;
 use crate::view::images::{is_kept, short_digest};
-use crate::view::release;
 
 /// The label that the controller adds to the template of a ReplicaSet.
 const HASH: &str = "pod-template-hash";
@@ -60,7 +60,7 @@ pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
         }
 
         *object = deployment.to_document(object.meta().clone()).into();
-        copies.extend(release::changed_sources(good.meta(), failed.meta()));
+        copies.extend(guarded_rollout::changed_sources(good.meta(), failed.meta()));
     }
 
     for (source, copy) in copies {
@@ -92,7 +92,7 @@ pub fn keep_image_versions(created: &mut [Object], saved: &[Object], loaded: &[C
         let Some(newest) = find(&set) else { continue };
         let restored = find(&stable).filter(|_| has_rolled_back(phase)).unwrap_or(newest);
         let name = objects::name(object);
-        let changed = release::changed_images(restored.meta(), newest.meta());
+        let changed = guarded_rollout::changed_images(restored.meta(), newest.meta());
 
         for (image, id) in pinned_images(restored.meta()) {
             if loaded.iter().flat_map(|kept| kept.named_by(image)).any(|version| version.id == id) {

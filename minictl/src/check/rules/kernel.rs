@@ -7,12 +7,12 @@ use minipod_proto::Resource;
 use minipod_proto::container_id::run_of;
 use minipod_proto::v1::{NodeInspection, Pod, PodRemains};
 
-use super::{ByUid, all_remains, live_runs, process_words};
-use crate::check::facts::Facts;
+use super::{ByUid, all_pod_resources, describe_process, live_runs};
+use crate::check::cluster_state::ClusterState;
+use crate::check::finding::Confirmation::Lasting;
 use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Alive, Bounded, Converged, Orphans};
-use crate::check::finding::Proof::Lasting;
-use crate::container_states::{ended_state, is_running, statuses};
+use crate::container_states::{is_running, statuses, terminated_state};
 
 /// An agent may have this many open file descriptors, plus [`DESCRIPTORS_PER_POD`] for each pod. At their maximum
 /// number, the streams of users (such as `exec` and logs) need about half of this.
@@ -23,9 +23,9 @@ const DESCRIPTORS_PER_POD: u64 = 16;
 const MEMORY_BYTES: u64 = 1 << 30;
 const MEMORY_BYTES_PER_POD: u64 = 1 << 20;
 
-pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+pub(super) fn judge(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let mut on_nodes = HashMap::new();
-    for (node, remains) in all_remains(facts) {
+    for (node, remains) in all_pod_resources(facts) {
         on_nodes.insert((node, remains.uid.as_str()), remains);
         out.extend(orphans(node, remains, pods.get(remains.uid.as_str()).copied()));
     }
@@ -34,7 +34,7 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     for pod in facts.store.pods.iter().filter(|pod| !pod.is_terminal()) {
         let has_answered = |node: &&str| facts.kernels.get(*node).is_some_and(Result::is_ok);
         if let Some(node) = pod.node_name().filter(has_answered) {
-            judge_pod(node, pod, on_nodes.get(&(node, pod.uid())).copied().unwrap_or(&nothing), out);
+            check_pod(node, pod, on_nodes.get(&(node, pod.uid())).copied().unwrap_or(&nothing), out);
         }
     }
 
@@ -46,7 +46,7 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
 /// A finding with the leftovers (processes, mounts, directories, …) of a pod that is deleted, is not bound to this node
 /// or has ended. `None` if there are no leftovers.
 fn orphans(node: &str, remains: &PodRemains, pod: Option<&Pod>) -> Option<Finding> {
-    let mut things = things_of_a_live_pod(remains);
+    let mut things = runtime_resources(remains);
     let is_here = pod.filter(|pod| pod.node_name() == Some(node));
     let why = match (pod, is_here) {
         // A pod that has ended may keep its run directory and its logs.
@@ -67,7 +67,7 @@ fn orphans(node: &str, remains: &PodRemains, pod: Option<&Pod>) -> Option<Findin
     (!things.is_empty()).then(|| finding.with_details(&format!("{}; {whose} {why}", things.join(", "))).on([node]))
 }
 
-fn things_of_a_live_pod(remains: &PodRemains) -> Vec<String> {
+fn runtime_resources(remains: &PodRemains) -> Vec<String> {
     let mut things = Vec::new();
     for cgroup in &remains.cgroups {
         things.extend(cgroup.processes.first().map(|process| format!("process {} in {}", process.pid, cgroup.name)));
@@ -83,7 +83,7 @@ fn things_of_a_live_pod(remains: &PodRemains) -> Vec<String> {
 }
 
 /// Compares the status of a pod that has not ended with its node's kernel.
-fn judge_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>) {
+fn check_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>) {
     let mut found = |invariant, problem: String| {
         let text = format!("pod {} (uid {}) on node {node}: {problem}", pod.key(), pod.uid());
         out.push(Finding::new(invariant, Lasting, text).on([node]));
@@ -97,7 +97,7 @@ fn judge_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>
     }
 
     for run in live_runs(remains) {
-        let words = format!("run {} of container {} ({})", run.attempt, run.container, process_words(run.process));
+        let words = format!("run {} of container {} ({})", run.attempt, run.container, describe_process(run.process));
         match reports.iter().rfind(|((name, _), _)| *name == run.container) {
             _ if !may_run(pod, run.container) => found(Orphans, format!("{words} is alive, and is not in the spec")),
             Some((&(_, newest), &state))
@@ -142,7 +142,7 @@ fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
         // Each version of a helper has its own name on the node, and counts its runs from 0.
         let is_helper = pod.spec().helpers.iter().any(|helper| helper.name() == status.name);
         let run = if is_helper { run_of(pod, status) } else { Some((status.name.as_str(), status.restart_count)) };
-        runs.extend(run.map(|run| (run, state(is_running(status), ended_state(status).is_some()))));
+        runs.extend(run.map(|run| (run, state(is_running(status), terminated_state(status).is_some()))));
     }
 
     for status in &pod.status().helpers {

@@ -4,22 +4,23 @@
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, ContainerStatus, Pod, PodRemains};
 
-use super::{ByUid, all_remains, live_runs, process_words};
-use crate::check::facts::Facts;
+use super::{ByUid, all_pod_resources, describe_process, live_runs};
+use crate::check::cluster_state::ClusterState;
 use crate::check::finding::Invariant::InitOrder;
-use crate::check::finding::{Finding, Proof};
-use crate::container_states::{ended_state, is_running, status_of};
+use crate::check::finding::{Confirmation, Finding};
+use crate::container_states::{is_running, status_of, terminated_state};
 
-pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+pub(super) fn judge(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     for pod in facts.store.pods.iter().filter(|pod| !pod.spec().init_containers.is_empty()) {
-        let finding = |problem| Finding::new(InitOrder, Proof::Twice, format!("pod {}: {problem}", pod.key()));
+        let finding = |problem| Finding::new(InitOrder, Confirmation::Twice, format!("pod {}: {problem}", pod.key()));
         out.extend(pairs(pod).filter_map(|(earlier, later)| in_status(pod, earlier, later)).map(finding));
     }
 
-    for (node, remains) in all_remains(facts) {
+    for (node, remains) in all_pod_resources(facts) {
         let Some(pod) = pods.get(remains.uid.as_str()) else { continue };
         let finding = |problem| {
-            Finding::new(InitOrder, Proof::Twice, format!("pod {} on node {node}: {problem}", pod.key())).on([node])
+            Finding::new(InitOrder, Confirmation::Twice, format!("pod {} on node {node}: {problem}", pod.key()))
+                .on([node])
         };
         out.extend(pairs(pod).filter_map(|(earlier, later)| in_kernel(remains, earlier, later)).map(finding));
     }
@@ -62,7 +63,7 @@ fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String
         return is_early.then(|| format!("container {next} started before the sidecar {name}"));
     }
 
-    match ended_state(first) {
+    match terminated_state(first) {
         Some(end) if end.exit_code == 0 => end
             .finished_at
             .is_some_and(|finished| started_ms < finished.unix_ms())
@@ -76,7 +77,7 @@ fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String
 
 fn started_ms(status: &ContainerStatus) -> Option<i64> {
     let running = status.state.as_ref()?.running.as_ref().and_then(|running| running.started_at);
-    running.or_else(|| ended_state(status)?.started_at).map(|time| time.unix_ms())
+    running.or_else(|| terminated_state(status)?.started_at).map(|time| time.unix_ms())
 }
 
 fn in_kernel(remains: &PodRemains, earlier: &Container, later: &Container) -> Option<String> {
@@ -84,7 +85,7 @@ fn in_kernel(remains: &PodRemains, earlier: &Container, later: &Container) -> Op
     let first = run_of(earlier)?;
     let second = run_of(later)?;
     (!earlier.is_sidecar()).then(|| {
-        let [one, other] = [first.process, second.process].map(process_words);
+        let [one, other] = [first.process, second.process].map(describe_process);
         format!("the init container {} ({one}) runs beside container {} ({other})", earlier.name, later.name)
     })
 }

@@ -1,17 +1,17 @@
 //! Names the paths between nodes that are broken, or not direct and encrypted.
 
-use crate::check::facts::Stored;
+use crate::check::cluster_state::StoreSnapshot;
+use crate::check::finding::Confirmation::Probed;
 use crate::check::finding::Invariant::Network;
-use crate::check::finding::Proof::Probed;
-use crate::check::finding::{Finding, Judgement};
-use crate::view::network::{Remark, Survey, Weight};
+use crate::check::finding::{Evaluation, Finding};
+use crate::view::network::{NetworkFinding, NetworkReports, Severity};
 
-pub(super) fn judge(store: &Stored, out: &mut Judgement) {
-    for Remark { weight, id, text } in Survey::new(store.nodes.values()).remarks() {
+pub(super) fn judge(store: &StoreSnapshot, out: &mut Evaluation) {
+    for NetworkFinding { weight, id, text } in NetworkReports::new(store.nodes.values()).remarks() {
         match weight {
-            Weight::Fault => out.findings.push(Finding { id, ..Finding::new(Network, Probed, text) }),
-            Weight::Risk => out.warnings.push(text),
-            Weight::Note => out.notes.push(text),
+            Severity::Fault => out.findings.push(Finding { id, ..Finding::new(Network, Probed, text) }),
+            Severity::Risk => out.warnings.push(text),
+            Severity::Note => out.notes.push(text),
         }
     }
 }
@@ -23,10 +23,10 @@ mod tests {
     use super::*;
     use crate::view::network::fixture::nodes;
 
-    fn judged(cluster: &str) -> Judgement {
+    fn evaluated(cluster: &str) -> Evaluation {
         let nodes = nodes(cluster).into_iter().map(|node| (node.name().to_owned(), node)).collect();
-        let mut out = Judgement::default();
-        judge(&Stored { nodes, ..Stored::default() }, &mut out);
+        let mut out = Evaluation::default();
+        judge(&StoreSnapshot { nodes, ..StoreSnapshot::default() }, &mut out);
         out
     }
 
@@ -40,14 +40,14 @@ mod tests {
             ("a On !b; b On", [1, 0, 0]),
             ("a On !b; b On absent", [0, 0, 0]),
         ] {
-            let out = judged(cluster);
+            let out = evaluated(cluster);
             assert_eq!([out.findings.len(), out.warnings.len(), out.notes.len()], findings_warnings_notes, "{cluster}");
         }
     }
 
     #[test]
     fn a_finding_stays_the_same_while_more_paths_of_its_node_break() {
-        let [before, after] = ["a On !b; b On; c On", "a On !b !c; b On; c On"].map(judged);
+        let [before, after] = ["a On !b; b On; c On", "a On !b !c; b On; c On"].map(evaluated);
         assert_eq!(before.findings[0].id, after.findings[0].id);
         assert_ne!(before.findings[0].text, after.findings[0].text);
     }

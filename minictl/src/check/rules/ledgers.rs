@@ -7,14 +7,14 @@ use minipod_proto::resources::{amount_text, node_allocatable};
 use minipod_proto::v1::{Node, Pod, StoredLedger};
 use minipod_proto::{Resource, resize};
 
-use crate::check::facts::Stored;
-use crate::check::finding::{Finding, Invariant, Proof};
+use crate::check::cluster_state::StoreSnapshot;
+use crate::check::finding::{Confirmation, Finding, Invariant};
 
 type Amounts = BTreeMap<String, i64>;
 /// A host port: its number, protocol and address, and the uid of its pod.
 type Port<'a> = (i32, &'a str, &'a str, &'a str);
 
-pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
+pub(super) fn judge(store: &StoreSnapshot, out: &mut Vec<Finding>) {
     let names = store.nodes.keys().chain(store.ledgers.keys());
     let mut pods_of: BTreeMap<&str, Vec<&Pod>> = names.map(|name| (name.as_str(), Vec::new())).collect();
     for pod in store.pods.iter().filter(|pod| !pod.is_terminal()) {
@@ -31,7 +31,8 @@ pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
             }
             Some(ledger) => [amounts(ledger, store.nodes.get(name), &pods), ports(ledger, &pods)].concat(),
         };
-        let finding = |problem| Finding::new(Invariant::Resources, Proof::Once, format!("node {name}: {problem}"));
+        let finding =
+            |problem| Finding::new(Invariant::Resources, Confirmation::Once, format!("node {name}: {problem}"));
         out.extend(problems.into_iter().map(finding));
     }
 }

@@ -14,20 +14,20 @@ const DATA: &str = "/var/lib/minipod-local";
 
 /// A directory that has one folder for each cluster of this user. The folder's name is the cluster's number.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum BaseDir {
     /// For locks, PIDs and sockets.
     Run,
     /// For logs, the store, and the nodes' images and volumes.
     Data,
 }
 
-impl Place {
+impl BaseDir {
     pub(super) fn path(self) -> PathBuf {
         match (self, private_dir()) {
-            (Place::Run, None) => RUN.into(),
-            (Place::Data, None) => DATA.into(),
-            (Place::Run, Some(dir)) => dir.join("run"),
-            (Place::Data, Some(dir)) => dir.join("data"),
+            (BaseDir::Run, None) => RUN.into(),
+            (BaseDir::Data, None) => DATA.into(),
+            (BaseDir::Run, Some(dir)) => dir.join("run"),
+            (BaseDir::Data, Some(dir)) => dir.join("data"),
         }
     }
 

@@ -10,7 +10,7 @@ use super::columns;
 use crate::fields;
 
 /// The kinds whose deletion waits for other objects.
-pub const CONTAINERS: [Kind; 2] = [Kind::Namespace, Kind::CustomResourceDefinition];
+pub const PARENT_KINDS: [Kind; 2] = [Kind::Namespace, Kind::CustomResourceDefinition];
 /// The reason of the warning about writes that a controller holds back.
 const HELD_BACK: &str = "WritesHeldBack";
 

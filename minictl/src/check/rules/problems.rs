@@ -1,11 +1,11 @@
 //! Shows the API server's list of problems as warnings. It is the list of `minictl problems` and of the alarms.
 //! A user runs `check` right after a change, so the faults that are too young for that list are warnings too.
 
-use crate::check::facts::Facts;
-use crate::check::finding::{Gap, Judgement, Source};
+use crate::check::cluster_state::ClusterState;
+use crate::check::finding::{CoverageGap, Evaluation, Source};
 use crate::view::problems::subject;
 
-pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
     match &facts.problems {
         Some(Ok(list)) => {
             let (critical, other): (Vec<_>, Vec<_>) =
@@ -27,7 +27,12 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
         Some(Err(why)) => {
             let text = format!("failed releases, damaged backups and other problems are missing here: {}", why.reason);
             out.warnings.push(text.clone());
-            out.gaps.push(Gap { invariants: &[], source: Source::Objects, text, is_transient: why.is_transient });
+            out.gaps.push(CoverageGap {
+                invariants: &[],
+                source: Source::Objects,
+                text,
+                is_transient: why.is_transient,
+            });
         }
         None => {}
     }
@@ -38,11 +43,11 @@ mod tests {
     use minipod_proto::v1::{Problem, ProblemList};
 
     use super::*;
-    use crate::check::facts::Unanswered;
+    use crate::check::cluster_state::SourceError;
 
-    fn judged(problems: Result<ProblemList, Unanswered>) -> Judgement {
-        let mut out = Judgement::default();
-        judge(&Facts { problems: Some(problems), ..Facts::default() }, &mut out);
+    fn evaluated(problems: Result<ProblemList, SourceError>) -> Evaluation {
+        let mut out = Evaluation::default();
+        judge(&ClusterState { problems: Some(problems), ..ClusterState::default() }, &mut out);
         assert!(out.findings.is_empty(), "a problem must not change the exit code");
         out
     }
@@ -59,18 +64,18 @@ mod tests {
         };
         let young = vec![problem.clone()];
         let critical = Problem { severity: "critical".into(), ..problem.clone() };
-        let mixed = judged(Ok(ProblemList { problems: young.clone(), young: vec![critical], ..Default::default() }));
+        let mixed = evaluated(Ok(ProblemList { problems: young.clone(), young: vec![critical], ..Default::default() }));
         assert!(mixed.warnings[0].starts_with("CRITICAL deployment shop/web: "), "{mixed:?}");
 
         let list =
             ProblemList { problems: vec![problem], left_out: 7, doubts: vec!["young".into()], ..Default::default() };
-        let out = judged(Ok(list));
+        let out = evaluated(Ok(list));
         assert_eq!(out.warnings[0], "deployment shop/web: it cannot wake. See: minictl why");
         assert!(out.warnings[1].contains("7 more") && out.notes[0].ends_with(": young"), "{out:?}");
-        assert_eq!(judged(Ok(ProblemList { young, ..Default::default() })).warnings, out.warnings[..1]);
-        assert!(judged(Ok(ProblemList::default())).warnings.is_empty());
+        assert_eq!(evaluated(Ok(ProblemList { young, ..Default::default() })).warnings, out.warnings[..1]);
+        assert!(evaluated(Ok(ProblemList::default())).warnings.is_empty());
 
-        let out = judged(Err(Unanswered { reason: "too old".into(), is_transient: false }));
+        let out = evaluated(Err(SourceError { reason: "too old".into(), is_transient: false }));
         assert!(out.warnings[0].ends_with("are missing here: too old") && !out.gaps[0].is_transient, "{out:?}");
     }
 }

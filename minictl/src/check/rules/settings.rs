@@ -8,15 +8,15 @@ use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::ServerFlags;
 
-use crate::check::facts::Stored;
+use crate::check::cluster_state::StoreSnapshot;
+use crate::check::finding::Confirmation::{Probed, Twice};
 use crate::check::finding::Invariant::{Network, Settings};
-use crate::check::finding::Proof::{Probed, Twice};
-use crate::check::finding::{Finding, Judgement};
+use crate::check::finding::{Evaluation, Finding};
 
-pub(super) fn judge(store: &Stored, out: &mut Judgement) {
-    judge_servers(store, out);
-    judge_parts(store, out);
-    judge_reach(store, out);
+pub(super) fn judge(store: &StoreSnapshot, out: &mut Evaluation) {
+    check_servers(store, out);
+    check_pod_cidrs(store, out);
+    check_reachability(store, out);
 }
 
 /// The part of `--NAME=VALUE` before the value.
@@ -24,7 +24,7 @@ fn name_of(flag: &str) -> &str {
     flag.split_once('=').map_or(flag, |(name, _)| name)
 }
 
-fn judge_servers(store: &Stored, out: &mut Judgement) {
+fn check_servers(store: &StoreSnapshot, out: &mut Evaluation) {
     if store.settings.is_empty() {
         return;
     }
@@ -66,7 +66,7 @@ fn judge_servers(store: &Stored, out: &mut Judgement) {
     }
 }
 
-fn judge_parts(store: &Stored, out: &mut Judgement) {
+fn check_pod_cidrs(store: &StoreSnapshot, out: &mut Evaluation) {
     let Some(range) = store.settings.iter().find_map(|flag| flag.strip_prefix("--cluster-cidr=")) else { return };
     let Some(of_cluster) = cidr::parse_v4(range) else { return };
     for (name, node) in &store.nodes {
@@ -82,7 +82,7 @@ fn judge_parts(store: &Stored, out: &mut Judgement) {
     }
 }
 
-fn judge_reach(store: &Stored, out: &mut Judgement) {
+fn check_reachability(store: &StoreSnapshot, out: &mut Evaluation) {
     // No node reaches a machine that is off. The rule for silent nodes names that cause.
     if store.nodes.values().any(is_marked_silent) {
         return;
@@ -106,13 +106,16 @@ mod tests {
         text.split_whitespace().map(str::to_owned).collect()
     }
 
-    fn cluster() -> Stored {
-        Stored { settings: words("--cluster-cidr=10.99.0.0/16 --pod-security=baseline"), ..Stored::default() }
+    fn cluster() -> StoreSnapshot {
+        StoreSnapshot {
+            settings: words("--cluster-cidr=10.99.0.0/16 --pod-security=baseline"),
+            ..StoreSnapshot::default()
+        }
     }
 
     /// All results, a line for each. A finding begins with its invariant's letter, and a warning with `w`.
-    fn said(store: &Stored) -> Vec<String> {
-        let mut out = Judgement::default();
+    fn said(store: &StoreSnapshot) -> Vec<String> {
+        let mut out = Evaluation::default();
         judge(store, &mut out);
         let findings = out.findings.iter().map(|finding| format!("{} {}", finding.invariant.words().0, finding.text));
         findings.chain(out.warnings.iter().map(|warning| format!("w {warning}"))).collect()
@@ -137,7 +140,7 @@ mod tests {
         ] {
             let server = |address: &str, flags| ServerFlags { address: address.into(), flags: words(flags) };
             let servers = vec![server("a", "--cluster-cidr=10.99.0.0/16 --node-grace=15s"), server("b", second)];
-            assert_begin(&said(&Stored { servers, ..cluster() }), expected);
+            assert_begin(&said(&StoreSnapshot { servers, ..cluster() }), expected);
         }
     }
 
@@ -153,7 +156,7 @@ mod tests {
             let mut node = Node::default();
             node.spec_mut().pod_cidr = part.to_owned();
             node.status_mut().set_condition("NetworkUnavailable", is_unavailable, "", "no way to n", Time::default());
-            assert_begin(&said(&Stored { nodes: [("m".to_owned(), node)].into(), ..cluster() }), expected);
+            assert_begin(&said(&StoreSnapshot { nodes: [("m".to_owned(), node)].into(), ..cluster() }), expected);
         }
     }
 }

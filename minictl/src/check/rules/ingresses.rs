@@ -4,10 +4,10 @@ use minipod_apiserver_ingress::ingress::{self, Ingress};
 use minipod_apiserver_ingress::note::AWAITS_WRITE;
 use minipod_proto::Kind;
 
-use crate::check::facts::Facts;
-use crate::check::finding::Judgement;
+use crate::check::cluster_state::ClusterState;
+use crate::check::finding::Evaluation;
 
-pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
     let classes = ingress::classes(facts.objects_of(Kind::IngressClass));
     for object in facts.objects_of(Kind::Ingress).iter().filter(|it| classes.serves(ingress::class(it).as_deref())) {
         let name = &object.meta().name;

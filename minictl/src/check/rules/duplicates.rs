@@ -6,19 +6,19 @@ use minipod_proto::helpers::Role;
 use minipod_proto::v1::{PodHelper, PodRemains};
 use minipod_proto::{Resource, node_loss};
 
-use super::{ByUid, all_remains, live_runs, process_words};
-use crate::check::facts::Facts;
+use super::{ByUid, all_pod_resources, describe_process, live_runs};
+use crate::check::cluster_state::ClusterState;
+use crate::check::finding::Confirmation::{Lasting, Once, Twice};
 use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Resources, Single};
-use crate::check::finding::Proof::{Lasting, Once, Twice};
 use crate::container_states::{is_running, statuses};
 
 /// A pod or node that holds something that should be unique: the node's name, and a description for messages.
 type Holder<'a> = (&'a str, String);
 
-pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+pub(super) fn judge(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     instances(facts, pods, out);
-    helpers(facts, pods, out);
+    injected_sidecars(facts, pods, out);
     addresses(facts, pods, out);
     let ranges =
         facts.store.nodes.iter().map(|(name, node)| (node.spec().pod_cidr.as_str(), (name.as_str(), name.clone())));
@@ -29,16 +29,17 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
 
 /// Finds pods that run more than once. A moved pod keeps its name and gets a new uid, so movable pods are compared by
 /// name, and other pods by uid.
-fn instances(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+fn instances(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let stored = facts.store.pods.iter().filter(|pod| node_loss::is_movable(pod)).map(Resource::key);
-    let on_nodes = all_remains(facts).filter(|(_, remains)| remains.is_movable).map(|(_, remains)| remains.key.clone());
+    let on_nodes =
+        all_pod_resources(facts).filter(|(_, remains)| remains.is_movable).map(|(_, remains)| remains.key.clone());
     let movable: BTreeSet<String> = stored.chain(on_nodes).collect();
     let mut by_name = Vec::new();
     let mut by_uid = Vec::new();
 
-    for (node, remains) in all_remains(facts) {
+    for (node, remains) in all_pod_resources(facts) {
         let Some(run) = live_runs(remains).min_by_key(|run| run.process.start_ticks) else { continue };
-        let holder = (node, format!("on node {node} (uid {}, {})", remains.uid, process_words(run.process)));
+        let holder = (node, format!("on node {node} (uid {}, {})", remains.uid, describe_process(run.process)));
         let name = name_of(remains, pods);
         if movable.contains(&name) {
             by_name.push((name, holder));
@@ -56,8 +57,8 @@ fn instances(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
 }
 
 /// Finds helpers that run beside their predecessor without `Overlap`. The ledger has room for only one of the two.
-fn helpers(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
-    for (node, remains) in all_remains(facts) {
+fn injected_sidecars(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    for (node, remains) in all_pod_resources(facts) {
         let Some(pod) = pods.get(remains.uid.as_str()) else { continue };
         let runs = |helper: &PodHelper| live_runs(remains).any(|run| run.container == helper.run_name);
         for new in pod.spec().current_helpers().filter(|helper| !helper.overlaps && runs(helper)) {
@@ -73,9 +74,9 @@ fn helpers(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     }
 }
 
-fn addresses(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+fn addresses(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let mut in_kernels = Vec::new();
-    for (node, remains) in all_remains(facts) {
+    for (node, remains) in all_pod_resources(facts) {
         let holder = (node, format!("{} (uid {}, node {node})", name_of(remains, pods), remains.uid));
         in_kernels.extend(remains.addresses.iter().map(|address| (address.as_str(), holder.clone())));
     }

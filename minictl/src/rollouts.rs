@@ -7,7 +7,7 @@ use minipod_proto::v1::{LogsRequest, Object};
 
 use crate::connection::Connection;
 use crate::view::progress::{self, UpdateProgress};
-use crate::view::{release, text};
+use crate::view::{guarded_rollout, text};
 
 /// A change of a ConfigMap or a Secret raises no generation. This tells a status from before such a change.
 pub struct OutdatedStatus(Option<SourceTable>);
@@ -19,11 +19,11 @@ impl OutdatedStatus {
             return OutdatedStatus(None);
         }
 
-        let seen = release::seen_sources(workload);
+        let seen = guarded_rollout::seen_sources(workload);
         for (source, version) in &seen.0 {
             let is_seen =
                 match connection.client.get_object(source.kind, &workload.meta().namespace, &source.name).await {
-                    Ok(stored) => release::has_seen(workload, &stored),
+                    Ok(stored) => guarded_rollout::has_seen(workload, &stored),
                     Err(error) => !error.is_not_found() || version.is_empty(),
                 };
             if !is_seen {
@@ -36,8 +36,8 @@ impl OutdatedStatus {
 
     /// As [`progress::of`], for a later state of the same workload.
     pub fn progress(&self, workload: &Object) -> UpdateProgress {
-        if self.0.as_ref().is_some_and(|outdated| *outdated == release::seen_sources(workload)) {
-            return UpdateProgress::Going("the controller has not seen the last change yet".to_owned());
+        if self.0.as_ref().is_some_and(|outdated| *outdated == guarded_rollout::seen_sources(workload)) {
+            return UpdateProgress::InProgress("the controller has not seen the last change yet".to_owned());
         }
         progress::of(workload)
     }

@@ -20,7 +20,7 @@ fn version(revision: i64, run_name: &str) -> PodHelper {
     }
 }
 
-impl Facts {
+impl ClusterState {
     fn version(&mut self, index: usize) -> &mut PodHelper {
         &mut self.p().spec_mut().helpers[index]
     }
@@ -29,7 +29,7 @@ impl Facts {
         &mut self.p().status_mut().helpers[index]
     }
 
-    fn cpu(&mut self, used_milli: i64) -> &mut Facts {
+    fn cpu(&mut self, used_milli: i64) -> &mut ClusterState {
         self.ledger().used.insert("cpu".into(), used_milli);
         self
     }
@@ -42,13 +42,13 @@ impl Facts {
         self.p().status_mut().helpers.push(report);
     }
 
-    fn kill(&mut self, run_name: &str) -> &mut Facts {
+    fn kill(&mut self, run_name: &str) -> &mut ClusterState {
         self.remains().cgroups.retain(|cgroup| cgroup.name != format!("{run_name}.0"));
         self
     }
 
     /// Pod p was created with the helper h, which started at this second. The app started at second 4.
-    fn helper_since(&mut self, second: i64) -> &mut Facts {
+    fn sidecar_since(&mut self, second: i64) -> &mut ClusterState {
         self.a().status_mut().declared_features.push(features::HELPERS.into());
         self.start(version(1, "h"));
         let container_id = "minipod://uid-p/h/0".into();
@@ -58,14 +58,14 @@ impl Facts {
     }
 
     /// Two versions run, and the container's status shows the old one.
-    fn overlap(&mut self) -> &mut Facts {
-        self.helper_since(0).version(0).set_role(Role::Predecessor);
+    fn overlap(&mut self) -> &mut ClusterState {
+        self.sidecar_since(0).version(0).set_role(Role::Predecessor);
         self.start(PodHelper { overlaps: true, ..version(2, NEW) });
         self.cpu(800)
     }
 
     /// Only the new version is left.
-    fn released(&mut self) -> &mut Facts {
+    fn released(&mut self) -> &mut ClusterState {
         self.overlap().kill("h").p().spec_mut().helpers.remove(0);
         self.p().status_mut().helpers.remove(0);
         (self.init(0).container_id, self.init(0).state) = (format!("minipod://uid-p/{NEW}/0"), running(50));
@@ -74,7 +74,7 @@ impl Facts {
 
     /// The helper must end within 30 s from this second. The present is second 100.
     fn leaving_since(&mut self, second: i64) {
-        helpers::edit(self.helper_since(0).p(), |all| all[0].set_role(Role::Leaving));
+        helpers::edit(self.sidecar_since(0).p(), |all| all[0].set_role(Role::Leaving));
         self.version(0).since = Some(at(second));
         self.p().spec_mut().termination_grace_period_seconds = Some(30);
         self.p().status_mut().init_container_statuses.remove(0);
@@ -82,9 +82,9 @@ impl Facts {
 }
 
 #[test]
-fn the_states_of_a_release_are_no_findings() {
+fn normal_rollout_states_are_not_findings() {
     check(&[
-        (|f| _ = f.helper_since(0), &[]),
+        (|f| _ = f.sidecar_since(0), &[]),
         (|f| _ = f.overlap(), &[]),
         (|f| f.overlap().report(1).ready = false, &[]),
         (|f| f.overlap().kill(NEW).report(1).ready = false, &[]),
@@ -95,7 +95,7 @@ fn the_states_of_a_release_are_no_findings() {
         // An old agent runs a helper as a plain sidecar.
         (
             |f| {
-                f.helper_since(0).p().status_mut().helpers.clear();
+                f.sidecar_since(0).p().status_mut().helpers.clear();
                 f.a().status_mut().declared_features.clear();
             },
             &[],
@@ -104,17 +104,17 @@ fn the_states_of_a_release_are_no_findings() {
 }
 
 #[test]
-fn only_a_helper_for_which_the_app_has_waited_is_ordered() {
+fn only_a_sidecar_that_the_app_waited_for_is_ordered() {
     check(&[
-        (|f| _ = f.helper_since(50), &["I init started before", "I side started before", "I app started before"]),
-        (|f| f.helper_since(50).version(0).required = false, &[]),
-        (|f| f.helper_since(50).version(0).starts_with_app = true, &[]),
-        (|f| f.helper_since(50).version(0).joined_later = true, &[]),
+        (|f| _ = f.sidecar_since(50), &["I init started before", "I side started before", "I app started before"]),
+        (|f| f.sidecar_since(50).version(0).required = false, &[]),
+        (|f| f.sidecar_since(50).version(0).starts_with_app = true, &[]),
+        (|f| f.sidecar_since(50).version(0).joined_later = true, &[]),
     ]);
 }
 
 #[test]
-fn the_faults_of_a_release_are_found() {
+fn rollout_failures_are_found() {
     check(&[
         (|f| _ = f.overlap().kill("h"), &["A run 0 of container h is reported as running"]),
         (|f| _ = f.overlap().kill(NEW), &["A run 0 of container h-abcdef is reported as running"]),

@@ -5,27 +5,27 @@ use std::collections::{BTreeMap, HashMap};
 use minipod_proto::Kind;
 use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Object, Pod, ProblemList, ServerFlags, StoredLedger};
 
-use super::params::{Lack, Need};
+use super::params::{MissingParams, ParamRequirement};
 
 /// Everything that is known about the cluster.
 #[derive(Debug, Default)]
-pub struct Facts {
-    pub store: Stored,
+pub struct ClusterState {
+    pub store: StoreSnapshot,
     /// The objects of further kinds. They come from ordinary lists, so they can be newer than `store`.
-    pub objects: BTreeMap<Kind, Result<Vec<Object>, Unanswered>>,
+    pub objects: BTreeMap<Kind, Result<Vec<Object>, SourceError>>,
     /// The API server's list of the cluster's problems.
-    pub problems: Option<Result<ProblemList, Unanswered>>,
+    pub problems: Option<Result<ProblemList, SourceError>>,
     /// The bindings of admission policies that cannot get their parameters.
-    pub missing_params: Vec<(Need, Lack)>,
+    pub missing_params: Vec<(ParamRequirement, MissingParams)>,
     /// The pods and nodes that each known API server lists, by the server's address.
-    pub lists: BTreeMap<String, Result<Listed, Unanswered>>,
+    pub lists: BTreeMap<String, Result<ListedRevisions, SourceError>>,
     /// The revision at which minictl asked the store's members to hash their data, and their answer.
-    pub members: Option<(i64, Result<MembersInspection, Unanswered>)>,
+    pub members: Option<(i64, Result<MembersInspection, SourceError>)>,
     /// Each node's report on its kernel and disk, by node name.
-    pub kernels: BTreeMap<String, Result<NodeInspection, Unanswered>>,
+    pub kernels: BTreeMap<String, Result<NodeInspection, SourceError>>,
 }
 
-impl Facts {
+impl ClusterState {
     /// The listed objects of a kind. There are none if the list has failed, which the report shows as a gap.
     pub fn objects_of(&self, kind: Kind) -> &[Object] {
         match self.objects.get(&kind) {
@@ -37,7 +37,7 @@ impl Facts {
 
 /// The content of the store at one revision. Each object has its resourceVersion.
 #[derive(Debug, Default)]
-pub struct Stored {
+pub struct StoreSnapshot {
     pub revision: i64,
     /// The API server's time when it read the store, milliseconds since the Unix epoch.
     pub now_ms: i64,
@@ -54,11 +54,11 @@ pub struct Stored {
 
 /// The revision of each pod and node that an API server lists, by kind and key. The checker requests the lists after it
 /// has read the store.
-pub type Listed = HashMap<(Kind, String), i64>;
+pub type ListedRevisions = HashMap<(Kind, String), i64>;
 
 /// The reason why a source has not answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unanswered {
+pub struct SourceError {
     pub reason: String,
     /// Whether the source may answer if the checker asks it again soon.
     pub is_transient: bool,

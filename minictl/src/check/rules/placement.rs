@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, claims, scheduling};
 
-use crate::check::facts::Facts;
-use crate::check::finding::{Finding, Invariant, Judgement, Proof};
+use crate::check::cluster_state::ClusterState;
+use crate::check::finding::{Confirmation, Evaluation, Finding, Invariant};
 use crate::view::why_placement;
 
-pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
     for claim in facts.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
         if let Some(node) = claim.node().filter(|_| claim.is_lost()) {
             let text = format!("{}; minictl why POD says what to do", claims::lost(&claim.key(), node));
-            out.findings.push(Finding::new(Invariant::Volumes, Proof::Twice, text));
+            out.findings.push(Finding::new(Invariant::Volumes, Confirmation::Twice, text));
         }
     }
 
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn a_lost_claim_is_a_finding_and_replicas_on_one_node_are_a_warning() {
-        let mut facts = Facts::default();
+        let mut facts = ClusterState::default();
         for name in ["a", "b"] {
             let mut node = Node::default();
             node.meta_mut().name = name.into();
@@ -77,7 +77,7 @@ mod tests {
         lost.mark_lost();
         facts.objects.insert(Kind::PersistentVolumeClaim, Ok(vec![bound.into(), lost.into()]));
 
-        let mut out = Judgement::default();
+        let mut out = Evaluation::default();
         judge(&facts, &mut out);
         let [finding] = &out.findings[..] else { panic!("{:?}", out.findings) };
         assert!(finding.invariant == Invariant::Volumes && finding.text.contains("\"data\" is Lost"), "{finding:?}");

@@ -30,7 +30,7 @@ fn gone(fake: &Fake, (name, uid): (&str, &str), hours_ago: i64, exit_code: i32) 
     }
 }
 
-async fn logs(fake: &Fake, words: &str) -> Ran {
+async fn logs(fake: &Fake, words: &str) -> CommandOutput {
     minictl(fake, &["logs"].into_iter().chain(words.split(' ')).collect::<Vec<_>>()).await
 }
 

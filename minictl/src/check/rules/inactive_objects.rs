@@ -4,10 +4,10 @@ use minipod_api_types::inactive::InactiveFeature;
 use minipod_identity::rbac::{ClusterRole, policy::impersonation};
 use minipod_proto::{Kind, names, releases, v1::Object};
 
-use crate::check::facts::Facts;
-use crate::check::finding::{Judgement, LISTED_KINDS};
+use crate::check::cluster_state::ClusterState;
+use crate::check::finding::{Evaluation, LISTED_KINDS};
 
-pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
     for &(kind, _) in LISTED_KINDS {
         out.warnings.extend(facts.objects_of(kind).iter().filter_map(|object| warning(kind, object)));
     }
@@ -58,8 +58,8 @@ mod tests {
     use super::*;
 
     fn warnings(kinds: &[Kind], objects: impl Fn(Kind) -> Vec<Document>) -> Vec<String> {
-        let mut facts = Facts::default();
-        let mut out = Judgement::default();
+        let mut facts = ClusterState::default();
+        let mut out = Evaluation::default();
         for &kind in kinds {
             facts.objects.insert(kind, Ok(objects(kind).into_iter().map(Into::into).collect()));
         }
@@ -175,9 +175,9 @@ mod tests {
                 _ => enforce(meta),
             }
 
-            let mut facts = Facts::default();
+            let mut facts = ClusterState::default();
             facts.objects.insert(kind, Ok(vec![stored, written]));
-            let mut out = Judgement::default();
+            let mut out = Evaluation::default();
             judge(&facts, &mut out);
             assert_eq!(out.warnings.len(), count, "{fields}: {:?}", out.warnings);
         }

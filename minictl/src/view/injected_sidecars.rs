@@ -131,13 +131,13 @@ helper proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
     }
 
     #[test]
-    fn only_a_required_helper_is_the_reason_of_an_unready_pod() {
+    fn only_a_required_sidecar_makes_a_pod_unready() {
         let mut pod = pod_in_handover();
         pod.status_mut().init_container_statuses[0].ready = false;
         pod.status_mut().container_statuses[0].ready = false;
         for (required, culprit) in [(false, "container app"), (true, "helper proxy (sidecar/mesh, revision 1)")] {
             pod.spec_mut().helpers[0].required = required;
-            assert_eq!(why::trouble(&pod), Some(format!("is not ready: {culprit}: runs, not ready")));
+            assert_eq!(why::first_problem(&pod), Some(format!("is not ready: {culprit}: runs, not ready")));
         }
     }
 

@@ -38,7 +38,7 @@ pub fn failure(deployment: &Object) -> Option<String> {
 }
 
 /// Whether a guarded Deployment has no verdict on its present revision yet.
-pub fn is_open(deployment: &ObjectMeta) -> bool {
+pub fn is_undecided(deployment: &ObjectMeta) -> bool {
     releases::is_guarded(deployment)
         && ReleaseVerdict::of(deployment).is_none_or(|verdict| verdict.phase == ReleasePhase::Watching)
 }

@@ -5,8 +5,8 @@
 
 use std::fs::File;
 
+use super::directories::{self, BaseDir};
 use super::error::LocalError;
-use super::places::{self, Place};
 use super::remove::remove;
 use super::slot::{SLOTS, Slot, clusters, make_dir, saved_file};
 
@@ -19,14 +19,14 @@ const NAMES_LOCK: &str = "names.lock";
 ///
 /// # Errors
 /// When no number is free, another cluster has the name, or the directories cannot be created.
-pub(super) fn claim(name: &str) -> Result<Slot, LocalError> {
+pub(super) fn allocate(name: &str) -> Result<Slot, LocalError> {
     if name.is_empty() {
-        return claim_number();
+        return allocate_number();
     }
 
-    places::prepare()?;
-    let path = Place::Run.path().join(NAMES_LOCK);
-    make_dir(&Place::Run.path())?;
+    directories::prepare()?;
+    let path = BaseDir::Run.path().join(NAMES_LOCK);
+    make_dir(&BaseDir::Run.path())?;
     let lock = File::options().create(true).truncate(false).write(true).open(&path);
     let locked = lock.and_then(|lock| lock.lock().map(|()| lock));
     let _names = locked.map_err(LocalError::file("lock", path))?;
@@ -41,13 +41,13 @@ pub(super) fn claim(name: &str) -> Result<Slot, LocalError> {
 
     let slot = match clusters().into_iter().find(|known| known.name == name && known.keeps_data()) {
         Some(saved) => Slot::lock(saved.number)?.ok_or(LocalError::Owned(saved.number))?,
-        None => claim_number()?,
+        None => allocate_number()?,
     };
     slot.set_name(name)?;
     Ok(slot)
 }
 
-fn claim_number() -> Result<Slot, LocalError> {
+fn allocate_number() -> Result<Slot, LocalError> {
     for number in (0..SLOTS).filter(|number| !saved_file(*number).exists()) {
         let Some(slot) = Slot::lock(number)? else { continue };
         if slot.is_kept() || saved_file(number).exists() {

@@ -1,8 +1,9 @@
 //! The rules. They are pure functions from facts to findings, and their time grows with the number of pods and nodes.
 
+mod consistency;
 mod convergence;
-mod copies;
-mod dormant;
+mod duplicates;
+mod inactive_objects;
 mod ingresses;
 mod init_order;
 mod kernel;
@@ -15,7 +16,6 @@ mod services;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod twice;
 
 use std::collections::HashMap;
 
@@ -23,9 +23,9 @@ use minipod_proto::v1::pod_remains::{Cgroup, Process};
 use minipod_proto::v1::{Pod, PodRemains, object};
 use minipod_proto::{Kind, Resource};
 
-use super::facts::Facts;
-use super::finding::{Gap, Invariant, Judgement, LISTED_KINDS, Source};
-use crate::view::refusals;
+use super::cluster_state::ClusterState;
+use super::finding::{CoverageGap, Evaluation, Invariant, LISTED_KINDS, Source};
+use crate::view::admission_denials;
 
 /// The invariants that can be checked completely only if every node reports on its kernel.
 const NEED_KERNELS: &[Invariant] = &[
@@ -41,24 +41,24 @@ const NEED_KERNELS: &[Invariant] = &[
 type ByUid<'a> = HashMap<&'a str, &'a Pod>;
 
 /// Applies all rules.
-pub fn judge(facts: &Facts) -> Judgement {
-    let mut out = Judgement::default();
+pub fn evaluate(facts: &ClusterState) -> Evaluation {
+    let mut out = Evaluation::default();
     let pods: ByUid<'_> = facts.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
 
     // The text shows only the first warnings, so the faults come before the advice.
     problems::judge(facts, &mut out);
-    copies::judge(facts, &mut out);
+    consistency::judge(facts, &mut out);
     settings::judge(&facts.store, &mut out);
     network::judge(&facts.store, &mut out);
     ledgers::judge(&facts.store, &mut out.findings);
     services::judge(facts, &mut out);
     convergence::judge(&facts.store, &mut out.findings);
     init_order::judge(facts, &pods, &mut out.findings);
-    dormant::judge(facts, &mut out);
+    inactive_objects::judge(facts, &mut out);
     ingresses::judge(facts, &mut out);
     protection::judge(facts, &mut out);
     kernel::judge(facts, &pods, &mut out.findings);
-    twice::judge(facts, &pods, &mut out.findings);
+    duplicates::judge(facts, &pods, &mut out.findings);
     placement::judge(facts, &mut out);
     out.warnings.extend(facts.missing_params.iter().map(|(need, lack)| need.warning(*lack)));
 
@@ -66,20 +66,20 @@ pub fn judge(facts: &Facts) -> Judgement {
         Some(object::Kind::Event(event)) => Some(event),
         _ => None,
     });
-    out.warnings.extend(refusals::lines(events, facts.store.now_ms));
+    out.warnings.extend(admission_denials::lines(events, facts.store.now_ms));
 
     for (node, answer) in &facts.kernels {
         if let Err(why) = answer {
             let source = Source::Node(node.clone());
             let text = format!("node {node}: {}", why.reason);
-            out.gaps.push(Gap { invariants: NEED_KERNELS, source, text, is_transient: why.is_transient });
+            out.gaps.push(CoverageGap { invariants: NEED_KERNELS, source, text, is_transient: why.is_transient });
         }
     }
 
     for &(kind, invariants) in LISTED_KINDS {
         if let Some(Err(why)) = facts.objects.get(&kind) {
             let text = why.reason.clone();
-            out.gaps.push(Gap { invariants, source: Source::Objects, text, is_transient: why.is_transient });
+            out.gaps.push(CoverageGap { invariants, source: Source::Objects, text, is_transient: why.is_transient });
         }
     }
 
@@ -87,7 +87,7 @@ pub fn judge(facts: &Facts) -> Judgement {
 }
 
 /// The processes, mounts, addresses and other resources of each pod on the nodes, with the name of the node.
-fn all_remains(facts: &Facts) -> impl Iterator<Item = (&str, &PodRemains)> {
+fn all_pod_resources(facts: &ClusterState) -> impl Iterator<Item = (&str, &PodRemains)> {
     let answered = facts.kernels.iter().filter_map(|(node, answer)| Some((node.as_str(), answer.as_ref().ok()?)));
     answered.flat_map(|(node, kernel)| kernel.pods.iter().map(move |remains| (node, remains)))
 }
@@ -110,6 +110,6 @@ fn live_runs(remains: &PodRemains) -> impl Iterator<Item = LiveRun<'_>> {
 }
 
 /// Names a process by its PID and its start time, because the kernel reuses PIDs.
-fn process_words(process: &Process) -> String {
+fn describe_process(process: &Process) -> String {
     format!("process {} since tick {}", process.pid, process.start_ticks)
 }

@@ -1,14 +1,14 @@
 //! A healthy cluster, and one change of it for each rule.
 
-mod helpers;
+mod injected_sidecars;
 
 use minipod_proto::v1::pod_remains::{Cgroup, Process};
 use minipod_proto::v1::*;
 use minipod_proto::{Kind, Resource, node_loss};
 use serde_json::{Value, json};
 
-use super::judge;
-use crate::check::facts::{Facts, Listed, Stored, Unanswered};
+use super::evaluate;
+use crate::check::cluster_state::{ClusterState, ListedRevisions, SourceError, StoreSnapshot};
 
 const NOW_MS: i64 = 1_800_000_000_000;
 
@@ -79,10 +79,10 @@ fn pod(name: &str, node: &str, address: &str) -> (Pod, PodRemains) {
 }
 
 /// Pod ns/p runs on node a, and pod ns/q on node b.
-fn healthy() -> Facts {
-    let mut facts = Facts::default();
+fn healthy() -> ClusterState {
+    let mut facts = ClusterState::default();
     let nodes = [node("a", "10.0.1.0/24"), node("b", "10.0.2.0/24")].into();
-    facts.store = Stored { revision: 20, now_ms: NOW_MS, nodes, ..Stored::default() };
+    facts.store = StoreSnapshot { revision: 20, now_ms: NOW_MS, nodes, ..StoreSnapshot::default() };
     for (name, node, address) in [("p", "a", "10.0.1.2"), ("q", "b", "10.0.2.2")] {
         let (pod, remains) = pod(name, node, address);
         facts.store.pods.push(pod);
@@ -105,7 +105,7 @@ fn healthy() -> Facts {
     facts
 }
 
-impl Facts {
+impl ClusterState {
     fn p(&mut self) -> &mut Pod {
         &mut self.store.pods[0]
     }
@@ -134,7 +134,7 @@ impl Facts {
         &mut self.kernel("a").pods[0]
     }
 
-    fn listed(&mut self) -> &mut Listed {
+    fn listed(&mut self) -> &mut ListedRevisions {
         self.lists.get_mut("s").and_then(|answer| answer.as_mut().ok()).expect("its list")
     }
 
@@ -198,8 +198,8 @@ impl Facts {
     }
 }
 
-fn away() -> Unanswered {
-    Unanswered { reason: "away".into(), is_transient: true }
+fn away() -> SourceError {
+    SourceError { reason: "away".into(), is_transient: true }
 }
 
 fn pod_key(name: &str) -> (Kind, String) {
@@ -208,16 +208,16 @@ fn pod_key(name: &str) -> (Kind, String) {
 
 /// A change of the healthy cluster, and all findings: each is the invariant's letter and a part of the text. A gap has
 /// `?` and the letters of its invariants instead.
-type Case = (fn(&mut Facts), &'static [&'static str]);
+type Case = (fn(&mut ClusterState), &'static [&'static str]);
 
 fn check(cases: &[Case]) {
     for (index, (change, wanted)) in cases.iter().enumerate() {
         let mut facts = healthy();
         change(&mut facts);
-        let judgement = judge(&facts);
+        let evaluation = evaluate(&facts);
         let mut got: Vec<(String, &str)> = Vec::new();
-        got.extend(judgement.findings.iter().map(|one| (one.invariant.words().0.to_string(), one.text.as_str())));
-        for gap in &judgement.gaps {
+        got.extend(evaluation.findings.iter().map(|one| (one.invariant.words().0.to_string(), one.text.as_str())));
+        for gap in &evaluation.gaps {
             got.push((std::iter::once('?').chain(gap.invariants.iter().map(|one| one.words().0)).collect(), &gap.text));
         }
 
@@ -236,7 +236,7 @@ fn check(cases: &[Case]) {
 fn healthy_states_are_no_findings() {
     check(&[
         (|_| {}, &[]),
-        (Facts::finish_p, &[]),
+        (ClusterState::finish_p, &[]),
         (
             |f| {
                 f.unbind_p();
@@ -343,7 +343,7 @@ fn work_that_is_not_done_is_found() {
         (|f| f.condition("Ready", "Unknown"), &["C node a is silent"]),
         (|f| f.condition("Ready", "False"), &["C node a is not ready: why"]),
         (|f| f.members().members[1].problem = "away".into(), &["C member n of the store does not answer"]),
-        (Facts::unbind_p, &["C no scheduler has said why"]),
+        (ClusterState::unbind_p, &["C no scheduler has said why"]),
         (
             |f| {
                 f.p().status = None;

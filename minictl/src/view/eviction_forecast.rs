@@ -7,7 +7,7 @@ use minipod_proto::{Kind, Resource, claims};
 
 /// The prediction as lines of text; empty if nothing will happen. `all` has all nodes of the cluster, because pods move
 /// only while at least half of the nodes answer. `all` is empty if the caller does not know the nodes.
-pub fn outlook(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
+pub fn forecast(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
     let eviction = node_loss::eviction(pod, node)
         .map(|(taint, due)| format!("the taint {}:NoExecute of its node ends the pod {}", taint.key, when(due, now)));
     let loss = node_loss::unreachable(node).map(|taint| after_loss(pod, (node, taint), all, now));
@@ -112,9 +112,9 @@ mod tests {
                 ..Toleration::default()
             });
 
-            let said = outlook(&pod, &node, &[], time(now));
+            let said = forecast(&pod, &node, &[], time(now));
             assert!(said.contains(want), "{said}");
-            assert_eq!(outlook(&pod, &Node::default(), &[], time(now)), "");
+            assert_eq!(forecast(&pod, &Node::default(), &[], time(now)), "");
         }
     }
 }

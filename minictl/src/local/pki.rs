@@ -23,20 +23,20 @@ use super::error::LocalError;
 const MEMBER_DAYS: u32 = 3_650;
 
 /// The cluster's certificate authority (CA), which issues logins.
-pub struct Logins {
+pub struct LocalPki {
     dir: PathBuf,
     authority: CertificateAuthority,
     /// The URLs of the API servers' secure ports.
     servers: Vec<String>,
 }
 
-impl Logins {
+impl LocalPki {
     /// Creates the cluster's keys and the certificates of the store's members in `dir`. `servers`: the URLs of the API
     /// servers' secure ports.
     ///
     /// # Errors
     /// When a file cannot be written.
-    pub fn create(dir: &Path, members: &Members, servers: Vec<String>) -> Result<Logins, LocalError> {
+    pub fn create(dir: &Path, members: &Members, servers: Vec<String>) -> Result<LocalPki, LocalError> {
         // A cluster that starts from saved data already has its keys.
         if !dir.join(CLUSTER_KEYS).exists() {
             certs::generate(dir, members, MEMBER_DAYS).map_err(failed)?;
@@ -47,7 +47,7 @@ impl Logins {
             fs::read_to_string(&path).map_err(LocalError::file("read", path))
         };
         let authority = CertificateAuthority::from_pem(&read(CA_CERTIFICATE)?, &read(CA_KEY)?).map_err(failed)?;
-        Ok(Logins { dir: dir.to_owned(), authority, servers })
+        Ok(LocalPki { dir: dir.to_owned(), authority, servers })
     }
 
     /// The flags with which an API server uses the cluster's keys.
@@ -99,10 +99,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_login_of_the_scheduler_holds_by_every_clock() {
+    fn only_the_scheduler_certificate_is_valid_at_any_date() {
         let dir = tempfile::tempdir().expect("a directory");
         let servers = vec!["https://localhost:1".to_owned()];
-        let logins = Logins::create(&dir.path().join("certs"), &Members::default(), servers).expect("a CA");
+        let logins = LocalPki::create(&dir.path().join("certs"), &Members::default(), servers).expect("a CA");
         let path = dir.path().join("login.conf");
         for (user, is_due) in [(SCHEDULER, false), ("admin", true)] {
             logins.write(&path, user, "").expect("written");

@@ -16,11 +16,11 @@ use crate::objects;
 use crate::view::sidecar::in_namespace;
 
 /// The API server declares a wake failed within this time after its timeout.
-const VERDICT: Duration = Duration::from_secs(3);
+const WAKE_FAILURE_DELAY: Duration = Duration::from_secs(3);
 
 /// A Deployment or a StatefulSet that has the condition `Sleeping`.
 #[derive(Debug)]
-pub struct Sleeper {
+pub struct SleepWorkload {
     pub kind: Kind,
     pub object: Object,
     pub sleeping: Sleeping,
@@ -29,16 +29,16 @@ pub struct Sleeper {
     pub replicas: u32,
 }
 
-impl Sleeper {
+impl SleepWorkload {
     /// `None` for any other object.
-    pub fn of(object: Object) -> Option<Sleeper> {
+    pub fn of(object: Object) -> Option<SleepWorkload> {
         let kind = object.kind_of().filter(|kind| templates::SLEEPING_KINDS.contains(kind))?;
         let json = object.to_json();
         let sleeping = Sleeping::of(&json["status"])?;
         let cannot_wake = CannotWake::while_down(&json["status"]);
         let decoded = DecodedObject::from(object);
         let replicas = decoded.workload()?.replicas.try_into().ok()?;
-        Some(Sleeper { kind, object: decoded.into_object(), sleeping, cannot_wake, replicas })
+        Some(SleepWorkload { kind, object: decoded.into_object(), sleeping, cannot_wake, replicas })
     }
 
     /// Such as `deployment/web`.
@@ -68,11 +68,11 @@ impl Sleeper {
     /// The time in which a wake should make all pods ready. A StatefulSet starts them one after the other.
     pub fn time_to_wake(&self) -> Duration {
         let each = Duration::from_secs(self.settings().map_or(0, |settings| settings.wake_timeout_s.into()));
-        VERDICT + each * if self.kind == Kind::StatefulSet { self.replicas } else { 1 }
+        WAKE_FAILURE_DELAY + each * if self.kind == Kind::StatefulSet { self.replicas } else { 1 }
     }
 
     /// The error of a command that finds no pod, and wakes nothing. `None` if sleep is not the cause.
-    pub fn lack_of_pods(&self) -> Option<CliError> {
+    pub fn no_pods_error(&self) -> Option<CliError> {
         let name = self.name();
         let argument = self.argument();
         match &self.cannot_wake {
@@ -90,23 +90,23 @@ impl Sleeper {
 }
 
 /// The sleepers of a namespace, or of all namespaces for an empty name.
-pub async fn all(connection: &Connection, namespace: &str) -> Vec<Sleeper> {
+pub async fn all(connection: &Connection, namespace: &str) -> Vec<SleepWorkload> {
     let mut found = Vec::new();
     for kind in templates::SLEEPING_KINDS {
         let listed = connection.client.list_objects(kind, &Query::namespace(namespace)).await;
-        found.extend(listed.into_iter().flat_map(|list| list.items).filter_map(Sleeper::of));
+        found.extend(listed.into_iter().flat_map(|list| list.items).filter_map(SleepWorkload::of));
     }
     found
 }
 
 /// The object itself, the Deployment of a ReplicaSet, or the workloads of a Service.
-pub async fn behind(connection: &Connection, object: &Object) -> Vec<Sleeper> {
+pub async fn behind(connection: &Connection, object: &Object) -> Vec<SleepWorkload> {
     let meta = object.meta();
     match (object.kind_of(), meta.controller()) {
         (Some(Kind::Service), _) => {
             let selector = Service::of(object).spec.selector;
             let mut found = all(connection, &meta.namespace).await;
-            found.retain(|Sleeper { kind, object, .. }| {
+            found.retain(|SleepWorkload { kind, object, .. }| {
                 selects(&selector, *kind, &object.meta().name, &object.to_json()["spec"]["template"])
             });
             found
@@ -114,16 +114,20 @@ pub async fn behind(connection: &Connection, object: &Object) -> Vec<Sleeper> {
         // The ReplicaSet of an earlier template gets no pod from a wake.
         (Some(Kind::ReplicaSet), Some(owner)) if ReplicaSet::of(object).spec.replicas != 0 => {
             let found = connection.client.get_object(Kind::Deployment, &meta.namespace, &owner.name).await.ok();
-            found.filter(|deployment| deployment.meta().uid == owner.uid).and_then(Sleeper::of).into_iter().collect()
+            found
+                .filter(|deployment| deployment.meta().uid == owner.uid)
+                .and_then(SleepWorkload::of)
+                .into_iter()
+                .collect()
         }
-        _ => Sleeper::of(object.clone()).into_iter().collect(),
+        _ => SleepWorkload::of(object.clone()).into_iter().collect(),
     }
 }
 
 /// The StatefulSet that has a pod of this name while it is awake.
-pub async fn set_of(connection: &Connection, namespace: &str, pod: &str) -> Option<Sleeper> {
+pub async fn stateful_set_of(connection: &Connection, namespace: &str, pod: &str) -> Option<SleepWorkload> {
     let (name, _) = pod.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok())?;
-    let set = Sleeper::of(connection.client.get_object(Kind::StatefulSet, namespace, name).await.ok()?)?;
+    let set = SleepWorkload::of(connection.client.get_object(Kind::StatefulSet, namespace, name).await.ok()?)?;
     (set.replicas > 0 && templates::pods_of(&set.object).iter().any(|own| own.name() == pod)).then_some(set)
 }
 
@@ -132,12 +136,12 @@ pub async fn explain_missing(connection: &Connection, pod: &str, error: CliError
     if !matches!(&error, CliError::Client(error) if error.is_not_found()) {
         return error;
     }
-    let set = set_of(connection, &connection.namespace, pod).await;
-    set.filter(|set| set.sleeping.state.is_asleep()).and_then(|set| set.lack_of_pods()).unwrap_or(error)
+    let set = stateful_set_of(connection, &connection.namespace, pod).await;
+    set.filter(|set| set.sleeping.state.is_asleep()).and_then(|set| set.no_pods_error()).unwrap_or(error)
 }
 
 /// The pods that the stopped workloads of a namespace would have beside these real ones.
-pub async fn stand_ins(connection: &Connection, namespace: &str, pods: &[Pod]) -> Vec<Pod> {
+pub async fn placeholder_pods(connection: &Connection, namespace: &str, pods: &[Pod]) -> Vec<Pod> {
     let sleepers = all(connection, namespace).await;
     templates::stand_ins(sleepers.iter().map(|sleeper| &sleeper.object), &Vec::from_iter(pods))
 }

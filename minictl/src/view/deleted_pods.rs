@@ -39,7 +39,7 @@ pub fn table(pods: &[GonePod], now: Time) -> Table {
 }
 
 /// When, where and how a pod has ended.
-pub fn end(pod: &GonePod, now: Time) -> String {
+pub fn termination(pod: &GonePod, now: Time) -> String {
     let GonePod { name, node, message, .. } = pod;
     let ago = ended(pod, now);
     let at = Time::from_unix_ms(pod.ended_ms());
@@ -59,7 +59,7 @@ pub fn flags_for_failure(pod: &GonePod, container: &str, previous: bool) -> Opti
 }
 
 /// The nodes that did not answer a search, with the first one's reason.
-pub fn silent_nodes(list: &GonePodList) -> Option<String> {
+pub fn unreachable_nodes(list: &GonePodList) -> Option<String> {
     let (first, reason) = list.silent_nodes.first_key_value()?;
     let names: Vec<&str> = list.silent_nodes.keys().take(NAMED_NODES).map(String::as_str).collect();
     Some(match list.silent_nodes.len() {
@@ -73,7 +73,7 @@ pub fn silent_nodes(list: &GonePodList) -> Option<String> {
 
 /// The sentence and the hint for a search without a result. `others` are the pods that `--uid` or `--since` has left
 /// out. `scope` names the target and the namespace.
-pub fn nothing(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str) -> (String, String) {
+pub fn no_results(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str) -> (String, String) {
     let (kept, hint) = if others.is_empty() {
         (format!("logs of gone pods{scope}"), limits(list))
     } else if others.iter().any(|pod| pod.uid.starts_with(uid)) {
@@ -127,7 +127,8 @@ mod tests {
             (false, 3, &pods, "", "no node keeps logs of pods for a that have ended since then", "leave out --since"),
         ] {
             let silent_nodes = is_silent.then(|| ("node-b".to_owned(), String::new())).into_iter().collect();
-            let said = nothing(&GonePodList { silent_nodes, omitted, ..GonePodList::default() }, others, " for a", uid);
+            let said =
+                no_results(&GonePodList { silent_nodes, omitted, ..GonePodList::default() }, others, " for a", uid);
             assert!(said.0.contains(sentence) && said.1.contains(hint), "{said:?}");
         }
     }

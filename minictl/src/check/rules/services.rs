@@ -7,10 +7,10 @@ use minipod_api_types::{Service, ServiceCIDR, service_cidr};
 use minipod_proto::Kind;
 use minipod_proto::cidr::{self, Ipv4Net};
 
-use super::super::facts::Facts;
-use super::super::finding::{Finding, Invariant, Judgement, Proof};
+use super::super::cluster_state::ClusterState;
+use super::super::finding::{Confirmation, Evaluation, Finding, Invariant};
 
-pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
     let ranges = ranges(facts);
     for object in facts.objects_of(Kind::Service) {
         let service = Service::of(object);
@@ -30,14 +30,15 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
             if conflict.reason == "PortTakenOnSomeNodes" {
                 out.warnings.push(format!("{name}: {}", conflict.message));
             } else {
-                out.findings.push(Finding::new(Invariant::Network, Proof::Twice, name).with_details(&conflict.message));
+                out.findings
+                    .push(Finding::new(Invariant::Network, Confirmation::Twice, name).with_details(&conflict.message));
             }
         }
     }
 }
 
 /// The cluster's own range of Services, and those of the usable ServiceCIDRs. `None` if one of them is unknown.
-fn ranges(facts: &Facts) -> Option<Vec<Ipv4Net>> {
+fn ranges(facts: &ClusterState) -> Option<Vec<Ipv4Net>> {
     let mut all = vec![range_of_setting(facts, "--service-cidr=")?];
     let pods = range_of_setting(facts, "--cluster-cidr=")?;
     let listed = facts.objects.get(&Kind::ServiceCIDR)?.as_ref().ok()?;
@@ -46,7 +47,7 @@ fn ranges(facts: &Facts) -> Option<Vec<Ipv4Net>> {
     Some(all)
 }
 
-fn range_of_setting(facts: &Facts, prefix: &str) -> Option<Ipv4Net> {
+fn range_of_setting(facts: &ClusterState, prefix: &str) -> Option<Ipv4Net> {
     cidr::parse_v4(facts.store.settings.iter().find_map(|flag| flag.strip_prefix(prefix))?)
 }
 
@@ -71,9 +72,9 @@ mod tests {
             service("fine", "Other", "PortTaken"),
         ];
 
-        let mut facts = Facts::default();
+        let mut facts = ClusterState::default();
         facts.objects.insert(Kind::Service, Ok(services));
-        let mut out = Judgement::default();
+        let mut out = Evaluation::default();
         judge(&facts, &mut out);
         assert_eq!(out.findings.iter().map(|it| it.text.as_str()).collect::<Vec<_>>(), ["service n/lost: why"]);
         assert_eq!(out.warnings, ["service n/some: why"]);
@@ -92,14 +93,14 @@ mod tests {
         ] {
             let range = json!({"kind": "ServiceCIDR", "metadata": meta, "spec": {"cidrs": [further]}});
             let service = json!({"kind": "Service", "metadata": {"name": "a"}, "spec": {"clusterIP": address}});
-            let mut facts = Facts::default();
+            let mut facts = ClusterState::default();
             facts.store.settings.push("--service-cidr=10.43.0.0/16".to_owned());
             facts.store.settings.push("--cluster-cidr=10.42.0.0/16".to_owned());
             for (kind, json) in [(Kind::Service, service), (Kind::ServiceCIDR, range)] {
                 facts.objects.insert(kind, Ok(vec![Document::from_json(json).expect("an object").into()]));
             }
 
-            let mut out = Judgement::default();
+            let mut out = Evaluation::default();
             judge(&facts, &mut out);
             assert_eq!(out.warnings.len(), count, "{address}: {:?}", out.warnings);
         }

@@ -6,15 +6,15 @@ use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, Pod, PodHelper};
 use minipod_proto::{Resource, defaults, features};
 
-use crate::check::facts::Stored;
+use crate::check::cluster_state::StoreSnapshot;
+use crate::check::finding::Confirmation::{Lasting, Twice};
 use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Bounded, Converged};
-use crate::check::finding::Proof::{Lasting, Twice};
-use crate::view::helpers::origin;
+use crate::view::injected_sidecars::origin;
 
-pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
+pub(super) fn judge(store: &StoreSnapshot, out: &mut Vec<Finding>) {
     for node in store.nodes.values() {
-        judge_node(node, out);
+        check_node(node, out);
     }
     for pod in &store.pods {
         if let Some(problem) = problem_of(pod, store) {
@@ -24,7 +24,7 @@ pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
     }
 }
 
-fn judge_node(node: &Node, out: &mut Vec<Finding>) {
+fn check_node(node: &Node, out: &mut Vec<Finding>) {
     let name = node.name();
     if is_marked_silent(node) {
         // Two looks are enough, because the API server has already waited for the node's grace period.
@@ -44,7 +44,7 @@ fn judge_node(node: &Node, out: &mut Vec<Finding>) {
     }
 }
 
-fn problem_of(pod: &Pod, store: &Stored) -> Option<String> {
+fn problem_of(pod: &Pod, store: &StoreSnapshot) -> Option<String> {
     let meta = pod.meta();
     if let Some(deadline) = meta.deletion_timestamp {
         // Only the owner of a finalizer can remove it, so an object with a finalizer may stay. But the node must still
@@ -70,14 +70,14 @@ fn problem_of(pod: &Pod, store: &Stored) -> Option<String> {
             Some(format!("is bound to the ready node {name}, which has not taken it up"))
         }
         Some(node) if node.is_ready() && node.declares(features::HELPERS) => {
-            pod.spec().helpers.iter().find_map(|helper| helper_problem(pod, helper, store.now_ms))
+            pod.spec().helpers.iter().find_map(|helper| sidecar_problem(pod, helper, store.now_ms))
         }
         Some(_) => None,
     }
 }
 
 /// A predecessor may run for any time, because it serves until the next version works.
-fn helper_problem(pod: &Pod, helper: &PodHelper, now_ms: i64) -> Option<String> {
+fn sidecar_problem(pod: &Pod, helper: &PodHelper, now_ms: i64) -> Option<String> {
     let title = || format!("container {} ({})", helper.name(), origin(helper));
     if pod.status().of_helper(helper).is_none() {
         return Some(format!("has the {}, which its node has not taken up", title()));

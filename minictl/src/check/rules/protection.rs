@@ -4,14 +4,14 @@ use minipod_proto::data_kinds::{BackupDestination, BackupPlan, PLAN_KINDS};
 use minipod_proto::v1::{Object, PersistentVolumeClaim as Claim, Time};
 use minipod_proto::{Kind, Resource};
 
-use crate::check::facts::Facts;
-use crate::check::finding::Judgement;
+use crate::check::cluster_state::ClusterState;
+use crate::check::finding::Evaluation;
 use crate::view::backups::resume_command;
 
 /// The clocks of healthy machines differ by less.
 const CLOCK_TOLERANCE_SECONDS: i64 = 600;
 
-pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
     let destinations =
         Vec::from_iter(facts.objects_of(Kind::BackupDestination).iter().filter_map(BackupDestination::read));
     let mut schedules = Vec::new();
@@ -29,7 +29,7 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
     }
 }
 
-fn of_plan(plan: &BackupPlan, facts: &Facts) -> Option<String> {
+fn of_plan(plan: &BackupPlan, facts: &ClusterState) -> Option<String> {
     if plan.spec.suspend && !plan.spec.schedule.is_empty() {
         // The API server lists a plan that stays suspended.
         let command = resume_command(&plan.metadata);
@@ -94,13 +94,15 @@ mod tests {
     #[track_caller]
     fn assert_warns(objects: Vec<Object>, listed: &str, want: &str) {
         let problems = vec![Problem { command: listed.to_owned(), ..Problem::default() }];
-        let mut facts =
-            Facts { problems: Some(Ok(ProblemList { problems, ..Default::default() })), ..Facts::default() };
+        let mut facts = ClusterState {
+            problems: Some(Ok(ProblemList { problems, ..Default::default() })),
+            ..ClusterState::default()
+        };
         for object in objects {
             facts.objects.insert(object.kind_of().expect("a kind"), Ok(vec![object]));
         }
 
-        let mut out = Judgement::default();
+        let mut out = Evaluation::default();
         judge(&facts, &mut out);
         let found = out.warnings.join("\n");
         assert!(out.findings.is_empty());

@@ -6,19 +6,19 @@ use std::collections::BTreeSet;
 use minipod_proto::v1::MembersInspection;
 use minipod_proto::{Kind, Resource};
 
-use crate::check::facts::{Facts, Listed, Stored};
+use crate::check::cluster_state::{ClusterState, ListedRevisions, StoreSnapshot};
+use crate::check::finding::Confirmation::{Lasting, Once, Twice};
 use crate::check::finding::Invariant::{Bounded, Converged, Durable};
-use crate::check::finding::Proof::{Lasting, Once, Twice};
-use crate::check::finding::{Finding, Gap, Judgement, Source};
+use crate::check::finding::{CoverageGap, Evaluation, Finding, Source};
 
-pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
     for (kind, key, why) in &facts.store.damaged {
         out.findings.push(Finding::new(Durable, Once, format!("the stored {kind} {key} cannot be decoded: {why}")));
     }
 
     for (server, answer) in &facts.lists {
         match answer {
-            Ok(listed) => judge_list(&facts.store, server, listed, &mut out.findings),
+            Ok(listed) => check_list(&facts.store, server, listed, &mut out.findings),
             Err(why) => {
                 out.gaps.push(gap(Source::Lists, format!("API server {server}: {}", why.reason), why.is_transient))
             }
@@ -27,24 +27,25 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
 
     match &facts.members {
         Some((revision, Ok(members))) => {
-            judge_hashes(members, *revision, out);
-            judge_statuses(members, &mut out.findings);
+            check_hashes(members, *revision, out);
+            check_statuses(members, &mut out.findings);
         }
         Some((_, Err(why))) => out.gaps.push(gap(Source::Members, why.reason.clone(), why.is_transient)),
         None => {}
     }
 }
 
-fn gap(source: Source, text: String, is_transient: bool) -> Gap {
-    Gap { invariants: &[Durable], source, text, is_transient }
+fn gap(source: Source, text: String, is_transient: bool) -> CoverageGap {
+    CoverageGap { invariants: &[Durable], source, text, is_transient }
 }
 
 /// Compares an API server's list with the store. The list was made after the store was read, so it may have newer
 /// revisions and new objects. It may also lack an object that was deleted in between. The next look clears that
 /// finding, because the store then lacks the object too.
-fn judge_list(store: &Stored, server: &str, listed: &Listed, out: &mut Vec<Finding>) {
+fn check_list(store: &StoreSnapshot, server: &str, listed: &ListedRevisions, out: &mut Vec<Finding>) {
     let nodes = store.nodes.values().map(|node| ((Kind::Node, node.key()), node.revision()));
-    let stored: Listed = nodes.chain(store.pods.iter().map(|pod| ((Kind::Pod, pod.key()), pod.revision()))).collect();
+    let stored: ListedRevisions =
+        nodes.chain(store.pods.iter().map(|pod| ((Kind::Pod, pod.key()), pod.revision()))).collect();
     let mut found = |text: String| {
         out.push(Finding::new(Durable, Twice, format!("API server {server} {text}")).from(Source::Lists));
     };
@@ -68,7 +69,7 @@ fn judge_list(store: &Stored, server: &str, listed: &Listed, out: &mut Vec<Findi
     }
 }
 
-fn judge_hashes(members: &MembersInspection, revision: i64, out: &mut Judgement) {
+fn check_hashes(members: &MembersInspection, revision: i64, out: &mut Evaluation) {
     let (hashes, missing): (Vec<_>, Vec<_>) = members.hashes.iter().partition(|hash| hash.problem.is_empty());
     for hash in missing {
         out.gaps.push(gap(Source::Members, format!("member {} of the store: {}", hash.member, hash.problem), true));
@@ -89,7 +90,7 @@ fn judge_hashes(members: &MembersInspection, revision: i64, out: &mut Judgement)
     }
 }
 
-fn judge_statuses(members: &MembersInspection, out: &mut Vec<Finding>) {
+fn check_statuses(members: &MembersInspection, out: &mut Vec<Finding>) {
     let name_of = |id: u64| crate::members::name_of(&members.members, id);
     for member in members.members.iter().filter(|member| !member.problem.is_empty()) {
         let text = format!("member {} of the store does not answer", name_of(member.id));
