@@ -1,4 +1,4 @@
-//! Applies the untrusted messages of one pass to a tree.
+//! The receiver's handling of one copy pass: applies the sender's untrusted frames to the target tree.
 
 use crate::attributes;
 use crate::content::{self, BLOCK_BYTES, ExistingContent, ZEROS};
@@ -13,12 +13,12 @@ use std::io;
 use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 
-/// The disk starts on a new file's data after this much, so that the sync at the end has little left.
+/// Start writeback of a new file after this many bytes, so that the final sync has little left to do.
 const WRITEBACK_BYTES: u64 = 4 << 20;
 
 pub(crate) struct Applier {
     target: Target,
-    /// The regular file that blocks belong to.
+    /// The file that receives the next `Block` frames.
     file: Option<OpenFile>,
 }
 

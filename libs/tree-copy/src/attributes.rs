@@ -1,4 +1,4 @@
-//! Reads and sets the attributes of a file through its handle.
+//! Reads and sets a file's owner, mode, timestamps and extended attributes through an `O_PATH` handle.
 
 use crate::entry::{Attributes, Timestamp};
 use crate::error::invalid;
@@ -12,7 +12,7 @@ use std::os::fd::AsFd;
 const SELINUX: &[u8] = b"security.selinux";
 /// The kernel's limit for one value, and for the list of names.
 const XATTR_BYTES: usize = 64 << 10;
-/// All extended attributes of a file travel in one message. ext4 stores 4 KiB.
+/// All extended attributes of a file are sent in one message. ext4 stores 4 KiB.
 const ALL_XATTRS_BYTES: usize = 1 << 20;
 
 pub(crate) fn read(handle: impl AsFd, stat: &Stat) -> io::Result<Attributes> {

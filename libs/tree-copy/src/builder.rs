@@ -1,4 +1,4 @@
-//! Builds a new tree from entries, for restores.
+//! Builds a new directory tree from a sequence of entries, to restore a backup.
 
 use crate::content::{self, BLOCK_BYTES, ExistingContent, PAGE_BYTES};
 use crate::entry::{Entry, LinkGroups};
@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Builds a tree from untrusted entries, which come in the order of a walk.
+/// Builds a tree from untrusted entries, which come in depth-first order.
 pub struct Builder {
     root: OwnedFd,
     target: Target,
@@ -28,7 +28,7 @@ impl Builder {
         Ok(Builder { target: Target::new(&root)?, root, links: LinkGroups::default() })
     }
 
-    /// Makes an entry with its path, kind and attributes, and returns a regular file for the caller to fill. Entries
+    /// Creates an entry with its path, kind and attributes, and returns a regular file for the caller to fill. Entries
     /// with one `inode` and several `links` become hard links, and only the first is returned.
     pub fn add<'a>(&mut self, entry: &'a Entry) -> Result<Option<NewFile<'a>>, Error> {
         if let Some(first) = self.links.earlier_name(entry) {
@@ -44,7 +44,7 @@ impl Builder {
     }
 }
 
-/// A regular file that gets its content from the start to the end.
+/// A new regular file that is written sequentially.
 #[derive(Debug)]
 pub struct NewFile<'a> {
     file: File,

@@ -1,4 +1,4 @@
-//! Reads and writes the content of files with holes.
+//! Reads and writes sparse files.
 
 use rustix::fs::{self, FallocateFlags, SeekFrom};
 use rustix::io::Errno;
@@ -44,7 +44,7 @@ pub fn read_padded(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::R
     Ok(())
 }
 
-/// The file's present content at the place of a written block.
+/// What the file currently contains where a block is written.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum ExistingContent {
     Hole,

@@ -1,9 +1,10 @@
-//! The entries of a tree, and the order of its paths.
+//! The metadata of the entries in a directory tree, and the order in which they are walked.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-/// The most names in a path. Each level holds a file descriptor, and a pod must not use up those of the agent.
+/// The maximum number of path components. Each level holds a file descriptor, and a pod must not exhaust the node
+/// agent's.
 pub const MAX_DEPTH: usize = 500;
 
 /// A time since 1970.
@@ -28,7 +29,7 @@ pub enum FileKind {
     Symlink(Vec<u8>),
     /// A named pipe.
     Fifo,
-    /// The name of a Unix socket.
+    /// A Unix socket file.
     Socket,
     /// A character device, with its number.
     CharDevice(u64),
@@ -53,10 +54,10 @@ pub struct Attributes {
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// One name in a tree.
+/// One directory entry.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// The names from the root, joined by `/`. Empty for the root.
+    /// The path relative to the root. Empty for the root itself.
     pub path: Vec<u8>,
     /// The type.
     pub kind: FileKind,
@@ -66,7 +67,7 @@ pub struct Entry {
     pub size: u64,
     /// The number of the inode.
     pub inode: u64,
-    /// How many names the inode has.
+    /// The hard link count.
     pub links: u64,
     /// When the inode last changed.
     pub ctime: Timestamp,
@@ -79,7 +80,8 @@ impl Entry {
     }
 }
 
-/// A file is unchanged if its state is, and a [`SyncPoint`](crate::SyncPoint) has vouched for its ctime.
+/// A file's inode, size, mtime and ctime. The file is unchanged if these are, and a [`SyncPoint`](crate::SyncPoint)
+/// trusts its ctime.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct FileState([[u8; 8]; 6]);
 
@@ -95,7 +97,7 @@ impl FileState {
     }
 }
 
-/// The order of a walk: parents before their children, and the names of a directory by their bytes.
+/// The walk order: depth-first, parents before children, and siblings sorted bytewise.
 pub fn compare_paths(a: &[u8], b: &[u8]) -> Ordering {
     let rank = |byte: &u8| if *byte == b'/' { 0 } else { u16::from(*byte) + 1 };
     a.iter().map(rank).cmp(b.iter().map(rank))
@@ -106,7 +108,7 @@ pub(crate) fn is_below(path: &[u8], directory: &[u8]) -> bool {
     path.strip_prefix(directory).is_some_and(|rest| rest.starts_with(b"/"))
 }
 
-/// The inodes of which a walk has seen some names, but not all.
+/// Tracks the inodes for which the walk has seen some hard links, but not all.
 #[derive(Default)]
 pub(crate) struct LinkGroups(HashMap<u64, LinkGroup>);
 
@@ -116,7 +118,7 @@ struct LinkGroup {
 }
 
 impl LinkGroups {
-    /// Counts the entry, and returns the first name of its inode if that is an earlier one.
+    /// Records the entry, and returns the first path of its inode if it was seen before.
     pub(crate) fn earlier_name(&mut self, entry: &Entry) -> Option<Vec<u8>> {
         if entry.links < 2 || entry.kind == FileKind::Directory {
             return None;

@@ -1,4 +1,4 @@
-//! The error of this crate.
+//! The error type for walking and copying directory trees.
 
 use std::io;
 
@@ -16,7 +16,7 @@ impl Error {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
-    /// Whether the tree or the stream has something that a copy does not take, such as a mount point.
+    /// Whether the tree or stream contains something invalid or unsupported, such as a mount point.
     pub fn is_invalid_input(&self) -> bool {
         self.source.kind() == io::ErrorKind::InvalidData
     }
@@ -36,7 +36,7 @@ pub(crate) fn invalid(reason: impl Into<String>) -> io::Error {
 }
 
 pub(crate) trait Context<T> {
-    /// Names the operation and the path that it failed on.
+    /// Adds the failed operation and its path to the error.
     fn at(self, operation: &str, path: &[u8]) -> Result<T, Error>;
     fn during(self, operation: &str) -> Result<T, Error>;
 }

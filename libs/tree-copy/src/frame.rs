@@ -1,13 +1,13 @@
-//! The messages of a copy and of an index: a tag of one byte, a length of four, and the body. Numbers are
-//! little-endian.
+//! The frames of the tree copy protocol and of index files: a one-byte tag, a four-byte length and the body. Numbers
+//! are little-endian.
 //!
-//! Only one side writes at a time, so a stream without a buffer cannot block both:
+//! Only one side writes at a time, so an unbuffered stream cannot deadlock:
 //!
-//! 1. The receiver sends `Hello`, its index as `Item` and `Hash`, and an answer.
-//! 2. For each pass the sender sends `Item`, `Block` and `Remove` in the order of a walk, and then `EndLive` or
-//!    `EndLast`. Now and then it sends `Check`. The receiver answers `Check` and the end.
+//! 1. The receiver sends `Hello`, its index as `Item` and `Hash`, and a response.
+//! 2. In each pass, the sender sends `Item`, `Block` and `Remove` in walk order, then `EndLive` or `EndLast`. It also
+//!    sends `Check` periodically. The receiver responds to `Check` and to the end of the pass.
 //!
-//! An answer is `Done` or `Failure`.
+//! A response is `Done` or `Failure`.
 
 use crate::content::BLOCK_BYTES;
 use crate::error::invalid;
@@ -25,7 +25,7 @@ pub(crate) const BUFFER_BYTES: usize = 256 << 10;
 
 /// The first half of a block's BLAKE3 hash.
 pub(crate) type BlockHash = [u8; 16];
-/// The hash of all that a copy keeps of a tree, except atimes.
+/// A hash of everything that a copy preserves, except atimes.
 pub(crate) type Digest = [u8; 32];
 
 pub(crate) enum Frame<'a> {

@@ -60,7 +60,7 @@ pub(crate) fn names(directory: impl AsFd) -> io::Result<Vec<Vec<u8>>> {
     }
 
     names.sort_unstable();
-    // A name that is removed and made again meanwhile can appear twice.
+    // A name that is removed and recreated meanwhile can appear twice.
     names.dedup();
     Ok(names)
 }

@@ -1,6 +1,6 @@
-//! The index of a tree: its items in the order of a walk, each with the hashes of its blocks.
+//! The index used to find changes in a tree: its entries in walk order, each with its block hashes.
 //!
-//! It is a file without a name, so memory does not grow with the tree and a crash leaves nothing behind.
+//! It is an anonymous temporary file, so memory does not grow with the tree and a crash leaves nothing behind.
 
 use crate::error::{Context, Error};
 use crate::frame::{BlockHash, Digest, Frame};
@@ -57,7 +57,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// Takes the next item if it is `wanted`. Passes over the remaining hashes of the item before.
+    /// Takes the next item if it is `wanted`. Skips the remaining hashes of the item before.
     pub(crate) fn item_if(&mut self, wanted: impl FnOnce(&Item) -> bool) -> Result<Option<Item>, Error> {
         while self.hash_if(|_| true)?.is_some() {}
         if !matches!(&self.next, Frame::Item(item) if wanted(item)) {
@@ -81,7 +81,7 @@ impl Index {
         }
     }
 
-    /// Writes the index for another machine, and goes back to its start.
+    /// Sends the index to another machine, then rewinds it.
     pub(crate) fn send(&mut self, output: &mut impl Write) -> Result<(), Error> {
         while !matches!(self.next, Frame::Done) {
             if let Frame::Item(item) = &mut self.next {

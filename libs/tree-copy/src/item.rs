@@ -1,4 +1,4 @@
-//! An entry as the stream and the index hold it.
+//! The protobuf form of a directory entry, used in the copy stream and in the index.
 
 use crate::entry::{Attributes, Entry, FileKind, Timestamp};
 use crate::error::invalid;
@@ -10,7 +10,7 @@ pub(crate) struct Item {
     pub path: Vec<u8>,
     #[prost(enumeration = "Kind", tag = "2")]
     pub kind: i32,
-    /// Of a symbolic link, or the first name of a hard link's inode.
+    /// The target of a symlink, or the first path of a hard link's inode.
     #[prost(bytes = "vec", tag = "3")]
     pub target: Vec<u8>,
     #[prost(uint64, tag = "4")]
@@ -29,7 +29,7 @@ pub(crate) struct Item {
     pub atime: Option<Timestamp>,
     #[prost(message, repeated, tag = "11")]
     pub xattrs: Vec<Xattr>,
-    /// Only in an index of this machine, and only if a sync point vouched for it.
+    /// Set only in a local index, and only if the ctime is trusted (see `SyncPoint`).
     #[prost(message, optional, tag = "12")]
     pub stamp: Option<Stamp>,
     /// Only in a pass: the receiver has this regular file, and the blocks that follow are differences.
@@ -46,7 +46,7 @@ pub(crate) enum Kind {
     Socket = 4,
     CharDevice = 5,
     BlockDevice = 6,
-    /// Each name of an inode but the first. It has only a path and a target.
+    /// An additional hard link to an earlier entry. It has only a path and a target.
     HardLink = 7,
 }
 
@@ -58,8 +58,8 @@ pub(crate) struct Xattr {
     value: Vec<u8>,
 }
 
-/// Distinguishes a state of a file from later ones. The inode counts because the rename of a directory brings
-/// other files to a path without a change of their ctime.
+/// Identifies a version of a file. It includes the inode, because renaming a directory can put a different file at a
+/// path without changing its ctime.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Stamp {
     #[prost(uint64, tag = "1")]
@@ -112,7 +112,7 @@ impl Item {
         self.kind == i32::from(kind)
     }
 
-    /// The entry to make. It has no inode yet.
+    /// Converts to the entry to create, which has no inode yet.
     pub(crate) fn into_entry(self) -> io::Result<Entry> {
         let kind = match Kind::try_from(self.kind) {
             Ok(Kind::Directory) => FileKind::Directory,

@@ -1,15 +1,16 @@
-//! Copies the tree of a volume, as root, while an untrusted pod changes it.
+//! Copies a volume's directory tree, as root, while an untrusted pod modifies it.
 //!
-//! - [`Sender`] and [`receive`] keep a copy on another machine equal, in passes over one byte stream.
+//! - [`Sender`] and [`receive`] keep a copy on another machine in sync, in incremental passes over one byte stream.
+//!   `frame` defines the protocol, `scan` and `index` find the changes, and `apply` and `target` write them.
 //! - [`Walker`], [`SyncPoint`] and [`Builder`] read and build trees for backups.
-//! - [`measure`] tells how much a tree holds.
+//! - [`measure`] reports a tree's disk usage.
 //!
-//! A copy has owners, modes, times, hard and symbolic links, holes, extended attributes, ACLs, named pipes, sockets
-//! and devices. Pages of zeros become holes. It lacks SELinux labels and the flags of `chattr`.
+//! A copy preserves owners, modes, timestamps, hard and symbolic links, holes, extended attributes, ACLs, named pipes,
+//! sockets and devices. All-zero pages become holes. SELinux labels and `chattr` flags are not copied.
 //!
-//! All access goes through descriptors of directories and follows no symbolic link, so a path may be longer than
-//! `PATH_MAX`, up to [`MAX_DEPTH`] names. Memory grows only with the names of the open directories, and with hard
-//! links whose other names are still to come. All calls block. They need `/proc` and Linux 5.6.
+//! All access goes through directory descriptors and never follows symlinks, so a path may exceed `PATH_MAX`, up to
+//! [`MAX_DEPTH`] components. Memory grows only with the entries of the open directories and with partly visited hard
+//! links. All calls block. They need `/proc` and Linux 5.6.
 
 mod apply;
 mod attributes;

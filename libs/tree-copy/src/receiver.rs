@@ -1,4 +1,4 @@
-//! The side of a copy that gets the tree.
+//! The receiving side of a tree copy between machines. `frame` describes the protocol.
 
 use crate::apply::Applier;
 use crate::error::{Context, Error, invalid};
@@ -17,9 +17,9 @@ const SEND: &str = "send to the sender";
 /// Applies the passes of a [`Sender`](crate::Sender) to the existing directory `root`, which nobody else may change.
 ///
 /// It returns Ok only after a last pass that left both sides equal and this side synced. `complete` runs then, before
-/// the answer that ends the sender's pass. Indexes are files without a name in the directory `scratch`.
+/// the response that completes the sender's pass. Indexes are anonymous files in the directory `scratch`.
 ///
-/// The input cannot reach anything outside of `root`. Inside it can make devices and setuid programs, so keep `root`
+/// The input cannot reach anything outside of `root`. Inside it can create devices and setuid binaries, so keep `root`
 /// where other users cannot enter. `input` and `output` need no buffers.
 pub fn receive(
     root: &Path,
@@ -59,13 +59,13 @@ struct Stream<R, W: Write> {
 }
 
 impl<R: Read, W: Write> Stream<R, W> {
-    /// Applies messages up to the end of a pass. The sender listens only after a question, so after a failure the
-    /// messages up to the next one are dropped.
+    /// Applies frames until the pass finishes. The sender reads only after a request, so after a failure the frames up
+    /// to the next request are dropped.
     fn apply_pass(&mut self, root: &OwnedFd) -> Result<PassEnd, Error> {
         let mut applier = Applier::new(root);
         let end = loop {
             match Frame::read(&mut self.input).during("read from the sender") {
-                // An earlier failure says more than the end of the stream.
+                // An earlier failure is more informative than the closed stream.
                 Err(error) => return applier.and(Err(error)),
                 Ok(Frame::Check) => applier = Ok(self.respond(applier)?),
                 Ok(Frame::EndLive) => break PassEnd::Live,
@@ -79,7 +79,7 @@ impl<R: Read, W: Write> Stream<R, W> {
         }
     }
 
-    /// Tells the sender the outcome, and passes it on.
+    /// Reports the outcome to the sender and returns it.
     fn respond<T>(&mut self, outcome: Result<T, Error>) -> Result<T, Error> {
         let frame = match &outcome {
             Ok(_) => Frame::Done,
@@ -90,13 +90,13 @@ impl<R: Read, W: Write> Stream<R, W> {
     }
 }
 
-/// Syncs the tree, and reads meanwhile what the pass has changed.
+/// Syncs the tree, and meanwhile indexes what the pass changed.
 fn sync_and_rescan(root: &OwnedFd, scratch: &Path, previous: Index, end: &PassEnd) -> Result<Index, Error> {
     thread::scope(|scope| {
         let syncing = thread::Builder::new().spawn_scoped(scope, || handle::sync_file_system(root));
         let syncing = syncing.during("start a thread")?;
         if matches!(end, PassEnd::Live) {
-            // Otherwise the newest files are too new to be vouched for, and the next pass reads them again.
+            // Otherwise the newest ctimes are too recent to trust, and the next pass reads those files again.
             thread::sleep(GRANULARITY);
         }
         let index = rescan(root, scratch, previous);

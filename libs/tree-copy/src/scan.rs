@@ -15,10 +15,10 @@ use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-/// The numbers of one pass so far.
+/// The running totals of one pass.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Totals {
-    /// The names that are no directories.
+    /// The number of non-directory entries.
     pub files: u64,
     /// The data of all files, changed or not, as [`measure`](crate::measure) counts it.
     pub bytes: u64,
@@ -28,13 +28,13 @@ pub struct Totals {
     pub sent_bytes: u64,
 }
 
-/// Takes the results of a scan.
+/// Receives the changes that a scan finds.
 pub(crate) trait ChangeSink {
     fn change(&mut self, frame: &Frame) -> Result<(), Error>;
     fn progress(&mut self, totals: &Totals);
 }
 
-/// For a scan that is made for its index alone.
+/// For a scan that only builds an index.
 pub(crate) struct DiscardChanges;
 
 impl ChangeSink for DiscardChanges {
@@ -79,7 +79,7 @@ struct Scan<'a> {
     sync: SyncPoint,
     changes: &'a mut dyn ChangeSink,
     links: LinkGroups,
-    /// The latest path that was removed or is no directory now. Its children are gone too.
+    /// The last path that was removed or stopped being a directory. Its children are removed too.
     last_removed: Option<Vec<u8>>,
     totals: Totals,
     block: Vec<u8>,
@@ -98,8 +98,8 @@ impl Scan<'_> {
         self.last_removed = Some(entry.path.clone());
         self.totals.files += 1;
 
-        // Every hard link is reported, because its first name may have become a new inode at the receiver. Only a
-        // first name is ever updated in place, so no two files of this tree write to one inode there.
+        // Every hard link is reported, because its first path may have become a new inode at the receiver. Only a first
+        // path is ever updated in place, so no two files of this tree write to one inode there.
         if let Some(first) = self.links.earlier_name(entry) {
             return self.report(Item::hard_link(entry.path.clone(), first), None);
         }
@@ -112,7 +112,7 @@ impl Scan<'_> {
                 let is_update = entry.kind == FileKind::File && old.is_some_and(|old| old.is(Kind::File));
                 let file = self.walker.open(entry)?;
 
-                // A file that has just lost its last name is reported as all zeros, and the next scan corrects that.
+                // A file that was just unlinked is reported as all zeros, and the next scan corrects that.
                 let is_whole = file.is_some() || entry.kind != FileKind::File;
                 let stamp = (is_whole && self.sync.trusts_ctime(entry.ctime)).then_some(stamp);
                 self.report(Item { is_update, ..Item::of(entry) }, stamp)?;

@@ -1,4 +1,4 @@
-//! The side of a copy that has the tree.
+//! The sending side of a tree copy between machines. `frame` describes the protocol.
 
 use crate::error::{Context, Error, invalid};
 use crate::frame::{BUFFER_BYTES, Frame, VERSION, unexpected_frame};
@@ -11,12 +11,12 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-/// After this much the sender asks whether the receiver has failed. Each question costs a round trip, which is a few
-/// percent of the time that this much takes.
+/// The sender checks for a receiver failure after this many bytes. Each check costs a round trip, a few percent of the
+/// transfer time.
 const CHECK_BYTES: usize = 64 << 20;
-/// The weight of a message without data: making a file takes about as long as writing this much.
+/// The cost of a frame without data: creating a file takes about as long as writing this many bytes.
 const MESSAGE_BYTES: usize = 4096;
-/// The receiver's text ends up in the status of an object.
+/// Limits the receiver's error message, which ends up in an object's status.
 const FAILURE_CHARS: usize = 1000;
 const SEND: &str = "send to the receiver";
 const RECEIVE: &str = "read from the receiver";
@@ -26,7 +26,7 @@ const RECEIVE: &str = "read from the receiver";
 pub enum Pass {
     /// The tree may change meanwhile. The pass starts with a sync of the file system.
     Live,
-    /// Nobody writes to the tree. The pass fails unless both sides are equal after it, and it ends the copy.
+    /// Nobody writes to the tree. The pass fails unless both sides are equal after it, and it completes the copy.
     Last,
 }
 
@@ -40,9 +40,9 @@ pub struct Sender<R, W: Write> {
 }
 
 impl<R: Read, W: Write> Sender<R, W> {
-    /// Reads the receiver's index of what it has already, so that a second try sends only differences.
+    /// Reads the receiver's index of what it has already, so that a retry sends only differences.
     ///
-    /// Indexes are files without a name in the directory `scratch`. `input` and `output` need no buffers.
+    /// Indexes are anonymous files in the directory `scratch`. `input` and `output` need no buffers.
     pub fn start(root: &Path, scratch: &Path, input: R, output: W) -> Result<Self, Error> {
         let root = handle::open_root(root)?;
         let output = BufWriter::with_capacity(BUFFER_BYTES, output);
@@ -51,7 +51,7 @@ impl<R: Read, W: Write> Sender<R, W> {
         Ok(Sender { root, scratch: scratch.to_owned(), stream, index })
     }
 
-    /// Makes one pass, and returns when the receiver has applied and synced it. `progress` gets the totals after each
+    /// Runs one pass, and returns when the receiver has applied and synced it. `progress` gets the totals after each
     /// file and each block. After an error, close the stream and start a new copy.
     pub fn pass(&mut self, kind: Pass, progress: &mut dyn FnMut(&Totals)) -> Result<Totals, Error> {
         let previous = self.index.take().ok_or_else(|| invalid("the copy has ended")).during("start a pass")?;
@@ -93,7 +93,7 @@ impl<R: Read, W: Write> Stream<R, W> {
         let mut index = IndexWriter::new(scratch)?;
         loop {
             match Frame::read(&mut self.input).during(RECEIVE)? {
-                // Only this machine can vouch for its files.
+                // The receiver's inodes and ctimes say nothing about this machine's files.
                 Frame::Item(item) => index.add_item(Item { stamp: None, ..item.into_owned() })?,
                 Frame::Hash { number, hash } => index.add_hash(number, hash)?,
                 response => return accept(response).and_then(|()| index.finish()),

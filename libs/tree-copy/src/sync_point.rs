@@ -12,16 +12,16 @@ use std::time::{Duration, SystemTime};
 
 /// Two ticks of the slowest kernel clock, which has 100 Hz.
 pub(crate) const GRANULARITY: Duration = Duration::from_millis(20);
-/// For file systems that store whole seconds, or even ones.
+/// For file systems with a timestamp resolution of one or two seconds.
 const COARSE_GRANULARITY: Duration = Duration::from_secs(2);
-/// From linux/magic.h. tmpfs, ramfs and hugetlbfs never clean a page. NFS, FUSE, CIFS and SMB2 have another's clock.
+/// From linux/magic.h. tmpfs, ramfs and hugetlbfs never clean a page. NFS, FUSE, CIFS and SMB2 use a remote clock.
 const UNRELIABLE_FILE_SYSTEMS: [u32; 7] =
     [0x0102_1994, 0x8584_58f6, 0x9584_58f6, 0x6969, 0x6573_5546, 0xff53_4d42, 0xfe53_4d42];
 
 /// A moment after which every write, also through mmap, changes a ctime.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncPoint {
-    /// None vouches for nothing.
+    /// If `None`, no ctime is trusted.
     since_epoch: Option<Duration>,
 }
 
@@ -41,12 +41,12 @@ impl SyncPoint {
         Ok(if UNRELIABLE_FILE_SYSTEMS.contains(&magic) { SyncPoint::NEVER } else { start })
     }
 
-    /// The present moment, for a caller who flushes by other means right afterwards, as a btrfs snapshot does.
+    /// The current time, for a caller who flushes by other means right afterwards, as a btrfs snapshot does.
     pub fn now() -> SyncPoint {
         SyncPoint { since_epoch: SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok() }
     }
 
-    /// Whether a later change of a file that has this ctime now is sure to change that ctime.
+    /// Whether any later change to a file with this ctime is guaranteed to update the ctime.
     pub fn trusts_ctime(&self, ctime: Timestamp) -> bool {
         let granularity = if ctime.nanos == 0 { COARSE_GRANULARITY } else { GRANULARITY };
         let limit = self.since_epoch.and_then(|moment| moment.checked_sub(granularity));

@@ -1,4 +1,5 @@
-//! Changes a tree as untrusted entries say, in the order of a walk, and never outside of its root.
+//! Creates and removes files in a destination tree according to untrusted entries that arrive in walk order. Never
+//! touches anything outside the root.
 
 use crate::attributes;
 use crate::entry::{Attributes, Entry, FileKind, MAX_DEPTH, compare_paths};
@@ -15,16 +16,16 @@ const PRIVATE: Mode = Mode::RUSR.union(Mode::WUSR);
 
 pub(crate) struct Target {
     root: Directory,
-    /// The open directories below the root, each inside of the one before.
+    /// The stack of open directories below the root, outermost first.
     levels: Vec<Directory>,
-    /// The latest path. Those of the open directories are its beginnings.
+    /// The most recent path. The paths of the open directories are its prefixes.
     path: Option<Vec<u8>>,
 }
 
 struct Directory {
     handle: OwnedFd,
     path_bytes: usize,
-    /// They are set last, because each change in the directory moves its mtime.
+    /// They are set last, because each change in the directory updates its mtime.
     attributes: Option<Attributes>,
 }
 
@@ -41,7 +42,7 @@ impl Target {
         Ok(Target { root, levels: Vec::new(), path: None })
     }
 
-    /// Makes the entry in place of what has its name; a directory that is there stays. A regular file is returned
+    /// Creates the entry, replacing whatever is at its path; an existing directory is kept. A regular file is returned
     /// empty, and the caller sets its attributes.
     pub(crate) fn create(&mut self, entry: &Entry) -> Result<Option<File>, Error> {
         if entry.path.is_empty() && entry.kind == FileKind::Directory && self.path.is_none() {
@@ -53,7 +54,7 @@ impl Target {
         self.create_in_parent(name, entry).at("create", &entry.path)
     }
 
-    /// Opens a regular file that is there, for changes in place.
+    /// Opens an existing regular file for in-place updates.
     pub(crate) fn open(&mut self, path: &[u8]) -> Result<File, Error> {
         let name = self.enter(path)?;
         let found = existing(self.parent(), name).at("open", path)?;
@@ -63,7 +64,7 @@ impl Target {
         handle::reopen(found, OFlags::WRONLY).at("open", path)
     }
 
-    /// Makes `path` another name of the file at the earlier path `first`.
+    /// Hard-links `path` to the earlier path `first`.
     pub(crate) fn link(&mut self, path: &[u8], first: &[u8]) -> Result<(), Error> {
         let name = self.enter(path)?;
         if compare_paths(first, path).is_ge() {
@@ -87,7 +88,7 @@ impl Target {
         &self.levels.last().unwrap_or(&self.root).handle
     }
 
-    /// Checks the path, closes the directories that it is not in, and returns its last name.
+    /// Checks the path, closes the directories that it is not in, and returns its last component.
     fn enter<'a>(&mut self, path: &'a [u8]) -> Result<&'a [u8], Error> {
         let names = split(path).at("accept", path)?;
         let name = names[names.len() - 1];
@@ -143,7 +144,7 @@ impl Target {
         let first_name = names[names.len() - 1];
         let mut directory = self.root.handle.try_clone()?;
         for step in &names[..names.len() - 1] {
-            // The handle of a symbolic link is no directory, so the next call fails.
+            // The handle of a symbolic link is not a directory, so the next call fails.
             directory = existing(&directory, step)?;
         }
 
@@ -158,7 +159,7 @@ impl Target {
     }
 }
 
-/// The names of a valid path: at least one.
+/// Validates a path and splits it into one or more components.
 fn split(path: &[u8]) -> io::Result<Vec<&[u8]>> {
     let names: Vec<&[u8]> = path.split(|byte| *byte == b'/').take(MAX_DEPTH + 1).collect();
     if names.len() > MAX_DEPTH {

@@ -1,4 +1,4 @@
-//! Measures how much a tree holds.
+//! Measures the disk usage of a directory tree.
 
 use crate::entry::MAX_DEPTH;
 use crate::error::{Context, Error};
@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 /// The amount of data in a tree.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Usage {
-    /// The data of regular files, without holes. An inode with several names counts once.
+    /// The data of regular files, without holes. An inode with several hard links counts once.
     pub bytes: u64,
-    /// The names that are no directories.
+    /// The number of non-directory entries.
     pub files: u64,
-    /// False if the time ran out or the tree is too deep. Then the tree holds more.
+    /// False if the time ran out or the tree is too deep. The totals are then lower bounds.
     pub is_complete: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Walks a tree that somebody else may change meanwhile.
+//! Safely walks a directory tree that another process may be modifying.
 
 use crate::attributes;
 use crate::entry::{Entry, FileKind, FileState, MAX_DEPTH, Timestamp};
@@ -54,7 +54,8 @@ impl Walker {
         })
     }
 
-    /// Opens the regular file that `next` has just returned. None: it is gone, or `entry` is another file.
+    /// Opens the regular file that `next` has just returned. Returns `None` if it was deleted, or `entry` is another
+    /// file.
     pub fn open(&self, entry: &Entry) -> Result<Option<File>, Error> {
         let Some(file) = &self.file else { return Ok(None) };
         let stat = fs::fstat(file).at("inspect", &entry.path)?;
@@ -69,9 +70,9 @@ impl Walker {
         self.data_bytes
     }
 
-    /// Goes to the next name without a look at its file. False: the walk is over.
+    /// Moves to the next entry without inspecting it. Returns false when the walk is done.
     ///
-    /// The walk enters a directory only if [`Walker::entry`] reads it. `next` is both calls together.
+    /// The walk enters a directory only if [`Walker::entry`] reads it. `next` combines both calls.
     pub fn advance(&mut self) -> bool {
         self.file = None;
         if !std::mem::replace(&mut self.has_begun, true) {
@@ -97,12 +98,12 @@ impl Walker {
         false
     }
 
-    /// The path of the present name.
+    /// The path of the current entry.
     pub fn path(&self) -> &[u8] {
         &self.path
     }
 
-    /// The state of the present name, with one system call. None: it is gone, or it is the root.
+    /// The state of the current entry, with one system call. `None` if it was deleted or is the root.
     pub fn state(&self) -> Result<Option<FileState>, Error> {
         let Some(level) = self.levels.last() else { return Ok(None) };
         let stat = match fs::statat(&level.directory, &self.name[..], AtFlags::SYMLINK_NOFOLLOW) {
@@ -113,7 +114,7 @@ impl Walker {
         Ok(Some(FileState::new(stat.st_ino, size(&stat), mtime, ctime(&stat))))
     }
 
-    /// Reads the present name, at most once and after [`Walker::state`]. None: it is gone.
+    /// Reads the current entry. Call it at most once, and after [`Walker::state`]. `None` if it was deleted.
     pub fn entry(&mut self) -> Result<Option<Entry>, Error> {
         let handle = match self.levels.last() {
             Some(level) => handle::open_child(&level.directory, &self.name).at("read", &self.path)?,
@@ -142,7 +143,7 @@ impl Walker {
 
         self.data_bytes = handle::data_bytes(&stat);
         match entry.kind {
-            // A subvolume of btrfs is no mount, but its inode numbers repeat those of the tree.
+            // A btrfs subvolume is not a mount, but its inode numbers repeat those of the tree.
             FileKind::Directory if stat.st_dev != self.device => return Err(handle::other_file_system()),
             FileKind::Directory => {
                 let names = handle::names(&handle)?.into_iter();

@@ -1,4 +1,4 @@
-//! The walker and the builder.
+//! Tests of `Walker` and `Builder`, which read and rebuild trees for backups.
 
 use crate::random_tree::fill;
 use crate::support::{Fixture, text};

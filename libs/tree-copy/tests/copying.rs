@@ -1,4 +1,4 @@
-//! Copies that succeed.
+//! Tests of successful copies between a sender and a receiver.
 
 use crate::random_tree::{change, fill};
 use crate::support::{Fixture, age, random_bytes};

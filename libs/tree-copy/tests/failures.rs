@@ -1,4 +1,4 @@
-//! Broken streams, full disks and bad input.
+//! Tests tree copies with broken streams, full disks and invalid input.
 
 use crate::random_tree::fill;
 use crate::support::{Fixture, Tmpfs, age, random_bytes, text};

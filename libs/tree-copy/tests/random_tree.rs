@@ -1,4 +1,4 @@
-//! Makes and changes trees that have every feature of a copy.
+//! Generates and mutates random test trees that use every feature that a copy preserves.
 
 use crate::support::{Fixture, random_bytes, short_path};
 use fastrand::Rng;
@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-/// Few names, so that changes meet. `a-` and `a.b` sort between `a` and `a/` as plain bytes.
+/// Few names, so that changes collide. `a-` and `a.b` sort between `a` and `a/` as plain bytes.
 const NAMES: [&[u8]; 7] = [b"a", b"a-", b"a.b", b"secret", b"\xff\xfe\n", b" \x01", "ü".as_bytes()];
 /// Version 2 of `security.capability`, with CAP_NET_RAW.
 const CAPABILITY: [u8; 20] = [1, 0, 0, 2, 0, 0x20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -59,7 +59,7 @@ pub fn fill(fixture: &Fixture, rng: &mut Rng) {
     }
 }
 
-/// Tries one random change. Many do not fit the path that they meet, and fail.
+/// Attempts one random change. Many do not apply to the chosen path and fail.
 pub fn change(fixture: &Fixture, rng: &mut Rng) {
     let path = pick(&fixture.source, rng);
     let other = pick(&fixture.source, rng);

@@ -1,4 +1,4 @@
-//! Places for trees, a connected sender and receiver, and a comparison that shares no code with them.
+//! Test fixtures: temporary trees, a connected sender and receiver, and an independent tree comparison.
 
 use minipod_tree_copy::{Error, Pass, Sender, Totals, receive};
 use std::collections::{BTreeMap, HashMap};
@@ -50,7 +50,7 @@ impl Fixture {
         }
     }
 
-    /// The times of the files outside, which every read and every change moves.
+    /// The timestamps of the files in `outside`, which any read or write would update.
     pub fn outside_times(&self) -> Vec<[i64; 4]> {
         let times = |path: &Path| {
             let metadata = fs::metadata(path).unwrap();
@@ -94,7 +94,7 @@ impl Connection {
     }
 }
 
-/// Lets the files that are there become old enough for a sync point.
+/// Waits until the existing files are old enough for a sync point to trust their ctimes.
 pub fn age() {
     thread::sleep(Duration::from_millis(30));
 }
