@@ -62,14 +62,14 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     }
 
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
-    let login = StoreDir::of(&server_options).admin_kubeconfig();
-    let address_before = own_server(&login).ok().map(|client| client.servers());
+    let kubeconfig_path = StoreDir::of(&server_options).admin_kubeconfig();
+    let address_before = own_server(&kubeconfig_path).ok().map(|client| client.servers());
     address::open_ipv6_if_new(&mut server_options);
     if let Some(snapshot) = &options.restore {
         restore(snapshot, &mut server_options)?;
         // The journal of an earlier recovery does not describe this store. Most machines have none.
         let _ = std::fs::remove_dir_all(StoreDir::of(&server_options).recovery());
-    } else if node_kubeconfig(&OptionsFile::read(Service::Agent)?).exists() && !login.exists() {
+    } else if node_kubeconfig(&OptionsFile::read(Service::Agent)?).exists() && !kubeconfig_path.exists() {
         return Err(CliError::usage(
             "this machine is a node of a cluster already",
             "to add an API server to that cluster: minictl join TOKEN; to leave it: minictl uninstall",
@@ -84,7 +84,11 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
 
     let client = start_server(&mut server_options, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
     Service::Scheduler.start().inspect_err(|_| remind_of_encryption())?;
-    print(&format!("the API server runs at {}; its administrator's login is {}\n", client.servers(), login.display()))?;
+    print(&format!(
+        "the API server runs at {}; its administrator's login is {}\n",
+        client.servers(),
+        kubeconfig_path.display()
+    ))?;
     if client.servers().starts_with("https://127.") {
         print_warning!(
             "other machines cannot join, because the API server has a loopback address. On a machine without a \
@@ -133,7 +137,7 @@ fn remind_of_encryption() {
 
 /// Starts the API server, and waits until it answers.
 pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArgs) -> Result<Client, CliError> {
-    let login = StoreDir::of(server_options).admin_kubeconfig();
+    let kubeconfig_path = StoreDir::of(server_options).admin_kubeconfig();
     if let Some(name) = &machine.name {
         server_options.set("MINIPOD_NAME", name);
     }
@@ -146,10 +150,10 @@ pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArg
     server_options.save()?;
     Service::ApiServer.start()?;
     let connect = async || {
-        let client = own_server(&login).map_err(|error| error.sentence())?;
+        let client = own_server(&kubeconfig_path).map_err(|error| error.sentence())?;
         client.who_am_i().await.map_err(|error| error.to_string())?;
         // A server with a new address may have rewritten the file just before its answer.
-        own_server(&login).map_err(|error| error.sentence())
+        own_server(&kubeconfig_path).map_err(|error| error.sentence())
     };
     Service::ApiServer.wait(connect).await
 }

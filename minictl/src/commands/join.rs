@@ -74,11 +74,11 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
         )),
         ("node", dir) => {
             let name = valid_name_or_host(machine.name.clone())?;
-            let login = dir.as_deref().unwrap_or(Path::new(DATA_DIR)).join("node.conf");
-            DaemonLogin::join(&login, token, &name).await?;
+            let kubeconfig_path = dir.as_deref().unwrap_or(Path::new(DATA_DIR)).join("node.conf");
+            DaemonLogin::join(&kubeconfig_path, token, &name).await?;
             print(&format!(
                 "node {name:?} has its login in {}; now start its agent: minipod-nodeagent\n",
-                login.display()
+                kubeconfig_path.display()
             ))
         }
         ("scheduler", None) => join_as_scheduler(token).await,
@@ -145,17 +145,17 @@ pub fn node_kubeconfig(options: &OptionsFile) -> PathBuf {
 }
 
 /// A client of this machine's API server alone. `login` is its `admin.conf`, which names that server first.
-pub fn own_server(login: &Path) -> Result<Client, CliError> {
-    let all = client_at(login, &[])?;
+pub fn own_server(kubeconfig_path: &Path) -> Result<Client, CliError> {
+    let all = client_at(kubeconfig_path, &[])?;
     let first = all.each().next();
     Ok(first.unwrap_or(all))
 }
 
 /// A client with the kubeconfig `login`. If there are `addresses`, `HOST:PORT` each, they replace its API servers.
-pub fn client_at(login: &Path, addresses: &[String]) -> Result<Client, CliError> {
+pub fn client_at(kubeconfig_path: &Path, addresses: &[String]) -> Result<Client, CliError> {
     let urls: Vec<String> = addresses.iter().map(|address| format!("https://{address}")).collect();
     let args = ConnectionArgs {
-        kubeconfig: Some(login.to_owned()),
+        kubeconfig: Some(kubeconfig_path.to_owned()),
         server: Some(urls.join(",")),
         ..ConnectionArgs::default()
     };
@@ -184,8 +184,8 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     Service::Agent.require()?;
     let mut options = OptionsFile::read(Service::Agent)?;
     let name = node_name(machine)?;
-    let login = node_kubeconfig(&options);
-    DaemonLogin::join_as(&login, token, &name, describe_machine(machine)?).await?;
+    let kubeconfig_path = node_kubeconfig(&options);
+    DaemonLogin::join_as(&kubeconfig_path, token, &name, describe_machine(machine)?).await?;
 
     // The node's certificate contains the name. So the name is saved, and stays the same when the host name changes.
     options.set("MINIPOD_NODE_NAME", &name);
@@ -200,7 +200,7 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     options.save()?;
     Service::Agent.start()?;
     let is_ready = async || {
-        let client = client_at(&login, &[]).map_err(|error| error.sentence())?;
+        let client = client_at(&kubeconfig_path, &[]).map_err(|error| error.sentence())?;
         let node: Node = client.get("", &name).await.map_err(|error| error.to_string())?;
         let why = node.condition("Ready").map_or("it has not reported yet", |ready| &ready.message);
         if node.is_ready() { Ok(()) } else { Err(format!("node {name} is not ready: {why}")) }
@@ -213,9 +213,9 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
 async fn join_as_scheduler(token: &JoinToken) -> Result<(), CliError> {
     Service::Scheduler.require()?;
     let mut options = OptionsFile::read(Service::Scheduler)?;
-    let login = options.get("MINIPOD_KUBECONFIG").unwrap_or_else(|| format!("{DATA_DIR}/scheduler.conf"));
-    DaemonLogin::join(Path::new(&login), token, "").await?;
-    options.set("MINIPOD_KUBECONFIG", &login);
+    let kubeconfig_path = options.get("MINIPOD_KUBECONFIG").unwrap_or_else(|| format!("{DATA_DIR}/scheduler.conf"));
+    DaemonLogin::join(Path::new(&kubeconfig_path), token, "").await?;
+    options.set("MINIPOD_KUBECONFIG", &kubeconfig_path);
     options.save()?;
     Service::Scheduler.start()?;
     print("the scheduler has joined\n")

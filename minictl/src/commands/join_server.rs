@@ -67,9 +67,9 @@ pub async fn join_as_server(
     }
     address::open_ipv6_if_new(&mut options);
     let dir = StoreDir::of(&options);
-    let login = dir.admin_kubeconfig();
-    let own_authority = std::fs::read_to_string(login.with_file_name(CA_CERTIFICATE));
-    if own_authority.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
+    let kubeconfig_path = dir.admin_kubeconfig();
+    let own_ca = std::fs::read_to_string(kubeconfig_path.with_file_name(CA_CERTIFICATE));
+    if own_ca.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
         let message = "this machine has the API server of another cluster";
         let hint = format!(
             "if you do not need that cluster, delete its store, which has no volumes: systemctl stop \
@@ -95,7 +95,7 @@ pub async fn join_as_server(
 
     // A token that this machine has used may not let it join a second time.
     let is_new_token = options.get("MINIPOD_APISERVER_JOIN") != Some(token.to_string());
-    if is_new_member && is_new_token && login.exists() {
+    if is_new_member && is_new_token && kubeconfig_path.exists() {
         retire_former_member(token, &dir).await?;
     }
     if is_new_member && let Some(advertised) = options.get(ADVERTISE) {
@@ -108,7 +108,7 @@ pub async fn join_as_server(
     options.save()?;
     Service::ApiServer.start()?;
     let voters_with_own = async || {
-        let own = own_server(&login).map_err(|error| error.sentence())?;
+        let own = own_server(&kubeconfig_path).map_err(|error| error.sentence())?;
         let mut voters = own.store_status().await.map_err(|error| error.to_string())?.members;
         voters.retain(|member| !member.is_learner);
         match own_member(&voters, dir.member(), &name) {
@@ -187,8 +187,8 @@ fn in_place_of_default(default: Option<IpAddr>, sources: &[IpAddr]) -> Option<Ip
 /// Makes room for a new member if this machine's store no longer works with the token's cluster: the address has
 /// changed, the data is damaged, the member was removed, or the cluster was restored elsewhere.
 async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), CliError> {
-    let login = dir.admin_kubeconfig();
-    let cluster = client_at(&login, &token.servers)?;
+    let kubeconfig_path = dir.admin_kubeconfig();
+    let cluster = client_at(&kubeconfig_path, &token.servers)?;
     match dir.member() {
         // The server continues to join when it starts.
         Some(record) if !record.join_at.is_empty() => return Ok(()),
@@ -202,7 +202,9 @@ async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), C
                 None => {}
             }
         }
-        None if cluster.servers().split(',').next() == Some(own_server(&login)?.servers().as_str()) => return Ok(()),
+        None if cluster.servers().split(',').next() == Some(own_server(&kubeconfig_path)?.servers().as_str()) => {
+            return Ok(());
+        }
         None => {}
     }
 

@@ -64,8 +64,8 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
         }
     }
 
-    let place = lines.iter().position(|line| line.starts_with("more: ")).unwrap_or(lines.len());
-    lines.splice(place..place, more.iter().map(|line| format!("  {line}")));
+    let insert_at = lines.iter().position(|line| line.starts_with("more: ")).unwrap_or(lines.len());
+    lines.splice(insert_at..insert_at, more.iter().map(|line| format!("  {line}")));
 }
 
 fn count_users(pods: &[&Pod], kind: Kind, name: &str) -> usize {

@@ -200,7 +200,7 @@ async fn run_once(
         meta.name = format!("{name}-{number}");
     };
 
-    let place = repository::describe_location(repository);
+    let location = repository::describe_location(repository);
     let ended = match operations::follow(connection, *kind, started.meta(), limit).await {
         Ok(ended) => ended,
         Err(error) => {
@@ -210,7 +210,7 @@ async fn run_once(
                 && let Some(backup) = summary(connection, repository, &status.unfinished).await
             {
                 backup.left_out.iter().for_each(|sentence| print_warning!("{sentence}"));
-                print_stderr!("{}", text::line(&backups::outcome(&backup, &place)));
+                print_stderr!("{}", text::line(&backups::outcome(&backup, &location)));
             }
             return Err(error);
         }
@@ -225,11 +225,11 @@ async fn run_once(
 
     // A plan also succeeds without the claims that are Lost, and then it has warnings.
     let sentence = if warnings.is_empty() {
-        format!("backup {name} complete: {place}")
+        format!("backup {name} complete: {location}")
     } else if let Some(backup) = summary(connection, repository, &name).await {
-        backups::outcome(&backup, &place)
+        backups::outcome(&backup, &location)
     } else {
-        format!("backup {name} saved with warnings: {place}")
+        format!("backup {name} saved with warnings: {location}")
     };
     Ok((name, sentence))
 }

@@ -232,13 +232,13 @@ async fn save_with(
     }
 }
 
-async fn keys_change(connection: &Connection, name: &str, login: S3Credentials) -> Result<Change, CliError> {
+async fn keys_change(connection: &Connection, name: &str, credentials: S3Credentials) -> Result<Change, CliError> {
     let meta = named(SECRETS_NAMESPACE, name);
     let before = operations::find(connection, Kind::Secret, &meta).await?;
     let stored = before.clone().and_then(|object| Secret::try_from(object).ok());
     let mut secret = stored.unwrap_or_else(|| Secret { metadata: Some(meta.clone()), ..Secret::default() });
-    let values = S3_KEYS.into_iter().zip([login.access_key, login.secret_key, login.ca_pem]);
-    let values = values.chain([(S3_TOKEN_KEY, login.session_token)]);
+    let values = S3_KEYS.into_iter().zip([credentials.access_key, credentials.secret_key, credentials.ca_pem]);
+    let values = values.chain([(S3_TOKEN_KEY, credentials.session_token)]);
 
     // The token of earlier keys would make the new ones fail.
     secret.data.remove(S3_TOKEN_KEY);

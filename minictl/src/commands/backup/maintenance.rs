@@ -45,8 +45,8 @@ pub async fn verify(connection: &Connection, options: &VerifyArgs) -> Result<(),
 }
 
 async fn verify_one(connection: &Connection, repository: &BackupName, percent: u32) -> Result<(), CliError> {
-    let place = repository::describe_location(repository);
-    print_stderr!("reading the backups of {}", text::line(&place));
+    let location = repository::describe_location(repository);
+    print_stderr!("reading the backups of {}", text::line(&location));
     let found = connection.client.verify_backups(repository, percent).await?;
     print_result(repository, &backups::verified(&found))?;
     for sentence in found.backups.iter().flat_map(backups::damage) {
@@ -59,7 +59,7 @@ async fn verify_one(connection: &Connection, repository: &BackupName, percent: u
     let scope = backups::scope_option(&repository.namespace);
     let create = format!("minictl backup create --to {} {scope}", repository.destination);
     let hint = format!("check the destination's disk. A new backup stores the lost blocks again: {create}");
-    Err(CliError::failed(format!("backups of {place} are damaged"), hint))
+    Err(CliError::failed(format!("backups of {location} are damaged"), hint))
 }
 
 /// Prints the freed space of each repository.

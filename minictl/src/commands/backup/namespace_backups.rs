@@ -20,23 +20,23 @@ pub struct NamespaceBackups {
 
 impl NamespaceBackups {
     /// `None` if the password opens a cluster backup or no backup at all, or if the place cannot be read. It blocks.
-    pub fn find(place: &SharedStorage, password: &str) -> Option<NamespaceBackups> {
-        match has_backups(place, CLUSTER_REPOSITORY, password) {
+    pub fn find(storage: &SharedStorage, password: &str) -> Option<NamespaceBackups> {
+        match has_backups(storage, CLUSTER_REPOSITORY, password) {
             Ok(true) => return None,
             Err(error) if !error.is_wrong_password() => return None,
             Ok(false) | Err(_) => {}
         }
 
-        let mut stored = place.directories(namespace_repository("").trim_end_matches('/')).ok()?;
+        let mut stored = storage.directories(namespace_repository("").trim_end_matches('/')).ok()?;
         stored.retain(|name| Kind::Namespace.check_name(name).is_ok());
         stored.sort();
 
         let mut namespaces = Vec::new();
         for namespace in stored {
             let dir = namespace_repository(&namespace);
-            if has_backups(place, &dir, &namespace_password(password, &namespace)).unwrap_or(false) {
+            if has_backups(storage, &dir, &namespace_password(password, &namespace)).unwrap_or(false) {
                 namespaces.push(namespace);
-            } else if has_backups(place, &dir, password).unwrap_or(false) {
+            } else if has_backups(storage, &dir, password).unwrap_or(false) {
                 return Some(NamespaceBackups { namespaces: vec![namespace], has_cluster_password: false });
             }
         }
@@ -62,8 +62,8 @@ impl NamespaceBackups {
     }
 }
 
-fn has_backups(place: &SharedStorage, dir: &str, password: &str) -> Result<bool, minipod_backup::Error> {
-    match Repository::open(subdirectory(SharedStorage::clone(place), dir), password)? {
+fn has_backups(storage: &SharedStorage, dir: &str, password: &str) -> Result<bool, minipod_backup::Error> {
+    match Repository::open(subdirectory(SharedStorage::clone(storage), dir), password)? {
         Some(repository) => Ok(!repository.backups()?.is_empty()),
         None => Ok(false),
     }
@@ -79,8 +79,8 @@ mod tests {
 
     use super::*;
 
-    fn create(place: &SharedStorage, dir: &str, password: &str) -> Repository {
-        Repository::open_or_create(subdirectory(SharedStorage::clone(place), dir), password).expect("a repository")
+    fn create(storage: &SharedStorage, dir: &str, password: &str) -> Repository {
+        Repository::open_or_create(subdirectory(SharedStorage::clone(storage), dir), password).expect("a repository")
     }
 
     fn back_up(repository: &Repository) {
@@ -91,20 +91,20 @@ mod tests {
     #[test]
     fn each_password_finds_the_namespaces_that_it_restores() {
         let dir = tempfile::tempdir().expect("a directory");
-        let place = minipod_backup::directory(dir.path());
-        let cluster = create(&place, CLUSTER_REPOSITORY, "all");
+        let storage = minipod_backup::directory(dir.path());
+        let cluster = create(&storage, CLUSTER_REPOSITORY, "all");
         let of_shop = namespace_password("all", "shop");
-        back_up(&create(&place, "namespaces/shop", &of_shop));
-        back_up(&create(&place, "namespaces/bank", &namespace_password("all", "bank")));
-        create(&place, "namespaces/empty", &namespace_password("all", "empty"));
+        back_up(&create(&storage, "namespaces/shop", &of_shop));
+        back_up(&create(&storage, "namespaces/bank", &namespace_password("all", "bank")));
+        create(&storage, "namespaces/empty", &namespace_password("all", "empty"));
 
         let both = NamespaceBackups { namespaces: vec!["bank".into(), "shop".into()], has_cluster_password: true };
-        assert_eq!(NamespaceBackups::find(&place, "all"), Some(both));
-        assert_eq!(NamespaceBackups::find(&place, "wrong"), None);
+        assert_eq!(NamespaceBackups::find(&storage, "all"), Some(both));
+        assert_eq!(NamespaceBackups::find(&storage, "wrong"), None);
 
         back_up(&cluster);
         let shop = NamespaceBackups { namespaces: vec!["shop".into()], has_cluster_password: false };
-        assert_eq!(NamespaceBackups::find(&place, &of_shop), Some(shop));
-        assert_eq!(NamespaceBackups::find(&place, "all"), None);
+        assert_eq!(NamespaceBackups::find(&storage, &of_shop), Some(shop));
+        assert_eq!(NamespaceBackups::find(&storage, "all"), None);
     }
 }

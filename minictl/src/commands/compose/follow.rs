@@ -135,10 +135,10 @@ impl ProjectWriter<'_> {
         &self,
         kind: Kind,
         sender: &watch::Sender<WatchedProject>,
-        place: fn(&mut WatchedProject) -> &mut WatchedObjects,
+        select_objects: fn(&mut WatchedProject) -> &mut WatchedObjects,
     ) -> CliError {
         let keep = |watched: &WatchedObjects| {
-            sender.send_modify(|project| place(project).clone_from(watched));
+            sender.send_modify(|project| select_objects(project).clone_from(watched));
             None::<Infallible>
         };
         let query = if kind == Kind::Event { Query::namespace(self.namespace) } else { stored::query(self.namespace) };

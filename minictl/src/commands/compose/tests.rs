@@ -170,13 +170,13 @@ fn pod(service: &str, (kind, owner): (&str, &str), state: &Value) -> Object {
 fn watched(objects: impl IntoIterator<Item = Object>) -> WatchedProject {
     let mut project = WatchedProject::default();
     for object in objects {
-        let place = match object.kind_of() {
+        let slot = match object.kind_of() {
             Some(Kind::Pod) => &mut project.pods,
             Some(Kind::Job) => &mut project.jobs,
             Some(Kind::Event) => &mut project.events,
             _ => &mut project.deployments,
         };
-        place.by_name.insert(object.meta().name.clone(), Arc::new(object));
+        slot.by_name.insert(object.meta().name.clone(), Arc::new(object));
     }
 
     project

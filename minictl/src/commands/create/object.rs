@@ -156,9 +156,9 @@ fn data(values: &ValuesArgs) -> Result<Data, CliError> {
 
     for path in &values.from_env_file {
         let text = encoding::read(path)?;
-        let place = path.display().to_string();
+        let origin = path.display().to_string();
         for line in text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            found.push(if line.contains('=') { split(&place, line)? } else { inherited(&place, line.trim_end()) });
+            found.push(if line.contains('=') { split(&origin, line)? } else { inherited(&origin, line.trim_end()) });
         }
     }
 
@@ -174,18 +174,18 @@ fn data(values: &ValuesArgs) -> Result<Data, CliError> {
 }
 
 /// A key without a value gets the value of the environment variable with this name, as in kubectl and docker.
-fn inherited(place: &str, name: &str) -> (String, Bytes) {
+fn inherited(origin: &str, name: &str) -> (String, Bytes) {
     let value = std::env::var_os(name).map(OsString::into_vec).unwrap_or_else(|| {
-        print_warning!("{place}: {name:?} has no value, and there is no such variable here: it becomes empty");
+        print_warning!("{origin}: {name:?} has no value, and there is no such variable here: it becomes empty");
         Vec::new()
     });
     (name.to_owned(), value.into())
 }
 
-fn split(place: &str, pair: &str) -> Result<(String, Bytes), CliError> {
+fn split(origin: &str, pair: &str) -> Result<(String, Bytes), CliError> {
     let (key, value) = pair.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or_else(|| {
         let shown: String = pair.chars().take(20).collect();
-        CliError::usage(format!("{place}: {shown:?} has no KEY=VALUE"), "such as colour=red")
+        CliError::usage(format!("{origin}: {shown:?} has no KEY=VALUE"), "such as colour=red")
     })?;
     Ok((key.to_owned(), value.to_owned().into()))
 }

@@ -62,7 +62,7 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
     let foreign: Vec<String> = given.iter().filter_map(third_party_route).collect();
     for mut object in given {
         let Some(kind) = object.kind_of() else { continue };
-        let place = known.entry((kind, object.key())).or_default();
+        let slot = known.entry((kind, object.key())).or_default();
         if kind == Kind::Ingress {
             let name = &object.meta().name;
             if minipod_proto::names::dns_subdomain(name).is_err() {
@@ -72,11 +72,11 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
 
             checked.insert(object.key());
             ingress::mark_as_written(&mut object);
-            if let Some((meta, old)) = object.meta_mut().zip(place.as_ref()) {
+            if let Some((meta, old)) = object.meta_mut().zip(slot.as_ref()) {
                 meta.creation_timestamp = old.meta().creation_timestamp;
             }
         }
-        *place = Some(object);
+        *slot = Some(object);
     }
 
     if checked.is_empty() && foreign.is_empty() {

@@ -258,12 +258,12 @@ mod tests {
     #[tokio::test]
     async fn a_call_that_hangs_delays_no_view_and_then_fails() {
         let test = async {
-            let board = ResponseCache::<u8>::default();
+            let cache = ResponseCache::<u8>::default();
             let policy = RefreshPolicy { interval_ms: 0, limit: Duration::from_secs(3_600) };
-            assert_eq!(board.fetch("a".into(), policy, ready(Ok(1))).await.value, Some(Rc::new(1)));
-            let meanwhile = board.fetch("a".into(), policy, pending()).await;
+            assert_eq!(cache.fetch("a".into(), policy, ready(Ok(1))).await.value, Some(Rc::new(1)));
+            let meanwhile = cache.fetch("a".into(), policy, pending()).await;
             assert!(meanwhile.value == Some(Rc::new(1)) && meanwhile.failure.is_none());
-            let late = board.fetch("b".into(), RefreshPolicy { limit: Duration::ZERO, ..policy }, pending()).await;
+            let late = cache.fetch("b".into(), RefreshPolicy { limit: Duration::ZERO, ..policy }, pending()).await;
             assert_eq!(late.failure.expect("a failure").reason, "no answer within 0 s");
         };
         LocalSet::new().run_until(test).await;
@@ -272,23 +272,23 @@ mod tests {
     #[tokio::test]
     async fn a_call_respects_its_interval_and_stops_without_a_reader() {
         let test = async {
-            let board = ResponseCache::<u8>::default();
+            let cache = ResponseCache::<u8>::default();
             for (now_ms, is_due) in [(0, true), (999, false), (1_000, true), (1_001, false)] {
-                assert_eq!(board.begin_if_due("a".into(), 1_000, now_ms, |_| ready(())).1, is_due, "{now_ms}");
+                assert_eq!(cache.begin_if_due("a".into(), 1_000, now_ms, |_| ready(())).1, is_due, "{now_ms}");
                 yield_now().await;
             }
 
             let held = Rc::new(());
             for number in 0..2 * MAX_ENTRIES {
                 let held = Rc::clone(&held);
-                board.begin_if_due(number.to_string(), 0, 2_000, |_| async move {
+                cache.begin_if_due(number.to_string(), 0, 2_000, |_| async move {
                     pending::<()>().await;
                     drop(held)
                 });
             }
 
-            assert_eq!(board.0.borrow().len(), MAX_ENTRIES);
-            board.drop_unused(2_000 + UNUSED_MS);
+            assert_eq!(cache.0.borrow().len(), MAX_ENTRIES);
+            cache.drop_unused(2_000 + UNUSED_MS);
             let ended = async {
                 while Rc::strong_count(&held) > 1 {
                     yield_now().await;

@@ -78,11 +78,11 @@ impl DashboardServer {
 
             let is_own = |users: &LocalUsers| stream.local_addr().is_ok_and(|port| users.have_connected(client, port));
             let is_own = self.users.as_ref().is_none_or(is_own);
-            let Ok(place) = Arc::clone(if is_own { &own } else { &others }).try_acquire_owned() else { continue };
+            let Ok(permit) = Arc::clone(if is_own { &own } else { &others }).try_acquire_owned() else { continue };
             let server = Rc::clone(&self);
             tokio::task::spawn_local(async move {
                 server.serve(stream, is_own).await;
-                drop(place);
+                drop(permit);
             });
         }
     }

@@ -229,8 +229,8 @@ impl ViewContext<'_> {
     }
 
     /// The objects of a kind that the login may read.
-    pub async fn objects<T: ObjectSummary>(&self, board: &WatchCache<T>, kind: Kind) -> Watched<T> {
-        let objects = self.objects_and_namespaces(board, kind).await.0;
+    pub async fn objects<T: ObjectSummary>(&self, cache: &WatchCache<T>, kind: Kind) -> Watched<T> {
+        let objects = self.objects_and_namespaces(cache, kind).await.0;
         // The views have their own words for missing nodes and pods.
         if !matches!(kind, Kind::Node | Kind::Pod) {
             self.note_gap(kind.plural(), &objects);
@@ -241,7 +241,7 @@ impl ViewContext<'_> {
     /// As [`Self::objects`]. The second value has the namespaces that were read, unless the login may read all.
     pub async fn objects_and_namespaces<T: ObjectSummary>(
         &self,
-        board: &WatchCache<T>,
+        cache: &WatchCache<T>,
         kind: Kind,
     ) -> (Watched<T>, Vec<String>) {
         let client = &self.sources.connection.client;
@@ -249,7 +249,7 @@ impl ViewContext<'_> {
             map_part(&self.part(response), |table| table.values().cloned().collect())
         };
 
-        let everywhere = board.watch(client, kind, "").await;
+        let everywhere = cache.watch(client, kind, "").await;
         // An outage hides the denial, but the old objects of the namespaces are still there.
         let is_limited = everywhere.is_denied() || (self.frame.outage.is_some() && everywhere.value.is_none());
         if !is_limited || !kind.namespaced() {
@@ -260,7 +260,7 @@ impl ViewContext<'_> {
             self.gaps.borrow_mut().insert(gap);
         }
 
-        let each = join_all(self.namespaces.iter().map(|namespace| board.watch(client, kind, namespace))).await;
+        let each = join_all(self.namespaces.iter().map(|namespace| cache.watch(client, kind, namespace))).await;
         let parts: Vec<Watched<T>> = each.into_iter().map(values).collect();
         let read = self.namespaces.iter().zip(&parts).filter(|(_, part)| part.shown().is_some());
         let read: Vec<String> = read.map(|(namespace, _)| namespace.clone()).collect();

@@ -50,15 +50,15 @@ impl MemberRemoval {
     pub async fn plan(absence: MemberDeparture) -> Result<MemberRemoval, CliError> {
         let options = OptionsFile::read(Service::ApiServer)?;
         let dir = StoreDir::of(&options);
-        let login = dir.admin_kubeconfig();
-        if !options.has_embedded_store() || !login.exists() {
+        let kubeconfig_path = dir.admin_kubeconfig();
+        if !options.has_embedded_store() || !kubeconfig_path.exists() {
             return Ok(MemberRemoval::Nothing);
         }
 
         let Some(urls) = PeerUrls::read(&options, &dir) else { return Ok(MemberRemoval::LastServer) };
-        let own_server = join::own_server(&login)?;
+        let own_server = join::own_server(&kubeconfig_path)?;
         let clients = |addresses: Vec<String>| -> Result<Vec<Client>, CliError> {
-            addresses.into_iter().map(|address| client_at(&login, &[address])).collect()
+            addresses.into_iter().map(|address| client_at(&kubeconfig_path, &[address])).collect()
         };
         let mut asked =
             clients(urls.others.iter().filter_map(|url| members::server_address(url, &own_server)).collect())?;

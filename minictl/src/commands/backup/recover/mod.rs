@@ -78,8 +78,8 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
         init::start_server(&mut server_options, &options.machine).await?;
     }
     let server = Some(join::own_server(&store.admin_kubeconfig())?.servers());
-    let login = ConnectionArgs { kubeconfig: Some(store.admin_kubeconfig()), server, ..ConnectionArgs::default() };
-    let connection = &connection::open(&login)?;
+    let admin_args = ConnectionArgs { kubeconfig: Some(store.admin_kubeconfig()), server, ..ConnectionArgs::default() };
+    let connection = &connection::open(&admin_args)?;
     if let Err(error) = connection.client.who_am_i().await {
         return Err(CliError::failed(
             error.to_string(),
