@@ -119,7 +119,7 @@ impl RulesReader {
     }
 
     /// The messages that are new since the last call. One with `is_complete` replaces all earlier ones, and the very
-    /// first is such a message. A missing or damaged file yields no messages.
+    /// first is such a message. A missing or corrupt file yields no messages.
     pub fn read_updates(&mut self) -> Vec<NetworkRules> {
         let Ok(version) = fs::metadata(&self.path).map(|file| Version::of(&file)) else { return Vec::new() };
         if self.seen == Some(version) {

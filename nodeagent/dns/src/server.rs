@@ -105,7 +105,7 @@ impl Server {
             }
         }
 
-        // After the time limit, only idle connections are left.
+        // After the timeout, only idle connections are left.
         let _ = timeout(DRAIN_TIMEOUT, tasks.join_all()).await;
     }
 

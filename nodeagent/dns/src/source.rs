@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::{rules_file::RulesReader, zone::Zone};
 
-/// The file of Services, and the zone that was made from it.
+/// The file of Services, and the zone that was created from it.
 pub(crate) struct ZoneSource {
     reader: RulesReader,
     zone: Option<Zone>,

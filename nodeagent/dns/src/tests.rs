@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::{Server, Settings, Sockets, forward, zone};
 
-/// The system chooses the port for TCP, and another program may have it for UDP.
+/// The system chooses the port for TCP, and another process may have it for UDP.
 fn sockets() -> Sockets {
     (0..100).find_map(|_| Sockets::bind(([127, 0, 0, 1], 0).into()).ok()).expect("a free port")
 }
@@ -206,7 +206,7 @@ async fn names_get_their_records() {
         ("pod.cluster.local", A, NO_DATA),
         ("cluster.local", A, NO_DATA),
         ("9.0.43.10.in-addr.arpa", A, "NoError SOA of in-addr.arpa."),
-        // Names that do not exist. Clients go on with their search domains only after these.
+        // Names that do not exist. Clients continue with their search domains only after these.
         ("web.other.svc.cluster.local", A, NO_NAME),
         ("other.svc.cluster.local", A, NO_NAME),
         ("example.com.n.svc.cluster.local", A, NO_NAME),
@@ -241,7 +241,7 @@ async fn a_truncated_response_has_the_records_that_fit() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start_with_services(dir.path());
 
-    // The encoder needs room for a whole name before it compresses it, so the last address may be left out.
+    // The encoder needs space for a whole name before it compresses it, so the last address may be left out.
     for (name, transport, addresses, is_truncated) in [
         ("many.n.svc.cluster.local", Transport::Udp, 28..=29, true),
         ("many.n.svc.cluster.local", Transport::Edns, 72..=73, true),

@@ -14,7 +14,7 @@ const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(500);
 /// the order.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The queries that a nameserver has got since its last answer.
+/// The queries that a nameserver has received since its last answer.
 #[derive(Debug, Clone, Copy)]
 struct Unanswered {
     first: Instant,

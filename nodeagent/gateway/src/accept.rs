@@ -53,7 +53,7 @@ pub enum WorkerCommand {
         /// The port at which it has arrived.
         entry_point: EntryPoint,
     },
-    /// The gateway is crowded, so each connection must compute its deadline again.
+    /// The gateway is overloaded, so each connection must compute its deadline again.
     RecheckDeadlines,
 }
 
@@ -127,7 +127,7 @@ impl Dispatcher {
     }
 }
 
-/// The task that accepts from one socket. It ends when this is dropped.
+/// The task that accepts from one socket. It stops when this is dropped.
 struct Acceptor {
     listener: Arc<TcpListener>,
     entry_point: EntryPoint,

@@ -29,11 +29,11 @@ pub enum ConnectionStage {
     Handshake,
     /// The gateway is waiting for the first request head (request line and headers), or for the rest of one.
     Head,
-    /// The last request has its answer.
+    /// The last request has its response.
     Idle,
 }
 
-/// The conditions under which the gateway closes unused connections sooner.
+/// The conditions under which the gateway closes idle connections sooner.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Pressure {
     /// The start of the drain.
@@ -61,13 +61,13 @@ pub struct Client {
     pub peer_text: HeaderValue,
     /// Whether the connection has TLS.
     pub is_tls: bool,
-    /// Whether it has TLS, or a load balancer has ended TLS.
+    /// Whether it has TLS, or a load balancer has terminated TLS.
     pub is_https: bool,
     /// The SNI host name from the TLS handshake.
     pub server_name: OnceCell<String>,
     /// See [`EntryPoint::port`].
     pub port: Option<Arc<str>>,
-    /// The name of the listener whose certificate the client has got.
+    /// The name of the listener whose certificate the client has received.
     pub listener: OnceCell<String>,
     /// The stage and its start. They count only while no request is open.
     pub stage: Cell<(ConnectionStage, Instant)>,
@@ -138,7 +138,7 @@ impl Client {
         self.resets.get().0
     }
 
-    /// The time at which the connection must end, unless something happens. Open requests have their own timers.
+    /// The time at which the connection must be closed, unless something happens. Open requests have their own timers.
     pub fn deadline(&self, limits: &Limits, pressure: Pressure) -> Option<Instant> {
         if let Some(since) = self.blocked_since.get() {
             return Some(since + limits.stall);
@@ -162,7 +162,7 @@ impl Client {
 pub struct OpenRequest {
     /// The connection.
     pub client: Rc<Client>,
-    /// Whether the head of the answer exists. Without it, the client has cancelled the request.
+    /// Whether the response headers exist. Without them, the client has cancelled the request.
     pub is_answered: bool,
     /// Counts the request for its route's limit.
     pub slot: Option<RequestSlot>,

@@ -10,16 +10,16 @@ use minipod_component_base::lock;
 
 use crate::message::hops;
 
-/// The interim answers that one attempt of a request may pass on.
+/// The interim responses that one attempt of a request may forward.
 const MAX_RESPONSES: usize = 8;
 
-/// The interim answers that the client has not got yet. They arrive while the request's own task drives the connection
-/// to the endpoint, so they wake nobody.
+/// The interim responses that the client has not got yet. They arrive while the request's own task drives the
+/// connection to the endpoint, so they wake nobody.
 #[derive(Clone, Default)]
 pub struct InterimResponses(Arc<Mutex<Vec<Response<()>>>>);
 
 impl InterimResponses {
-    /// Collects the interim answers to a request. hyper reports only those of HTTP/1.
+    /// Collects the interim responses to a request. hyper reports only those of HTTP/1.
     pub fn listen<B>(&self, request: &mut Request<B>) {
         let waiting = Arc::clone(&self.0);
         let count = AtomicUsize::new(0);
@@ -39,12 +39,12 @@ impl InterimResponses {
         });
     }
 
-    /// Takes the waiting answers.
+    /// Takes the waiting responses.
     pub fn take(&self) -> Vec<Response<()>> {
         std::mem::take(&mut lock(&self.0))
     }
 
-    /// Lets the connection send the waiting answers. It drops those that would come after the final answer.
+    /// Lets the connection send the waiting responses. It drops those that would come after the final response.
     pub async fn finish(&self) {
         if !lock(&self.0).is_empty() {
             tokio::task::yield_now().await;
@@ -52,7 +52,7 @@ impl InterimResponses {
         }
     }
 
-    /// Takes the waiting answers in the form of HTTP/1.1. hyper's server cannot send them.
+    /// Takes the waiting responses in the form of HTTP/1.1. hyper's server cannot send them.
     pub fn take_as_text(&self, text: &mut Vec<u8>) {
         for response in self.take() {
             let reason = response.status().canonical_reason().unwrap_or_default();

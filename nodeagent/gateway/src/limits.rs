@@ -40,17 +40,17 @@ pub struct Limits {
     pub read: Duration,
     /// The timeout between two writes to a backend.
     pub send: Duration,
-    /// Replaces `read` for upgraded connections, gRPC calls and bodies of answers without a length.
+    /// Replaces `read` for upgraded connections, gRPC calls and bodies of responses without a length.
     pub stream_idle: Duration,
-    /// The time for which the gateway keeps an unused connection to an endpoint. The gateway must close it before the
-    /// endpoint does: Gunicorn waits 2 seconds, Node.js and Apache 5.
+    /// How long the gateway keeps an idle connection to an endpoint. The gateway must close it before the endpoint
+    /// does: Gunicorn waits 2 seconds, Node.js and Apache 5.
     pub backend_idle: Duration,
     /// How long an ignored request (see `upstream::ignored`) waits for the routing table to confirm that the pods which
     /// refuse it are frozen.
     pub sleep_confirmation: Duration,
     /// How long the gateway keeps serving open connections during shutdown.
     pub drain: Duration,
-    /// Replaces `idle` during the drain. A request in this time gets its answer with `Connection: close`.
+    /// Replaces `idle` during the drain. A request in this time gets its response with `Connection: close`.
     pub drain_idle: Duration,
 }
 

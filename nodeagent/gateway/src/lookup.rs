@@ -24,7 +24,7 @@ const NO_HOST: LocalReply = LocalReply::new(StatusCode::NOT_FOUND, "no route has
 const NO_PATH: LocalReply = LocalReply::new(StatusCode::NOT_FOUND, "no route of this host has this path");
 const UNREADABLE: LocalReply =
     LocalReply::new(StatusCode::SERVICE_UNAVAILABLE, "the gateway cannot read this host's routes");
-/// A browser uses one connection for all hosts of a certificate. After this answer it opens another one.
+/// A browser uses one connection for all hosts of a certificate. After this response it opens another one.
 const MISDIRECTED: LocalReply =
     LocalReply::new(StatusCode::MISDIRECTED_REQUEST, "this host needs a connection of its own");
 
@@ -37,7 +37,7 @@ pub struct MatchedRoute<'a> {
     pub index: usize,
     /// The route.
     pub counted: &'a CountedRoute,
-    /// The port that the client has called.
+    /// The port that the client connected to.
     pub port: u16,
     /// If false, a different interpretation of the path could match a route of an earlier site.
     is_first_site: bool,
@@ -111,7 +111,7 @@ pub fn route<'a>(
     in_listener(table, port, listener, host, request)
 }
 
-/// The first route of a listener that fits a request.
+/// The first route of a listener that matches a request.
 pub fn in_listener<'a>(
     table: &'a Table,
     port: &Port,

@@ -50,7 +50,7 @@ const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 /// The bytes that HTTP/2 counts for a header beside its name and its value (RFC 9113, section 6.5.2).
 const HEADER_OVERHEAD: usize = 32;
 
-/// Answers one request.
+/// Handles one request.
 pub async fn handle(
     worker: Rc<Worker>,
     mut open: OpenRequest,
@@ -106,7 +106,7 @@ pub async fn handle(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
 
-    // hyper leaves out the body of an answer to HEAD, but h2 does not.
+    // hyper leaves out the body of a response to HEAD, but h2 does not.
     if !is_http1 && head.method == Method::HEAD {
         *response.body_mut() = BodyContent::Text(Bytes::new());
     }
@@ -115,7 +115,7 @@ pub async fn handle(
     Ok(response.map(|content| ResponseBody { content, _open: open }))
 }
 
-/// Refuses a large head of HTTP/2. h2 could do that too, but the access log would not have the request.
+/// Refuses a large HTTP/2 request head. h2 could do that too, but the access log would not have the request.
 fn check_size(head: &Parts, limit: usize) -> Result<(), LocalReply> {
     let headers = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_OVERHEAD);
     let path = head.uri.path_and_query().map(|path| path.as_str().len());
@@ -182,7 +182,7 @@ impl<'a> RequestContext<'a> {
     fn conclude(&mut self, result: Result<Response<BodyContent>, LocalReply>) -> Response<BodyContent> {
         let mut response = result.unwrap_or_else(|local_reply| {
             self.outcome.reason = local_reply.reason;
-            // A change of the answer's headers may fail after an upgrade.
+            // A change of the response's headers may fail after an upgrade.
             self.client.tunnel.take();
             response::from_local_reply(local_reply.with(REQUEST_ID.clone(), self.id.clone()))
         });
@@ -206,7 +206,7 @@ impl<'a> RequestContext<'a> {
             return Ok(response::text(StatusCode::OK, challenge.answer.clone().into()));
         }
         self.proxy_authorization = head.headers.remove(header::PROXY_AUTHORIZATION);
-        // This comes before the choice of the route, so that no condition believes a client's `X-Forwarded-*`.
+        // This comes before the choice of the route, so that no condition trusts a client's `X-Forwarded-*`.
         let upgrade = hops::clean_request(head);
         let trusted = &self.table.settings.trusted_proxies;
         let peer_text = &self.client.peer_text;

@@ -15,7 +15,7 @@ use crate::{
     upstream::{BodyError, download::Download},
 };
 
-/// The source of an answer's body.
+/// The source of a response's body.
 pub enum BodyContent {
     /// The gateway's own text.
     Text(Bytes),
@@ -54,7 +54,7 @@ pub fn from_local_reply(local_reply: LocalReply) -> Response<BodyContent> {
     response
 }
 
-/// The body of an answer. Its request is open until it is dropped.
+/// The body of a response. Its request is open until it is dropped.
 pub struct ResponseBody {
     /// The source.
     pub content: BodyContent,

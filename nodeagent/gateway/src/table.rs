@@ -25,7 +25,7 @@ use x509_parser::extensions::GeneralName;
 
 use crate::report::stats::{Registry, Stats};
 
-/// The newest table, for all threads.
+/// The latest routing table, for all threads.
 #[derive(Default)]
 pub struct CurrentTable {
     table: RwLock<Arc<Table>>,
@@ -37,7 +37,7 @@ pub struct CurrentTable {
 }
 
 impl CurrentTable {
-    /// The newest table.
+    /// The latest routing table.
     pub fn get(&self) -> Arc<Table> {
         Arc::clone(&self.table.read().unwrap_or_else(PoisonError::into_inner))
     }

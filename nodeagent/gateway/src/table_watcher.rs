@@ -74,7 +74,7 @@ impl TableWatcher {
             let is_renamed = wait(events.as_mut()).await;
             if is_renamed || fs::metadata(&self.file.path).is_ok_and(|file| version(&file) != self.loaded) {
                 let file = Arc::clone(&self.file);
-                // Many new certificates take a while, and this thread must go on accepting connections.
+                // Many new certificates take a while, and this thread must keep accepting connections.
                 let loaded = spawn_blocking(move || file.load()).await.unwrap_or_else(|error| Err(error.into()));
                 let problem = loaded.map(|loaded| self.loaded = loaded).err();
                 *lock(&self.file.table.problem) = problem.map(|error| error.to_string()).unwrap_or_default();

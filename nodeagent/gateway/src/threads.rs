@@ -37,7 +37,7 @@ use crate::{
 pub struct Config {
     /// The file of the table. It must exist at the start, and a new version must replace it by a rename.
     pub table: PathBuf,
-    /// The listener for plain HTTP. Another process may accept from the same socket.
+    /// The listener for unencrypted HTTP. Another process may accept from the same socket.
     pub http: Option<net::TcpListener>,
     /// The listener for HTTPS.
     pub https: Option<net::TcpListener>,
@@ -49,7 +49,7 @@ pub struct Config {
     pub threads: usize,
     /// The limits.
     pub limits: Limits,
-    /// Makes a span for each request.
+    /// Creates a span for each request.
     pub tracer: Option<Tracer>,
 }
 

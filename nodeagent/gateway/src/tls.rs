@@ -20,11 +20,11 @@ pub const H2: &[u8] = b"h2";
 pub const ACME: &[u8] = b"acme-tls/1";
 const HTTP1: &[u8] = b"http/1.1";
 
-/// The server's side: TLS 1.2 and 1.3, with the certificates of the newest table. Sessions resume by tickets.
+/// The server's side: TLS 1.2 and 1.3, with the certificates of the latest routing table. Sessions resume by tickets.
 pub struct Server(Arc<ServerConfig>);
 
 impl Server {
-    /// Makes the key for the tickets.
+    /// Creates the key for the tickets.
     pub fn new(table: Arc<CurrentTable>) -> Result<Server, Error> {
         let builder = ServerConfig::builder_with_provider(default_provider().into());
         let builder = builder.with_safe_default_protocol_versions()?.with_no_client_auth();

@@ -32,16 +32,16 @@ use crate::{
     upstream::pool::Pools,
 };
 
-/// Makes the span of a request that has a route. It gets the headers for the backend, and the source of the
-/// route. The gateway records the fields `http.request.method`, `http.response.status_code`, `server.address` and
-/// `network.peer.address`, and drops the span when it has the head of the answer.
+/// Creates the span of a request that has a route. It gets the headers for the backend, and the source of the route.
+/// The gateway records the fields `http.request.method`, `http.response.status_code`, `server.address` and
+/// `network.peer.address`, and drops the span when it has the response headers.
 pub type Tracer = Arc<dyn Fn(&mut http::HeaderMap, &str) -> tracing::Span + Send + Sync>;
 
 /// The state that all threads share.
 pub struct Shared {
     /// The limits.
     pub limits: Limits,
-    /// The newest table.
+    /// The latest routing table.
     pub table: Arc<CurrentTable>,
     /// The server's side of TLS.
     pub tls: tls::Server,
@@ -59,7 +59,7 @@ pub struct Shared {
     pub spare_window: Semaphore,
     /// Checks passwords.
     pub passwords: PasswordVerifier,
-    /// Makes spans.
+    /// Creates spans.
     pub tracer: Option<Tracer>,
     /// Whether the gateway cannot accept another connection.
     pub is_overloaded: AtomicBool,
@@ -107,7 +107,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// The reasons to close unused connections sooner.
+    /// The reasons to close idle connections sooner.
     pub fn pressure(&self) -> Pressure {
         let is_overloaded = self.shared.is_overloaded.load(Ordering::Relaxed);
         Pressure { draining_since: self.draining_since.get(), is_overloaded }

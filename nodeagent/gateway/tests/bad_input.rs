@@ -41,7 +41,7 @@ async fn ambiguous_framing_reaches_no_backend() {
     stream.write_all(request(both).as_bytes()).await.expect("a second request");
     assert!(rest(&mut stream).await.contains("HTTP/1.1 400 "));
 
-    // In a pipeline, hyper drops the length, and ends the connection after this request.
+    // In a pipeline, hyper drops the length, and closes the connection after this request.
     let responses = raw(gateway.http, format!("{harmless}{}", request(both))).await;
     assert!(!responses.contains("smuggled") && !responses.contains("content-length: 48\n"), "{responses}");
 
@@ -128,7 +128,7 @@ async fn idle_connections_and_a_hanging_backend_do_not_stop_others() {
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     setrlimit(Resource::RLIMIT_NOFILE, files, files).expect("a higher limit");
 
-    // This process has both ends of each connection, and the other tests need files too.
+    // This process has both ends of each connection, and the other tests need file descriptors too.
     let connections = (files.saturating_sub(2_500) / 2).min(10_000);
     let backend = Backend::start("a");
     let rows = shop([route("/", web())], &[backend.address]);

@@ -58,7 +58,7 @@ async fn an_endpoint_that_refuses_or_never_accepts_is_left_out() {
     let closed = bound();
     let refusing = closed.local_addr().expect("a port");
 
-    // With a full queue, the kernel drops the first packet of each further connection.
+    // With a full queue, the kernel drops the first packet of each additional connection.
     let listener = bound().listen(0).expect("a listener");
     let silent = listener.local_addr().expect("a port");
     let _queued = TcpStream::connect(silent).await.expect("the only place in the queue");

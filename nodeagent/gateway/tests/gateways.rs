@@ -105,7 +105,7 @@ async fn conditions_filters_and_weights_work() {
     for _ in 0..1_000 {
         failures += u32::from(connection.fetch(get("/split")).await.status == 500);
     }
-    // 250 are expected. The limits lie 7 standard deviations away.
+    // 250 are expected. The limits are 7 standard deviations away.
     assert!((150..350).contains(&failures), "{failures}");
     assert_eq!(gateway.metric(r#"requests_total{namespace="a",route="HTTPRoute/shop",code="2xx"}"#).await, Some(2.0));
 }

@@ -37,7 +37,7 @@ async fn each_ingress_has_its_metrics_and_its_log() {
         (r#"requests_total{namespace="team",ingress="\"odd\"",code="5xx"}"#, 1.0),
         (r#"request_duration_seconds_bucket{namespace="team",ingress="shop",le="60"}"#, 2.0),
         (r#"request_duration_seconds_count{namespace="team",ingress="shop"}"#, 2.0),
-        // rcgen's certificates end on 1 January 4096.
+        // rcgen's certificates expire on 1 January 4096.
         (r#"certificate_expiry_timestamp_seconds{namespace="team",secret="tls"}"#, 67_090_118_400.0),
     ] {
         assert_eq!(gateway.metric(series).await, Some(want), "{series}");

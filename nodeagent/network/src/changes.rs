@@ -78,7 +78,7 @@ impl NetworkChanges {
         }
     }
 
-    /// Drops all waiting changes. A caller that reads the present links and routes afterwards misses nothing.
+    /// Drops all waiting changes. A caller that reads the current links and routes afterwards misses nothing.
     pub fn skip(&mut self) {
         while receive(self.socket.get_ref(), &mut self.datagram).is_ok() {}
     }
@@ -89,7 +89,7 @@ fn receive(socket: &OwnedFd, datagram: &mut [u8]) -> nix::Result<usize> {
 }
 
 /// Whether a change may concern the routes to other nodes. Three frequent kinds of changes are irrelevant: changes of
-/// pods' links, renewals of moving addresses, and new routes and rules that the agent itself has made.
+/// pods' links, renewals of virtual IPs, and new routes and rules that the agent itself has created.
 fn concerns_routes(message: &RouteNetlinkMessage) -> bool {
     let is_ours = |route: &RouteMessage| route.header.protocol == ROUTE_PROTOCOL;
     match message {

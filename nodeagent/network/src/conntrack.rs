@@ -59,7 +59,7 @@ pub(super) struct Connection {
 /// namespace.
 ///
 /// # Errors
-/// An error of netlink.
+/// An error from netlink.
 pub(super) fn delete_entries(is_stale: impl Fn(&Connection) -> bool) -> io::Result<()> {
     delete_where(|entry| parse_entry(entry).filter(|(connection, _)| is_stale(connection)).map(|(_, tuple)| tuple))
 }
@@ -67,7 +67,7 @@ pub(super) fn delete_entries(is_stale: impl Fn(&Connection) -> bool) -> io::Resu
 /// Deletes the entries of all protocols in which one of these addresses sends or answers.
 ///
 /// # Errors
-/// An error of netlink.
+/// An error from netlink.
 pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()> {
     let sender = |entry: &[u8], direction| -> Option<Ipv4Addr> {
         let (pair, _) = attribute(attribute(entry, direction)?.0, CTA_TUPLE_IP)?;
@@ -84,7 +84,7 @@ pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()
 /// it, and the connection's mark.
 ///
 /// # Errors
-/// An error of netlink.
+/// An error from netlink.
 pub(super) fn for_open_connections(mut visit: impl FnMut(SocketAddrV4, SocketAddrV4, u32)) -> io::Result<()> {
     let ends = |entry: &[u8]| {
         let tcp = attribute(attribute(entry, CTA_PROTOINFO)?.0, CTA_PROTOINFO_TCP)?.0;

@@ -23,14 +23,14 @@ const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
 const IP_HEADER_BYTES: usize = 20;
 /// The data of the agent's requests, repeated to the wanted size. This data distinguishes them from requests of other
-/// programs.
+/// processes.
 const PAYLOAD_PATTERN: &[u8; 7] = b"minipod";
 /// Number of requests to each node. The first packet may be lost while the kernel looks for the node's MAC address.
 const ATTEMPTS: u32 = 3;
 /// Enough for one round of MTU probes to 64 nodes. The kernel allocates memory only for queued packets.
 const BUFFER_BYTES: usize = 2 << 20;
 
-/// How long the agent waits for answers, for all `ATTEMPTS` together. An answer from another continent takes a third of
+/// How long the agent waits for replies, for all `ATTEMPTS` together. A reply from another continent takes a third of
 /// that.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -62,12 +62,12 @@ impl EchoSocket {
     pub(super) fn send(&self, to: Ipv4Addr, size: u32) {
         let address = SockaddrIn::from(SocketAddrV4::new(to, 0));
         if let Err(error) = sendto(self.0.as_raw_fd(), &request(size), &address, MsgFlags::empty()) {
-            // For example, there is no route. Then there is no answer either.
+            // For example, there is no route. Then there is no reply either.
             tracing::trace!(%to, %error, "no echo request was sent");
         }
     }
 
-    /// The sender and the size of the next answer that has come, if there is one.
+    /// The sender and the size of the next reply that has come, if there is one.
     pub(super) fn receive(&self) -> io::Result<Option<(Ipv4Addr, u32)>> {
         // The kernel truncates a longer packet, but its header still has the original size.
         let mut packet = [0; 256];
@@ -113,8 +113,8 @@ fn answering_addresses(from: Ipv4Addr, to: &HashSet<Ipv4Addr>) -> io::Result<Has
     Ok(answered_sizes(from, &to.iter().map(|ip| (*ip, vec![SMALL_BYTES])).collect())?.into_keys().collect())
 }
 
-/// Sends requests of these sizes from the address `from`, and returns the sizes of the answers. An address without any
-/// answer is left out. Blocks until all answers have come, at most for [`TIMEOUT`].
+/// Sends requests of these sizes from the address `from`, and returns the sizes of the replies. An address without any
+/// reply is left out. Blocks until all replies have come, at most for [`TIMEOUT`].
 ///
 /// # Errors
 /// As [`EchoSocket::open`].
@@ -156,8 +156,8 @@ pub(super) fn wait_for_input<const N: usize>(files: [BorrowedFd<'_>; N], timeout
     }
 }
 
-/// Makes a request for a packet of `size` bytes: type, code, checksum, identifier, sequence number, data. All requests
-/// have the same identifier and number, because the agent distinguishes the answers by their sender and size.
+/// Creates a request for a packet of `size` bytes: type, code, checksum, identifier, sequence number, data. All
+/// requests have the same identifier and number, because the agent distinguishes the replies by their sender and size.
 fn request(size: u32) -> Vec<u8> {
     let mut packet = vec![ECHO_REQUEST, 0, 0, 0, PAYLOAD_PATTERN[0], PAYLOAD_PATTERN[1], 0, 0];
     packet.extend(PAYLOAD_PATTERN.iter().cycle().take(size.max(SMALL_BYTES) as usize - IP_HEADER_BYTES - packet.len()));
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!([SMALL_BYTES, 1_420].map(|size| IP_HEADER_BYTES + request(size).len()), [35, 1_420]);
     }
 
-    /// The seed is fixed, so that a failure can be repeated.
+    /// The seed is fixed, so that a failure can be reproduced.
     #[test]
     fn any_packet_is_read_without_a_panic() {
         let mut random = fastrand::Rng::with_seed(7);

@@ -41,7 +41,7 @@ pub enum NetError {
     /// The node's ports cannot be forwarded.
     #[error("forward ports of the node (hostPort) with nft")]
     Ports(#[source] io::Error),
-    /// The packet rules cannot be made.
+    /// The firewall rules cannot be created.
     #[error("make packet rules with nft")]
     Rules(#[source] io::Error),
     /// The agent cannot probe whether the other nodes are reachable.

@@ -39,7 +39,7 @@ pub struct HostnameInput<'a> {
     pub set_hostname_as_fqdn: bool,
     /// The cluster's DNS domain, such as `cluster.local`.
     pub cluster_domain: &'a str,
-    /// The machine's host name, for a pod in the node's network. Such a pod has this name, whatever its manifest says.
+    /// The machine's host name, for a pod on the host network. Such a pod has this name, whatever its manifest says.
     pub of_machine: Option<&'a str>,
 }
 
@@ -105,7 +105,7 @@ pub fn etc_hosts(ip: IpAddr, names: &Hostnames, aliases: &[HostAlias]) -> String
     text
 }
 
-/// /etc/hosts of a pod in the node's network: the node's file and the aliases.
+/// /etc/hosts of a pod on the host network: the node's file and the aliases.
 #[must_use]
 pub fn etc_hosts_of_node(node_file: &str, aliases: &[HostAlias]) -> String {
     let mut text = node_file.to_owned();
@@ -134,7 +134,7 @@ pub enum DnsPolicy {
     /// cluster has no DNS server.
     #[default]
     ClusterFirst,
-    /// The cluster's DNS for pods in the node's network too.
+    /// The cluster's DNS for pods on the host network too.
     ClusterFirstWithHostNet,
     /// The node's DNS.
     Default,
@@ -143,7 +143,7 @@ pub enum DnsPolicy {
 }
 
 impl DnsPolicy {
-    /// Reads the policy in a manifest. An empty text means `ClusterFirst`.
+    /// Reads the policy in a manifest. An empty string means `ClusterFirst`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text {
@@ -161,7 +161,7 @@ impl DnsPolicy {
 pub struct DnsInput<'a> {
     /// spec.dnsPolicy.
     pub policy: DnsPolicy,
-    /// Whether the pod is in the node's network.
+    /// Whether the pod is on the host network.
     pub host_network: bool,
     /// The content of the node's resolv.conf.
     pub node_file: &'a str,
@@ -187,7 +187,7 @@ pub struct DnsInput<'a> {
 pub struct ResolvConf {
     /// The file's content.
     pub text: String,
-    /// Texts for the pod's events: entries that were left out, and nameservers that the pod cannot reach.
+    /// Messages for the pod's events: entries that were left out, and nameservers that the pod cannot reach.
     pub warnings: Vec<String>,
 }
 
@@ -287,7 +287,7 @@ impl DnsSettings {
         out
     }
 
-    /// Makes the file, without the entries that resolvers would not read.
+    /// Renders the file, without the entries that resolvers would not read.
     fn render(mut self) -> ResolvConf {
         let mut out = ResolvConf::default();
         dedup(&mut self.nameservers);
@@ -480,7 +480,7 @@ mod tests {
             ("", false, "127.0.0.53", "", "", "127.0.0.53", true),
             ("", false, "127.0.0.53", "127.0.0.1", "", "127.0.0.53", true),
             ("", false, "127.0.0.53", "", "192.0.2.4", "127.0.0.53 192.0.2.4", false),
-            // A pod in the node's network reaches the node's resolver. With the policy `None` only the pod's own
+            // A pod on the host network reaches the node's resolver. With the policy `None` only the pod's own
             // nameservers count, and 127.0.0.1 may be a resolver in the pod.
             ("", true, "127.0.0.53", "192.0.2.2", "", "127.0.0.53", false),
             ("None", false, "127.0.0.53", "192.0.2.2", "127.0.0.1", "127.0.0.1", false),

@@ -34,7 +34,7 @@ const IPV6: &str = "/proc/net/if_inet6";
 /// The nameserver in the pods' resolv.conf. No interface has this link-local address: a NAT rule redirects its queries
 /// to [`DNS_PORT`].
 pub const NAMESERVER: Ipv4Addr = Ipv4Addr::new(169, 254, 76, 53);
-/// The port of the node's DNS server, at the bridge's address. The port is not 53, because another program of the
+/// The port of the node's DNS server, at the bridge's address. The port is not 53, because another process of the
 /// machine may listen on port 53 there.
 pub const DNS_PORT: u16 = 7653;
 /// The suffixes of the names of the nftables tables for Services, NetworkPolicies and sleep.
@@ -53,7 +53,7 @@ pub struct ApiForward {
     pub is_way_of_agent: bool,
 }
 
-/// The inputs of the packet rules.
+/// The inputs of the firewall rules.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RuleInputs {
     /// The CIDR of all pods in the cluster.
@@ -106,10 +106,10 @@ fn check_nft(version: io::Result<String>, try_sample: impl FnOnce() -> io::Resul
     try_sample().map_err(|error| lacks(format!("version {number} refuses the rules of Services: {error}")))
 }
 
-/// Replaces the agent's packet rules by those for `wanted`.
+/// Replaces the agent's firewall rules by those for `wanted`.
 ///
 /// # Errors
-/// An error of nft. The old rules stay then.
+/// An error from nft. The old rules stay then.
 pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
     let table = table_name(&config.bridge);
     let has_ipv6 = Path::new(IPV6).exists();
@@ -168,25 +168,25 @@ pub(super) fn disable(bridge: &str) {
     }
 }
 
-/// The commands for nft that remove a table. The first command creates the table if it is missing, so that the deletion
+/// The nft commands that remove a table. The first command creates the table if it is missing, so that the deletion
 /// cannot fail.
 pub(super) fn delete_table(table: &str) -> String {
     format!("table ip {table}\ndelete table ip {table}\n")
 }
 
-/// The commands for nft that remove the agent's IPv6 table.
+/// The nft commands that remove the agent's IPv6 table.
 fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
     if has_ipv6 { format!("table ip6 {table}\ndelete table ip6 {table}\n") } else { String::new() }
 }
 
 /// The agent's rules, as input for nft. One transaction replaces them all. Their chains stay, because the removal of a
-/// hook drops the packets that wait for a stopped workload.
+/// hook drops the packets that wait for a workload that is scaled to zero.
 ///
-/// Chain `ports`: forwards the ports of the node, for packets from any sender. The pod must send its answers back
+/// Chain `ports`: forwards the ports of the node, for packets from any sender. The pod must send its replies back
 /// through the node, which restores the original addresses. So connections from the node's own 127.0.0.1, and from a
 /// pod to a port of its own node, get the bridge's address as their source (chain `postrouting`).
 ///
-/// Chain `guard`: keeps pods away from programs that listen only on the node's 127.0.0.1.
+/// Chain `guard`: keeps pods away from processes that listen only on the node's 127.0.0.1.
 ///
 /// Chain `segments`: lowers the segment size that a pod announces in TCP's first packet. A pod knows only the MTU of
 /// its own link, and the machine's link may have a smaller one, as in many clouds. Larger packets would be lost without
@@ -196,7 +196,7 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// ([`host_firewall`]).
 ///
 /// Chain `neighbours`: drops the ICMP redirects with which the kernel would tell a pod to reach another pod of the node
-/// directly. Answers would then bypass the rules of Services.
+/// directly. Replies would then bypass the rules of Services.
 ///
 /// Chains `dns_*`: pass the queries of pods to the node's DNS server, and block other machines from using that server.
 ///
@@ -306,9 +306,9 @@ flush table ip {table}
     )
 }
 
-/// The chains that forward the API calls of pods: `api_prerouting` for pods on the bridge, and `api_output` for pods in
-/// the node's network. For a pod in the node's network, the kernel picks a source address that fits `service`, and
-/// `server` may have no route back to it. So `api_postrouting` replaces the source address.
+/// The chains that forward the API calls of pods: `api_prerouting` for pods on the bridge, and `api_output` for pods on
+/// the host network. For a pod on the host network, the kernel picks a source address that fits `service`, and `server`
+/// may have no route back to it. So `api_postrouting` replaces the source address.
 fn api_chains(ApiForward { service, server, .. }: ApiForward, bridge: &str) -> String {
     let to = |address: SocketAddrV4| format!("ip daddr {} tcp dport {}", address.ip(), address.port());
     let to_service = to(service);
@@ -427,7 +427,7 @@ mod tests {
                 nft(damage).expect(damage);
                 apply(&config("mp0"), &wanted).expect("the rules");
                 let listed = run_nft(&["--handle", "list", "ruleset"], "").expect("a list");
-                // A table or a chain that is made again gets a new handle.
+                // A table or a chain that is created again gets a new handle.
                 let line =
                     |it: &str| if it.contains("{ #") { it } else { it.split('#').next().unwrap_or(it) }.to_owned();
                 listed.lines().map(line).collect::<Vec<_>>()
@@ -457,7 +457,7 @@ mod tests {
         assert_eq!(missing.to_string(), "install nftables 1.0.6 or newer: run nft: not found");
     }
 
-    /// Needs root. The network namespace ends with the test's thread.
+    /// Needs root. The network namespace is destroyed with the test's thread.
     #[test]
     fn this_nft_takes_the_sample_and_keeps_nothing_of_it() {
         let test = || {

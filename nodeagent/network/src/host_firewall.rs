@@ -8,7 +8,7 @@ use std::io;
 
 use crate::programs::{find_program, run};
 
-/// The bit of the packet mark with which the table of Services marks the first packet of a connection to a backend. The
+/// The bit of the packet mark with which the Services table marks the first packet of a connection to a backend. The
 /// agent copies it to the connection's mark, which all later packets of both directions have too.
 pub(super) const SERVICE_MARK: u32 = 0x4000;
 /// The UDP port on which node agents negotiate WireGuard paths (see `encryption/paths/hello.rs`). Only root may send
@@ -59,7 +59,7 @@ pub(super) fn add(rules: HostRules) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the rules that [`add`] has made.
+/// Removes the rules that [`add`] has created.
 pub(super) fn remove(rules: HostRules) -> io::Result<()> {
     let Some(iptables) = Iptables::find() else { return Ok(()) };
     for (name, rules) in rules {
@@ -71,7 +71,7 @@ pub(super) fn remove(rules: HostRules) -> io::Result<()> {
     Ok(())
 }
 
-/// The path of the program `iptables`.
+/// The path of the binary `iptables`.
 struct Iptables(String);
 
 impl Iptables {

@@ -3,8 +3,8 @@
 //!
 //! The address is the file's name, and the pod's uid is its content. The agent writes the file under a temporary name
 //! and then hard-links it to the final name, which fails if the address is taken. So no file is ever incomplete, even
-//! if another process uses the same directory. The agent does not flush the files to disk: after a power cut no pod of
-//! this node runs, and an empty or unreadable file means a free address.
+//! if another process uses the same directory. The agent does not flush the files to disk: after a power failure no pod
+//! of this node runs, and an empty or unreadable file means a free address.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
@@ -34,7 +34,7 @@ pub(super) struct Ipam {
 }
 
 impl Ipam {
-    /// Reads the address book below `data_dir`, and removes the files that a crash has left incomplete.
+    /// Reads the IPAM directory below `data_dir`, and removes the files that a crash has left incomplete.
     pub(super) fn open(data_dir: &Path, cidr: Cidr) -> Result<Self, NetError> {
         let dir = data_dir.join("ipam").join(format!("{}_{}", cidr.base, cidr.prefix));
         fs::create_dir_all(&dir).map_err(file_error("create directory", &dir))?;
@@ -227,8 +227,8 @@ mod tests {
         let mut ipam = Ipam::open(dir.path(), range).expect("open");
         let a = ipam.reserve("a").expect("reserve");
 
-        // In this order: a crash after the link and one before it, an empty file after a power cut, a second address of
-        // a pod, an address that no pod may have, and an unknown file.
+        // In this order: a crash after the link and one before it, an empty file after a power failure, a second
+        // address of a pod, an address that no pod may have, and an unknown file.
         for (name, text) in [
             (".draft-a", "a"),
             (".draft-b", "b"),

@@ -1,4 +1,4 @@
-//! Makes the rtnetlink messages that the pod network needs, and reads the answers.
+//! Builds the rtnetlink messages that the pod network needs, and reads the replies.
 //!
 //! The functions only build messages; the caller sends them. A *link* is a network interface. Each pod has a veth pair
 //! that connects it to the node's bridge. The *tunnel* is a VXLAN device for packets to pods on other nodes.
@@ -32,7 +32,7 @@ pub(super) struct VethPair<'a> {
     pub(super) mtu: Option<u32>,
 }
 
-/// Makes a veth pair: one end in the pod's namespace, the other one on the bridge. The pod's end cannot be brought up
+/// Creates a veth pair: one end in the pod's namespace, the other one on the bridge. The pod's end cannot be brought up
 /// in the same request: the kernel (`veth_open`) refuses that with ENOTCONN until the pair is complete.
 pub(super) fn create_pair(pair: &VethPair<'_>, netns: &Netns) -> RouteNetlinkMessage {
     let namespace = LinkAttribute::NetNsFd(netns.as_fd().as_raw_fd());
@@ -51,13 +51,13 @@ pub(super) fn create_pair(pair: &VethPair<'_>, netns: &Netns) -> RouteNetlinkMes
     RouteNetlinkMessage::NewLink(host)
 }
 
-/// Makes a bridge with a fixed MAC address. Otherwise the address would change when pods come and go.
+/// Creates a bridge with a fixed MAC address. Otherwise the address would change when pods come and go.
 pub(super) fn create_bridge(name: &str, mac: [u8; 6]) -> RouteNetlinkMessage {
     let kind = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]);
     RouteNetlinkMessage::NewLink(up(named(name, [LinkAttribute::Address(mac.to_vec()), kind])))
 }
 
-/// Makes the VXLAN device of the tunnel. The route of a packet tells the device to which node to send it.
+/// Creates the VXLAN device of the tunnel. The route of a packet tells the device to which node to send it.
 pub(super) fn create_tunnel(name: &str, port: u16) -> RouteNetlinkMessage {
     let options =
         vec![InfoVxlan::CollectMetadata(true), InfoVxlan::Gpe, InfoVxlan::Port(port), InfoVxlan::Learning(false)];
@@ -78,7 +78,7 @@ pub(super) fn set_alias(name: &str, alias: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(named(name, [LinkAttribute::IfAlias(alias.to_owned())]))
 }
 
-/// Puts a link into a group, which packet rules can test.
+/// Puts a link into a group, which firewall rules can test.
 pub(super) fn set_group(name: &str, group: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(named(name, [LinkAttribute::Group(group)]))
 }
@@ -154,15 +154,14 @@ pub(super) fn all_addresses() -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetAddress(message)
 }
 
-/// Reads an answer to [`all_addresses`]: an address of this machine, and the subnet of its link. `None` for a moving
-/// address.
+/// Reads a reply to [`all_addresses`]: an address of this machine, and the subnet of its link. `None` for a virtual IP.
 pub(super) fn own_address(answer: &RouteNetlinkMessage) -> Option<(Ipv4Addr, Cidr)> {
     let RouteNetlinkMessage::NewAddress(address) = answer else { return None };
     let ip = local_address(address).filter(|_| virtual_ip_address(address).is_none())?;
     Some((ip, Cidr::around(ip, address.header.prefix_len)))
 }
 
-/// The time after which the kernel removes a moving address that nobody has renewed.
+/// The time after which the kernel removes a virtual IP that nobody has renewed.
 pub(super) const VIRTUAL_IP_LIFETIME_S: u32 = 5;
 
 /// Parses a virtual IP and its remaining lifetime in seconds. Only virtual IPs are /32 addresses with such a short
@@ -243,7 +242,7 @@ pub(super) struct Hop {
 }
 
 impl Hop {
-    /// Reads the answer to [`look_up_route`]. `None` if it names no link.
+    /// Reads the reply to [`look_up_route`]. `None` if it names no link.
     pub(super) fn of(answer: &RouteNetlinkMessage) -> Option<Self> {
         let RouteNetlinkMessage::NewRoute(route) = answer else { return None };
         let mut link = None;
@@ -291,7 +290,7 @@ impl Link {
         self.is_bridge && self.mac.starts_with(&crate::mac_of(Ipv4Addr::UNSPECIFIED)[..2])
     }
 
-    /// Reads a netlink answer. `None` if it is not a link.
+    /// Reads a netlink reply. `None` if it is not a link.
     pub(super) fn of(message: RouteNetlinkMessage) -> Option<Self> {
         let RouteNetlinkMessage::NewLink(message) = message else { return None };
         let has_no_arp =

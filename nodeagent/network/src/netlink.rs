@@ -1,4 +1,4 @@
-//! A blocking rtnetlink socket. It can send several requests at once, and matches each answer to its request.
+//! A blocking rtnetlink socket. It can send several requests at once, and matches each reply to its request.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -12,7 +12,7 @@ use netlink_sys::{Socket, SocketAddr};
 
 use crate::netns::Netns;
 
-/// Size of the receive buffer. The kernel puts at most 32 KiB into one answer of a dump.
+/// Size of the receive buffer. The kernel puts at most 32 KiB into one reply of a dump.
 pub(super) const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 
 /// A connection to the kernel for the network namespace in which it was opened. Any thread may use it.
@@ -49,7 +49,7 @@ impl Netlink {
         Self::connect(netns.netlink_socket()?)
     }
 
-    /// Sends all requests at once. The kernel executes them in order and goes on after one that fails. Returns one
+    /// Sends all requests at once. The kernel executes them in order and continues after one that fails. Returns one
     /// result for each request.
     pub(super) fn batch(&mut self, requests: Vec<Request>) -> io::Result<Vec<io::Result<()>>> {
         let count = requests.len();

@@ -29,7 +29,7 @@ impl Netns {
         Self::at(Path::new(&format!("/proc/{pid}/ns/net")))
     }
 
-    /// Makes a new namespace.
+    /// Creates a new namespace.
     ///
     /// # Errors
     /// When the kernel refuses.

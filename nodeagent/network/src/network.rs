@@ -1,4 +1,4 @@
-//! Creates the node's bridge, connects pods to it, and maintains the packet rules of the pod network.
+//! Creates the node's bridge, connects pods to it, and maintains the firewall rules of the pod network.
 //! `network/others.rs` has the methods that concern the other nodes.
 
 mod others;
@@ -168,18 +168,18 @@ struct State {
     cluster_ip_sources: Option<Vec<Cidr>>,
     /// Detached pods whose veth may still exist, by uid, each with the time of its detach.
     detached: BTreeMap<String, Instant>,
-    /// The result of the last attempt to set up forwarding and the packet rules.
+    /// The result of the last attempt to set up forwarding and the firewall rules.
     rules_outcome: Result<(), String>,
     closed: bool,
 }
 
 impl Network {
-    /// Makes the bridge with its address, turns on forwarding and masquerade, and reads the records of addresses and
+    /// Creates the bridge with its address, turns on forwarding and masquerade, and reads the records of addresses and
     /// ports. If forwarding or masquerade cannot be turned on, [`Network::rules_outcome`] says why. A node that has
     /// encrypted before does so again, with the nodes that it knew then.
     ///
     /// # Errors
-    /// When the bridge cannot be made or the records cannot be read.
+    /// When the bridge cannot be created or the records cannot be read.
     pub fn open(config: NetConfig) -> Result<Self, NetError> {
         check_bridge_name(&config.bridge)?;
         let mut netlink = Netlink::open().map_err(|e| netlink_error("open a netlink socket for", &config.bridge, e))?;
@@ -222,7 +222,7 @@ impl Network {
     /// Gives the pod an address before [`Network::attach`]. A new address is none of `avoided`.
     ///
     /// # Errors
-    /// [`NetError::Exhausted`] when no address is free, or when the address book cannot be written.
+    /// [`NetError::Exhausted`] when no address is free, or when the IPAM directory cannot be written.
     pub fn reserve(&self, uid: &str, avoided: &BTreeSet<Ipv4Addr>) -> Result<Ipv4Addr, NetError> {
         self.shared.lock().ipam.reserve_except(uid, avoided)
     }
@@ -231,7 +231,8 @@ impl Network {
     /// uid gets the same address until [`Network::detach`].
     ///
     /// # Errors
-    /// [`NetError::Exhausted`] when no address is free, or an error of netlink or nft. The address stays reserved then.
+    /// [`NetError::Exhausted`] when no address is free, or an error from netlink or nft. The address stays reserved
+    /// then.
     pub fn attach(&self, uid: &str, netns: &Netns, mappings: &[PortMapping]) -> Result<PodNetwork, NetError> {
         check_uid(uid)?;
         let mut inside =
@@ -255,7 +256,7 @@ impl Network {
     /// Changes the `hostPort`s of a pod that is attached. If they stay the same, open connections are not touched.
     ///
     /// # Errors
-    /// An error of nft.
+    /// An error from nft.
     pub fn change_ports(&self, uid: &str, mappings: &[PortMapping]) -> Result<(), NetError> {
         let Some(pod_ip) = self.address(uid) else { return Ok(()) };
         let forwards: Vec<PortForward> = mappings.iter().map(|it| PortForward { mapping: *it, pod_ip }).collect();
@@ -269,8 +270,8 @@ impl Network {
         (self.shared.config.pod_cidr, self.shared.lock().cluster)
     }
 
-    /// The UDP ports of the tunnel and of WireGuard, and the ports of the node that are forwarded to pods. In a plain
-    /// cluster, a Service may have WireGuard's port.
+    /// The UDP ports of the tunnel and of WireGuard, and the ports of the node that are forwarded to pods. In an
+    /// unencrypted cluster, a Service may have WireGuard's port.
     pub(super) fn own_ports(&self) -> (Vec<u16>, Vec<PortForward>) {
         let config = &self.shared.config;
         let state = self.shared.lock();
@@ -301,7 +302,7 @@ impl Network {
     /// half a second later.
     ///
     /// # Errors
-    /// When the records of addresses and ports cannot be written, or an error of nft.
+    /// When the records of addresses and ports cannot be written, or an error from nft.
     pub fn detach(&self, uid: &str) -> Result<(), NetError> {
         check_uid(uid)?;
         self.shared.set_forwards(uid, Vec::new())?;
@@ -320,7 +321,7 @@ impl Network {
     /// returns, or has no address yet.
     ///
     /// # Errors
-    /// When the address book or the links cannot be read.
+    /// When the IPAM directory or the links cannot be read.
     pub fn reconcile(&self, live: impl FnOnce() -> HashSet<String>) -> Result<Vec<String>, NetError> {
         let mut state = self.shared.lock();
         let live = &live();
@@ -334,7 +335,7 @@ impl Network {
             match link.alias.strip_prefix(ALIAS) {
                 Some(uid) if live.contains(uid) => continue,
                 Some(uid) if !dead.iter().any(|d| d == uid) => dead.push(uid.to_owned()),
-                // The veth belongs to a live pod. The agent was killed after it made the veth and before it set the
+                // The veth belongs to a live pod. The agent was killed after it created the veth and before it set the
                 // alias.
                 None if names.contains(&link.name) => continue,
                 _ => {}
@@ -349,7 +350,7 @@ impl Network {
     /// does not use the agent's in-memory state, and takes no lock.
     ///
     /// # Errors
-    /// When the links or the address book cannot be read.
+    /// When the links or the IPAM directory cannot be read.
     pub fn attachments(&self) -> Result<BTreeMap<String, Attachment>, NetError> {
         let config = &self.shared.config;
         let mut netlink = Netlink::open().map_err(|e| netlink_error("open a netlink socket for", &config.bridge, e))?;
@@ -386,7 +387,7 @@ impl Network {
     /// Sets the CIDR of all pods in the cluster. From now on packets within it keep their source address.
     ///
     /// # Errors
-    /// An error of nft.
+    /// An error from nft.
     pub fn set_cluster(&self, cluster: Option<Cidr>) -> Result<(), NetError> {
         let mut state = self.shared.lock();
         if std::mem::replace(&mut state.cluster, cluster) == cluster {
@@ -398,7 +399,7 @@ impl Network {
     /// Sets where the node forwards the API calls of pods. Open connections keep their API server.
     ///
     /// # Errors
-    /// An error of nft. [`Network::repair`] tries again.
+    /// An error from nft. [`Network::repair`] tries again.
     pub fn set_api(&self, api: Option<ApiForward>) -> Result<(), NetError> {
         let mut state = self.shared.lock();
         if std::mem::replace(&mut state.api, api) == api {
@@ -407,26 +408,26 @@ impl Network {
         firewall::apply(&self.shared.config, &state.rules()).map_err(NetError::Rules)
     }
 
-    /// Whether [`Network::open`] or the last [`Network::repair`] has set up forwarding and the packet rules.
+    /// Whether [`Network::open`] or the last [`Network::repair`] has set up forwarding and the firewall rules.
     ///
     /// # Errors
-    /// A text that names the missing program or the failed step.
+    /// A message that names the missing binary or the failed step.
     pub fn rules_outcome(&self) -> Result<(), String> {
         self.shared.lock().rules_outcome.clone()
     }
 
-    /// Whether another program has deleted the packet rules. This costs one request to the kernel, and takes no lock.
+    /// Whether another process has deleted the firewall rules. This costs one request to the kernel, and takes no lock.
     #[must_use]
     pub fn has_lost_rules(&self) -> bool {
         firewall::table_exists(&firewall::table_name(&self.shared.config.bridge)).is_ok_and(|there| !there)
     }
 
-    /// Restores forwarding, packet rules and routes, which other programs may have changed.
+    /// Restores forwarding, firewall rules and routes, which other processes may have changed.
     ///
     /// # Errors
     /// As [`Network::set_nodes`].
     pub fn repair(&self) -> Result<(), NetError> {
-        // The next two calls run without the lock, because iptables waits while another program changes the rules.
+        // The next two calls run without the lock, because iptables waits while another process changes the rules.
         let prepared = self.shared.prepare_machine();
         let were_gone = self.has_lost_rules();
         let repaired = self.shared.update_others(OtherNodes::invalidate_rules);
@@ -438,7 +439,7 @@ impl Network {
 
         if were_gone {
             // Connections that began while the rules were missing have no address translation. The kernel does not add
-            // it later, so the agent deletes the kernel's entries for these connections.
+            // it later, so the agent deletes the conntrack entries for these connections.
             let ports: Vec<(u8, u16)> = state.ports.all().iter().filter_map(PortForward::conntrack_key).collect();
             let pods = self.shared.config.pod_cidr;
             delete_connections(|opened| pods.contains(opened.from) || ports.contains(&(opened.protocol, opened.port)));
@@ -448,11 +449,11 @@ impl Network {
     }
 }
 
-/// Removes the packet rules, the routes, the tunnel, the WireGuard device and the bridge of an agent that does not run.
-/// The links of its pods go away with the pods' namespaces.
+/// Removes the firewall rules, the routes, the tunnel, the WireGuard device and the bridge of an agent that does not
+/// run. The links of its pods go away with the pods' namespaces.
 ///
 /// # Errors
-/// An error of netlink.
+/// An error from netlink.
 pub fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
     check_bridge_name(bridge)?;
     firewall::disable(bridge);
@@ -469,7 +470,7 @@ impl Drop for Network {
         self.shared.lock().closed = true;
         self.shared.changed.notify_all();
         if let Some(reaper) = self.reaper.take() {
-            // An error would mean that the thread has panicked. Outside of tests a panic ends the whole process.
+            // An error would mean that the thread has panicked. Outside of tests a panic aborts the whole process.
             let _ = reaper.join();
         }
     }
@@ -491,7 +492,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes exactly these port forwards for the pod. It holds the lock while `nft` runs, so that older rules never
+    /// Creates exactly these port forwards for the pod. It holds the lock while `nft` runs, so that older rules never
     /// replace newer ones. Other threads seldom have to wait for that, because few pods have a `hostPort`.
     fn set_forwards(&self, uid: &str, forwards: Vec<PortForward>) -> Result<(), NetError> {
         let mut state = self.lock();
@@ -502,8 +503,8 @@ impl Shared {
             return Ok(());
         }
 
-        // The rules are made again even if the ports are recorded already: an earlier call may have recorded them and
-        // then failed to make the rules.
+        // The rules are created again even if the ports are recorded already: an earlier call may have recorded them
+        // and then failed to make the rules.
         firewall::apply(&self.config, &state.rules()).map_err(NetError::Ports)?;
         if !ports.is_empty() {
             delete_connections(|opened| ports.contains(&(opened.protocol, opened.port)));
@@ -518,7 +519,7 @@ impl Shared {
     }
 
     /// Connects the pod to the bridge with a veth pair. Returns the name of the node's end, and the interface index of
-    /// the pod's end. Reuses an existing pair if it is complete and belongs to the pod's present sandbox.
+    /// the pod's end. Reuses an existing pair if it is complete and belongs to the pod's current sandbox.
     fn connect(
         &self,
         host: &mut Netlink,
@@ -557,7 +558,7 @@ impl Shared {
         Err(netlink_error("find a free veth name for pod", uid, Errno::EEXIST.into()))
     }
 
-    /// Makes a veth and sets its alias. If there is a link with this name already, returns that link instead.
+    /// Creates a veth and sets its alias. If there is a link with this name already, returns that link instead.
     fn create(
         &self,
         host: &mut Netlink,
@@ -586,13 +587,13 @@ impl Shared {
         }
     }
 
-    /// Puts the veths of running pods into their groups. Agents before version 0.1.2 have made them without one.
+    /// Puts the veths of running pods into their groups. Agents before version 0.1.2 have created them without one.
     fn group_veths(&self) -> Result<(), NetError> {
         let state = &mut *self.lock();
         for link in self.veths(&mut state.netlink)? {
             let Some(ip) = link.alias.strip_prefix(ALIAS).and_then(|uid| state.ipam.get(uid)) else { continue };
             let grouped = state.netlink.call(links::set_group(&link.name, bridge_filter::group_of(ip)), 0);
-            // The veth of a pod that ends may be gone by now.
+            // The veth of a terminating pod may be gone by now.
             ignore_errno(grouped, Errno::ENODEV).map_err(|e| netlink_error("set the group of veth", &link.name, e))?;
         }
         Ok(())
@@ -634,7 +635,7 @@ impl Shared {
     }
 }
 
-/// Deletes the kernel's entries for these UDP and SCTP connections, so that new packets follow the present rules.
+/// Deletes the conntrack entries for these UDP and SCTP connections, so that new packets follow the current rules.
 pub(super) fn delete_connections(is_selected: impl Fn(&conntrack::Connection) -> bool) {
     if let Err(error) = conntrack::delete_entries(is_selected) {
         tracing::warn!(%error, "who has sent by UDP or SCTP before may go on to reach the wrong pod, or nobody");
@@ -710,7 +711,7 @@ fn ensure_bridge(netlink: &mut Netlink, config: &NetConfig) -> Result<u32, NetEr
     }
 
     let mut requests = vec![(links::set_up(link.index), 0)];
-    // Removes old addresses: the node's pod CIDR may have changed since the bridge was made.
+    // Removes old addresses: the node's pod CIDR may have changed since the bridge was created.
     for message in netlink.dump(links::all_addresses()).map_err(|e| netlink_error("list addresses of", name, e))? {
         let RouteNetlinkMessage::NewAddress(address) = message else { continue };
         let is_ours = address.attributes.contains(&AddressAttribute::Local(IpAddr::V4(gateway)))

@@ -14,7 +14,7 @@ const HEADERS: usize = 16 + 4;
 const AF_INET: u8 = 2;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
-/// The upper byte of the kinds of messages about packet rules.
+/// The upper byte of the kinds of messages about firewall rules.
 pub(crate) const NFNL_SUBSYS_NFTABLES: u16 = 10;
 /// The flag of an attribute whose value is a list of attributes.
 pub(crate) const NESTED: u16 = 1 << 15;
@@ -65,7 +65,7 @@ pub(crate) fn request(bytes: &[u8]) -> io::Result<()> {
     receive(&socket, |_| {})
 }
 
-/// Reads one answer completely: all parts of a dump, or the acknowledgement.
+/// Reads one reply completely: all parts of a dump, or the acknowledgement.
 pub(crate) fn receive(socket: &Socket, mut on_message: impl FnMut(&[u8])) -> io::Result<()> {
     let mut answer = Vec::with_capacity(RECEIVE_BUFFER_BYTES);
     loop {

@@ -46,7 +46,7 @@ impl OtherNode {
     }
 }
 
-/// The inputs of the packet rules that depend on the other nodes.
+/// The inputs of the firewall rules that depend on the other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NodeRules {
     /// The nodes that may send through the tunnel, the VXLAN device that carries packets of pods between nodes.
@@ -77,7 +77,7 @@ impl OtherNodes {
     /// Reads the state that an earlier agent has left on the disk and in the kernel.
     pub(crate) fn open(config: &NetConfig) -> Result<Self, NetError> {
         let mut netlink = Netlink::open().map_err(|e| netlink_error("open a netlink socket for", &config.bridge, e))?;
-        // Removes a tunnel device with another port, because the packet rules will guard only the configured port.
+        // Removes a tunnel device with another port, because the firewall rules will guard only the configured port.
         routes::find_tunnel(&mut netlink, config)?;
         let existing = route_table::read(&mut netlink, RouteKey::is_of_pods)?;
         let (encryption, saved) = Encryption::open(&mut netlink, config);
@@ -100,13 +100,14 @@ impl OtherNodes {
         })
     }
 
-    /// Makes the next update give the packet rules to the kernel, also if they have not changed.
+    /// Makes the next update load the firewall rules into the kernel, even if they have not changed.
     pub(crate) fn invalidate_rules(&mut self) {
         self.has_rules = false;
     }
 
-    /// Makes the devices, routes and rules match [`OtherNodes::view`]. `load` gives packet rules to the kernel. They
-    /// come before the routes, so that there is no moment in which hosts other than nodes can send into the tunnel.
+    /// Makes the devices, routes and rules match [`OtherNodes::view`]. `load` loads firewall rules into the kernel.
+    /// They come before the routes, so that there is no moment in which hosts other than nodes can send into the
+    /// tunnel.
     ///
     /// # Errors
     /// As [`crate::Network::set_nodes`].
@@ -147,7 +148,7 @@ impl OtherNodes {
         loaded.map_err(NetError::Rules)?;
         let Some(plan) = plan else { return Ok(()) };
 
-        // In the stage Sending, the tunnel is there for nodes that still send plain packets.
+        // In encryption stage `Sending`, the tunnel is there for nodes that still send unencrypted packets.
         let tunnel = routes::make_tunnel(&mut self.netlink, config, &plan)?;
         self.set_rules(NodeRules { tunnel_peers, encryption }, &load).map_err(NetError::Rules)?;
         if let Some(encrypted) = encrypted.filter(|_| stage >= Stage::Sending) {
@@ -183,7 +184,7 @@ impl OtherNodes {
         (self.mtus.next_round(answering(answers, ProbeResult::PodNetwork), pod_packets), pod_packets)
     }
 
-    /// Records the answers to small echoes, and those to the echoes of [`OtherNodes::next_sizes`].
+    /// Records the replies to small echoes, and those to the echoes of [`OtherNodes::next_sizes`].
     pub(crate) fn record(
         &mut self,
         config: &NetConfig,
@@ -256,7 +257,7 @@ impl OtherNodes {
         }
     }
 
-    /// A plain path is never listed as undecided: a node may ignore echoes for ever.
+    /// An unencrypted path is never listed as undecided: a node may ignore echoes for ever.
     fn notable_unencrypted_path(&self, node: &OtherNode) -> Option<NodePath> {
         let is_broken = node.unencrypted_route().is_some_and(|route| self.probed.is_broken(route.via));
         let mtu = self.mtus.mtu(node.pod_cidr);
@@ -275,7 +276,7 @@ fn unencrypted_route(pod_cidr: Cidr, address: Option<IpAddr>) -> Option<NodeRout
     Some(NodeRoute { pod_cidr, via })
 }
 
-/// Adds the nodes that a plain network cannot reach because of an IPv6 address.
+/// Adds the nodes that an unencrypted network cannot reach because of an IPv6 address.
 fn with_ipv6_nodes(unreachable: Vec<String>, view: &ClusterView) -> Vec<String> {
     let reason = "a node with an IPv6 address needs an encrypted network: run `minictl network encrypt`";
     let is_ipv6 = |address: Option<IpAddr>| address.is_some_and(|address| address.is_ipv6());
@@ -284,7 +285,7 @@ fn with_ipv6_nodes(unreachable: Vec<String>, view: &ClusterView) -> Vec<String> 
     lost.map(|node| node.describe(reason)).chain(others).collect()
 }
 
-/// The pod CIDRs of the nodes that have given this answer.
+/// The pod CIDRs of the nodes that have given this reply.
 fn answering(answers: &[(NodeRoute, ProbeResult)], wanted: ProbeResult) -> impl Iterator<Item = Cidr> {
     answers.iter().filter(move |(_, answer)| *answer == wanted).map(|(node, _)| node.pod_cidr)
 }

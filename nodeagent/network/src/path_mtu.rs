@@ -2,9 +2,9 @@
 //! drop large packets and their fragments (RFC 2923).
 //!
 //! The caller works in rounds. It sends one echo request for each of [`MtuSearch::sizes`], waits, and gives the sizes
-//! of the answers to [`MtuSearch::record`]. All sizes are those of whole IPv4 packets, in bytes.
+//! of the replies to [`MtuSearch::record`]. All sizes are those of whole IPv4 packets, in bytes.
 
-/// The size of an echo that every path carries. A round without its answer says nothing about the MTU.
+/// The size of an echo that every path carries. A round without its reply says nothing about the MTU.
 pub(crate) const SMALL_BYTES: u32 = 35;
 /// The lowest result. Every IPv4 host accepts packets of this size (RFC 791).
 const MIN_BYTES: u32 = 576;
@@ -17,7 +17,7 @@ const PARTS: u32 = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MtuSearch {
     full: u32,
-    /// The present result. It is `full` unless the path is narrow.
+    /// The current result. It is `full` unless the path has a reduced MTU.
     found: u32,
     phase: Phase,
 }
@@ -103,7 +103,7 @@ impl MtuSearch {
 mod tests {
     use super::*;
 
-    /// Makes rounds until the search is decided, and returns their number.
+    /// Runs rounds until the search is decided, and returns their number.
     fn run(search: &mut MtuSearch, mut passes: impl FnMut(u32) -> bool) -> usize {
         let decided = (1..100).find(|_| {
             search.record(&search.sizes().into_iter().filter(|size| passes(*size)).collect::<Vec<_>>());

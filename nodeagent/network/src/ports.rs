@@ -1,5 +1,5 @@
 //! Records which ports of the node are forwarded to pods (`hostPort`), in one small file per pod below
-//! `<data-dir>/ports/`. A restarted agent reads these files before it makes its packet rules, so the ports stay
+//! `<data-dir>/ports/`. A restarted agent reads these files before it installs its firewall rules, so the ports stay
 //! forwarded.
 
 use std::collections::{BTreeMap, HashSet};

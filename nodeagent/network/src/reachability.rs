@@ -1,12 +1,12 @@
 //! Finds out whether the other nodes can be reached over the pod network, and which of them need the tunnel. Some
 //! networks silently drop packets with addresses that they do not know, such as those of pods.
 //!
-//! So each agent probes the other nodes: it sends an ICMP echo request over the pod network and, if no answer comes,
+//! So each agent probes the other nodes: it sends an ICMP echo request over the pod network and, if no reply comes,
 //! another one to the node's own address. A node that answers only the second request shows that the network drops
 //! packets of pods.
 //!
 //! There are two *paths* to the pods of a node. The direct path sends packets unchanged. The *tunnel* wraps them in UDP
-//! between the nodes' own addresses (VXLAN). A probe *fails* if only the second request gets an answer.
+//! between the nodes' own addresses (VXLAN). A probe *fails* if only the second request gets a reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -26,14 +26,14 @@ pub(super) const PROBES_AT_A_TIME: usize = 64;
 /// the normal interval, because the node may be down for long.
 const MAX_FREQUENT_PROBES: u32 = 20;
 
-/// The answer of a node to a probe.
+/// The reply of a node to a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ProbeResult {
     /// The node answered over the pod network.
     PodNetwork,
     /// The node answered only at its own address.
     NodeOnly,
-    /// No answer. The node may be down or may ignore echo requests, so this says nothing about the path to its pods.
+    /// No reply. The node may be down or may ignore echo requests, so this says nothing about the path to its pods.
     NoAnswer,
 }
 
@@ -44,7 +44,7 @@ pub enum Reachability {
     Unknown,
     /// No node is known to be unreachable, and at least one has answered, or there is no other node.
     Complete,
-    /// Pods of some nodes cannot be reached. The text gives the reason and names some of these nodes.
+    /// Pods of some nodes cannot be reached. The message gives the reason and names some of these nodes.
     Broken(String),
 }
 
@@ -53,10 +53,10 @@ pub enum Reachability {
 struct NodeState {
     /// Whether packets to the node's pods go through the tunnel, even if the two nodes share a link.
     uses_tunnel: bool,
-    /// Whether a probe has succeeded on the present path. Such a path must reach its limit of failed probes twice
+    /// Whether a probe has succeeded on the current path. Such a path must reach its limit of failed probes twice
     /// before the agent switches to the other path, because the node may only be restarting.
     has_worked: bool,
-    /// Failed probes since the last answer over the pod network or the last change of the path.
+    /// Failed probes since the last reply over the pod network or the last change of the path.
     failures: u32,
     /// Number of all probes of this node.
     probes: u32,
@@ -65,7 +65,7 @@ struct NodeState {
 }
 
 impl NodeState {
-    /// Records an answer. `may_use_tunnel`: the agent may switch to the tunnel.
+    /// Records a reply. `may_use_tunnel`: the agent may switch to the tunnel.
     fn record(&mut self, answer: ProbeResult, may_use_tunnel: bool) {
         self.probes = self.probes.saturating_add(1);
         match answer {
@@ -130,7 +130,7 @@ impl ProbedNodes {
         batch
     }
 
-    /// Records answers. Returns whether the path to any node changes.
+    /// Records replies. Returns whether the path to any node changes.
     pub(super) fn record(&mut self, answers: &[(NodeRoute, ProbeResult)], tunnel: Tunnel) -> bool {
         let before = self.tunnelled();
         for (node, answer) in answers {
@@ -204,7 +204,7 @@ mod tests {
         nodes
     }
 
-    /// Each case has the answers in order (`p`: over the pod network, `n`: only at the node's own address, `-`: none),
+    /// Each case has the replies in order (`p`: over the pod network, `n`: only at the node's own address, `-`: none),
     /// then whether the tunnel is used in the end, and the expected reachability.
     #[test]
     fn a_path_that_does_not_work_is_left() {

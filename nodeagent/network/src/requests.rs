@@ -90,7 +90,7 @@ pub(super) fn ignore_errno(result: io::Result<()>, errno: Errno) -> io::Result<(
     result.or_else(|error| if is_errno(&error, errno) { Ok(()) } else { Err(error) })
 }
 
-/// Makes the error for a link that the kernel has not created. `module` is the driver of that kind of link.
+/// Creates the error for a link that the kernel has not created. `module` is the driver of that kind of link.
 pub(super) fn creation_error(operation: &'static str, module: &'static str, name: &str, source: io::Error) -> NetError {
     if is_errno(&source, Errno::EOPNOTSUPP) {
         return NetError::MissingModule(module);
@@ -98,7 +98,7 @@ pub(super) fn creation_error(operation: &'static str, module: &'static str, name
     netlink_error(operation, name, source)
 }
 
-/// Makes a netlink error that names the operation and the object.
+/// Creates a netlink error that names the operation and the object.
 pub(super) fn netlink_error(operation: &'static str, object: &str, source: io::Error) -> NetError {
     NetError::Netlink { operation, object: object.to_owned(), source }
 }

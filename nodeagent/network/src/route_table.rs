@@ -42,7 +42,7 @@ impl RouteKey {
 }
 
 /// Where a route sends packets. `link` is the index of a link. `source` is this node's address in the pod network: the
-/// node's own packets get it as their sender, so that the answers come back the same way.
+/// node's own packets get it as their sender, so that the replies come back the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NextHop {
     /// The node at this address, which is on the same link.
@@ -129,7 +129,7 @@ fn message(key: &RouteKey, route: &AgentRoute) -> RouteMessage {
     message
 }
 
-/// `None` for a route that no agent has made.
+/// `None` for a route that no agent has created.
 fn parse(answer: &RouteNetlinkMessage) -> Option<(RouteKey, AgentRoute)> {
     let RouteNetlinkMessage::NewRoute(RouteMessage { header, attributes, .. }) = answer else { return None };
     if header.protocol != links::ROUTE_PROTOCOL {

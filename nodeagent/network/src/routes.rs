@@ -1,4 +1,4 @@
-//! Makes the plain routes to the pods of other nodes.
+//! Creates the unencrypted routes to the pods of other nodes.
 //!
 //! A node on the same link (network segment) is the gateway of its own pods: packets go there unchanged. Packets to any
 //! other node go through the *tunnel*, a VXLAN device (RFC 7348) that wraps them in UDP.
@@ -8,7 +8,7 @@
 //! headers (VXLAN's generic protocol extension).
 //!
 //! Two nodes do not tell each other which path they use. So each node must expect the other node's packets through the
-//! tunnel, even if it sends its own packets directly. For that it needs the tunnel device, and a packet rule that
+//! tunnel, even if it sends its own packets directly. For that it needs the tunnel device, and a firewall rule that
 //! accepts these packets.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -54,7 +54,7 @@ pub enum Tunnel {
     Never,
 }
 
-/// The path of plain packets to the pods of another node.
+/// The path of unencrypted packets to the pods of another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NodePath {
     /// Directly to the node at this address, which is on the same link and is the gateway of its pods.
@@ -224,11 +224,11 @@ pub(super) fn make_tunnel(netlink: &mut Netlink, config: &NetConfig, plan: &Rout
     Ok(ensure_tunnel(netlink, config, mtu).map_err(|error| chain(&error)))
 }
 
-/// Makes the planned routes and removes the other routes to pods. If one route cannot be made, the others are still
-/// made. Returns a text for each node whose pods cannot be reached.
+/// Creates the planned routes and removes the other routes to pods. If one route cannot be created, the others are
+/// still created. Returns a message for each node whose pods cannot be reached.
 ///
 /// # Errors
-/// An error of netlink.
+/// An error from netlink.
 pub(super) fn apply(
     netlink: &mut Netlink,
     config: &NetConfig,
@@ -264,7 +264,7 @@ pub(super) fn apply(
     Ok(plan.unreachable.iter().map(|(node, why)| format!("{} at {}: {why}", node.pod_cidr, node.via)).collect())
 }
 
-/// Makes an error from the texts for the nodes whose pods cannot be reached, if there are any.
+/// Creates an error from the messages for the nodes whose pods cannot be reached, if there are any.
 pub(super) fn outcome(mut unreachable: Vec<String>) -> Result<(), NetError> {
     let nodes = unreachable.len();
     unreachable.truncate(MAX_NAMED_NODES);
@@ -287,7 +287,7 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
         }
     };
 
-    // Packets may come through the tunnel although their answers go directly or through WireGuard. The reverse path
+    // Packets may come through the tunnel although their replies go directly or through WireGuard. The reverse path
     // filter must be loose or off for that, and the loose mode works only on a link with an address. udev sets the
     // filter shortly after a link appears, so the agent checks it with each update of the routes.
     set_single_addresses(netlink, &name, link.index, vec![(config.pod_cidr.gateway(), AddressScope::Link)])?;
@@ -306,7 +306,7 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
 /// all missing routes.
 ///
 /// # Errors
-/// An error of netlink.
+/// An error from netlink.
 pub(super) fn find_tunnel(netlink: &mut Netlink, config: &NetConfig) -> Result<Option<Link>, NetError> {
     let mut existing = find_link(netlink, &tunnel_name(&config.bridge))?;
     if let Some(old) = existing.take_if(|link| link.tunnel_port.is_some_and(|port| port != config.tunnel_port)) {

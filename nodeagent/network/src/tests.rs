@@ -1,5 +1,6 @@
-//! Tests of the pod network on the real kernel. Each test is a node in a network namespace of its own, which ends with
-//! the test's thread. The tests need root, `nft` (Debian: nftables), `ip` (iproute2) and `unshare` (util-linux).
+//! Tests of the pod network on the real kernel. Each test is a node in a network namespace of its own, which is
+//! destroyed with the test's thread. The tests need root, `nft` (Debian: nftables), `ip` (iproute2) and `unshare`
+//! (util-linux).
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -83,7 +84,7 @@ pub(crate) fn ip_says(netns: &Netns, args: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Sends a text from one pod to another and back.
+/// Sends a message from one pod to another and back.
 fn talk(from: &Netns, to: &Netns, ip: Ipv4Addr) {
     let address = SocketAddr::new(IpAddr::V4(ip), 8080);
     let listener = to.run(|| TcpListener::bind(address)).expect("enter").expect("listen");
@@ -232,13 +233,13 @@ fn reconcile_keeps_only_the_living() {
             network.attach(&format!("uid-{n}"), space, &[]).expect("attach");
         }
 
-        // An agent was killed after it made this veth and before it set the alias.
+        // An agent was killed after it created this veth and before it set the alias.
         let unmarked = Command::new("ip")
             .args(["link", "add", "mp123456789abc", "master", BRIDGE, "type", "veth", "peer", "name", "x"])
             .status();
         assert!(unmarked.expect("run ip; install iproute2").success());
 
-        // Another program's veth: it has no alias and is not on the agent's bridge.
+        // Another process's veth: it has no alias and is not on the agent's bridge.
         let foreign =
             Command::new("ip").args(["link", "add", "mpforeign", "type", "veth", "peer", "name", "y"]).status();
         assert!(foreign.expect("run ip").success());
@@ -355,7 +356,7 @@ fn nodes_reach_each_others_pods_with_masquerade_beyond() {
         here.set_routes(&[to("10.99.1.0/24", [192, 168, 77, 2])]).expect("routes");
         here.set_routes(&[to("10.99.1.0/24", [192, 168, 77, 2])]).expect("the same again");
 
-        // The packet rules are made in the caller's network namespace.
+        // The firewall rules are created in the caller's network namespace.
         let back = other.run(|| there.set_routes(&[to("10.99.0.0/24", [192, 168, 77, 1])]));
         back.expect("enter").expect("routes");
         let routes = Command::new("ip").args(["route"]).output().expect("run ip");
@@ -376,7 +377,7 @@ fn wire(here: (&str, &str), there: (&str, &str), other: &Netns) {
     ip(&["addr", "add", here.1, "dev", here.0]);
 }
 
-/// Makes a link to another namespace. The end here becomes a port of the bridge with this index; 0: of none.
+/// Creates a link to another namespace. The end here becomes a port of the bridge with this index; 0: of none.
 fn plug(here: &str, bridge_index: u32, there: (&str, &str), other: &Netns) {
     let pair = links::VethPair {
         host_name: here,
@@ -460,7 +461,7 @@ fn nodes_that_share_no_link_reach_each_others_pods() {
         sender.join().expect("sent");
         assert_eq!(all.len(), 1 << 20);
 
-        // The router is not a node. It has a route into the tunnel, but the packet rules drop its packets.
+        // The router is not a node. It has a route into the tunnel, but the firewall rules drop its packets.
         let knock = || {
             let at = SocketAddr::new(IpAddr::V4(pod_a.ip), 8083);
             let _listener = a.run(|| TcpListener::bind(at)).expect("enter").expect("listen");
@@ -574,7 +575,7 @@ fn a_node_with_two_addresses_reaches_others_pods() {
             })
             .expect("enter");
         other.run(|| ip(&["route", "add", "default", "via", "192.168.2.1"])).expect("enter");
-        // Packets that come through the router arrive on another link than the answers leave by.
+        // Packets that come through the router arrive on another link than the replies leave by.
         for link in ["all", "up0"] {
             std::fs::write(format!("/proc/sys/net/ipv4/conf/{link}/rp_filter"), "0").expect("sysctl");
         }
@@ -774,7 +775,7 @@ fn a_load_balancer_accepts_only_its_source_ranges() {
             }
         }
 
-        // A firewall service deletes the table, and the agent brings it back with its gates.
+        // A firewall service deletes the table, and the agent brings it back with its source filters.
         nft("delete table ip minipod_mptest0_services");
         rules.check().expect("checked");
         rules.apply(&network, ServiceChanges::new(), &ServiceExclusions::default()).expect("rules");

@@ -14,9 +14,9 @@ use crate::route_table::{AgentRoutes, NextHop, RouteKey};
 struct PathSearch {
     next_hop: NextHop,
     search: MtuSearch,
-    /// The number of packets that this node's pods had sent at the last round that got an answer.
+    /// The number of packets that this node's pods had sent at the last round that got a reply.
     pod_packets: Option<u64>,
-    /// Whether the last round got an answer and has left the search undecided.
+    /// Whether the last round got a reply and has left the search undecided.
     is_under_way: bool,
 }
 
@@ -73,7 +73,7 @@ impl UnencryptedMtus {
         self.0.values().any(|path| path.is_under_way)
     }
 
-    /// The MTU of the path to these pods in bytes, if the path is narrow.
+    /// The MTU of the path to these pods in bytes, if the path has a reduced MTU.
     pub(crate) fn mtu(&self, pods: Cidr) -> Option<u32> {
         self.0.get(&pods)?.search.mtu()
     }
@@ -89,7 +89,7 @@ mod tests {
         let via = |last: u8| std::iter::once((pods, NextHop::Neighbour([10, 0, 0, last].into()), 1_500));
         let mut mtus = UnencryptedMtus::default();
 
-        // Makes a round on a path that carries everything, and returns whether the round had any echo.
+        // Runs a round on a path that carries everything, and returns whether the round had any echo.
         let round = |mtus: &mut UnencryptedMtus, is_reached: bool, pod_packets: u64| {
             let asked = mtus.next_round(is_reached.then_some(pods).into_iter(), pod_packets);
             assert!(!mtus.record(&asked, &asked, pod_packets) && !mtus.is_undecided());

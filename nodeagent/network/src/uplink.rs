@@ -65,7 +65,7 @@ fn uplink_route(mut routes: Vec<Route>, vpn_links: &[u32], target: Ipv4Addr) -> 
         return Some(routes.swap_remove(overridden));
     }
 
-    // A VPN that deletes the default route leaves a route to its server through the former router.
+    // A VPN that deletes the default route leaves a route to its server through the previous router.
     routes.into_iter().find(|route| route.destination.prefix == 32 && route.has_gateway && !route.leads_into(vpn_links))
 }
 

@@ -35,7 +35,7 @@ pub struct PasswordVerifier {
 }
 
 impl PasswordVerifier {
-    /// Checks the header `Authorization` of a request for the Ingress `source`. Returns the user's name.
+    /// Checks the `Authorization` header of a request for the Ingress `source`. Returns the user's name.
     pub async fn check(&self, auth: &BasicAuth, source: &str, headers: &HeaderMap) -> Result<String, LocalReply> {
         let credentials = headers.get(header::AUTHORIZATION).and_then(|value| hashes::credentials(value.as_bytes()));
         let (user, password) = credentials.ok_or_else(|| challenge(auth, "the route needs a name and a password"))?;
@@ -61,7 +61,7 @@ impl PasswordVerifier {
             return Ok(user);
         }
 
-        // The thread holds the locks, because it goes on when the client leaves.
+        // The thread holds the locks, because it continues when the client disconnects.
         let turn = self.namespaces.of_namespace(source).lock_owned().await;
         let hashing = Arc::clone(&self.hashing).lock_owned().await;
         let verify = move || {

@@ -24,7 +24,7 @@ pub struct AuthRequest<'a> {
     pub backend: Option<&'a Backend>,
     /// The request.
     pub values: TemplateValues<'a>,
-    /// Its header `Proxy-Authorization`, which only the login server gets.
+    /// Its header `Proxy-Authorization`, which only the auth server gets.
     pub proxy_authorization: Option<HeaderValue>,
     /// The counters of the route.
     pub stats: &'a Stats,
@@ -41,7 +41,7 @@ impl AuthRequest<'_> {
         let method =
             auth.method.as_deref().map_or(Ok(Method::GET), str::parse).map_err(|_| LocalReply::misconfigured())?;
 
-        // A login server may have rules for paths, so it gets the normal form.
+        // An auth server may have rules for paths, so it gets the normalized form.
         let normal = TemplateValues { uri: self.values.target.path_and_query(), ..self.values };
         let failed = || LocalReply::new(StatusCode::INTERNAL_SERVER_ERROR, "the external authentication has failed");
         let mut headers = headers(auth, &normal, head)?;
@@ -98,19 +98,19 @@ fn is_reserved(auth: &ExternalAuth, name: &str) -> bool {
     identity_headers(auth).any(|(reserved, _)| hops::is_same_name(reserved, name))
 }
 
-/// Each header for the backend, with its name in the login server's answer. An entry is `NAME` or `NAME=SOURCE`.
+/// Each header for the backend, with its name in the auth server's response. An entry is `NAME` or `NAME=SOURCE`.
 fn identity_headers(auth: &ExternalAuth) -> impl Iterator<Item = (&str, &str)> {
     auth.response_headers.iter().map(|entry| entry.split_once('=').unwrap_or((entry, entry)))
 }
 
-/// Removes the client's own values of the headers that the login server sets.
+/// Removes the client's own values of the headers that the auth server sets.
 pub fn remove_identity_headers(auth: &ExternalAuth, headers: &mut HeaderMap) {
     hops::remove_where(headers, |name| is_reserved(auth, name));
 }
 
 fn headers(auth: &ExternalAuth, values: &TemplateValues<'_>, head: &Parts) -> Result<HeaderMap, LocalReply> {
     let mut headers = head.headers.clone();
-    // A client's credentials must reach the login server, even if that replaces them for the backend.
+    // A client's credentials must reach the auth server, even if that replaces them for the backend.
     let is_identity_header = |name: &str| !matches!(name, "authorization" | "cookie") && is_reserved(auth, name);
     let is_original = |name: &str| name.replace('_', "-").starts_with("x-original-");
     hops::remove_where(&mut headers, |name| is_identity_header(name) || is_original(name) || name == "content-length");
@@ -122,7 +122,7 @@ fn headers(auth: &ExternalAuth, values: &TemplateValues<'_>, head: &Parts) -> Re
         ("x-original-url", values.url()),
         ("x-original-uri", uri.clone()),
         ("x-original-method", head.method.to_string()),
-        // A trusted proxy may have passed on another host, whose rules are weaker.
+        // A trusted proxy may have forwarded another host, whose rules are weaker.
         ("x-forwarded-host", values.expand("$http_host")),
         ("x-forwarded-uri", uri),
         ("x-forwarded-method", head.method.to_string()),

@@ -17,7 +17,7 @@ use crate::message::{forwarded::is_in, local_reply::LocalReply};
 /// The buckets of one generation. Two full generations take 1.1 MB.
 const GENERATION: usize = 28_000;
 
-/// The buckets of all Ingresses. They do not depend on the table, so a change of a route keeps them.
+/// The buckets of all Ingresses. They do not depend on the routing table, so a change of a route keeps them.
 pub struct RateLimiter {
     start: Instant,
     hasher: RandomState,

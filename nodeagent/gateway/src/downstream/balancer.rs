@@ -26,7 +26,7 @@ impl Connection {
     }
 }
 
-/// Leaves all bytes after the header in the socket. `None`: the sender has left.
+/// Leaves all bytes after the header in the socket. `None`: the sender has disconnected.
 async fn read_header(stream: &mut TcpStream) -> Option<Header> {
     let mut bytes = vec![0; MAX_BYTES];
     let mut taken = 0;

@@ -116,7 +116,7 @@ impl Connection {
         Some(Negotiated { socket: Box::new(stream), unread: Bytes::new(), next })
     }
 
-    /// Checks the guards of a route, and connects to an endpoint of its backend, whose workload may sleep.
+    /// Checks the access rules of a route, and connects to an endpoint of its backend, whose workload may sleep.
     async fn reach(&self, table: &Table, route: &Route) -> Result<(TcpStream, SocketAddr), LocalReply> {
         let shared = &self.worker.shared;
         if access::check_ranges(&route.guards, self.client.peer)? {

@@ -14,13 +14,13 @@ const MAX_BYTES: usize = 64 << 10;
 
 /// A TLS ClientHello.
 pub struct Hello {
-    /// The message, and the state with which rustls can go on.
+    /// The message, and the state with which rustls can continue.
     pub accepted: Accepted,
     /// All bytes that were read from the socket.
     pub bytes: Bytes,
 }
 
-/// `None`: the client has left, or speaks neither TLS 1.2 nor TLS 1.3.
+/// `None`: the client has disconnected, or speaks neither TLS 1.2 nor TLS 1.3.
 pub async fn read(stream: &mut TcpStream) -> Option<Hello> {
     let mut acceptor = Acceptor::default();
     let mut bytes = BytesMut::new();

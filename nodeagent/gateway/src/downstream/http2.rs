@@ -1,4 +1,4 @@
-//! Serves a client's connection with HTTP/2. It uses h2 without hyper, whose server can neither send interim answers
+//! Serves a client's connection with HTTP/2. It uses h2 without hyper, whose server can neither send interim responses
 //! nor let a window grow.
 
 use std::{

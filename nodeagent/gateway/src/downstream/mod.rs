@@ -50,7 +50,7 @@ use crate::{
 /// The first bytes of HTTP/2. The rest of its preface is h2's to check.
 const H2_START: &[u8] = b"PRI * HTTP/2";
 
-/// Serves a connection until it ends.
+/// Serves a connection until it closes.
 pub async fn serve(
     worker: Rc<Worker>,
     registration: Registration,

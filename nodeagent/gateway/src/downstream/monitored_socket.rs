@@ -31,7 +31,7 @@ pub enum ProtocolState {
     Http1 {
         /// The start of the last head.
         head: Vec<u8>,
-        /// The interim answers of the open request.
+        /// The interim responses of the open request.
         interim: InterimResponses,
     },
     /// HTTP/2.
@@ -47,7 +47,7 @@ pub struct MonitoredSocket {
     unread: Bytes,
     client: Rc<Client>,
     protocol: ProtocolState,
-    /// The rest of the interim answers, which must leave before all other bytes.
+    /// The rest of the interim responses, which must leave before all other bytes.
     unsent: Vec<u8>,
 }
 
@@ -63,7 +63,7 @@ impl MonitoredSocket {
         self.protocol = ProtocolState::Tunnel;
     }
 
-    /// The start of the last head of HTTP/1 that has arrived while no request was open.
+    /// The start of the last HTTP/1 request head that has arrived while no request was open.
     pub fn last_head(&self) -> &[u8] {
         if let ProtocolState::Http1 { head, .. } = &self.protocol { head } else { &[] }
     }
@@ -74,7 +74,7 @@ impl MonitoredSocket {
             (Poll::Pending, None) => client.blocked_since.set(Some(Instant::now())),
             (Poll::Ready(_), Some(_)) => {
                 client.blocked_since.set(None);
-                // The end of an answer has waited in a buffer, so the connection was not idle.
+                // The end of a response has waited in a buffer, so the connection was not idle.
                 client.stage.set((client.stage.get().0, Instant::now()));
             }
             _ => {}

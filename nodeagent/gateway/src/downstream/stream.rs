@@ -28,7 +28,7 @@ use crate::{
     worker::Worker,
 };
 
-/// Answers a request, and then reads the rest of its body for a moment.
+/// Responds to a request, and then reads the rest of its body for a moment.
 pub async fn serve(
     worker: Rc<Worker>,
     open: OpenRequest,

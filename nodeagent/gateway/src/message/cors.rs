@@ -23,7 +23,7 @@ fn allowed_origin(cors: &Cors, origin: Option<&HeaderValue>) -> Option<HeaderVal
     origin.filter(|_| cors.origins.iter().any(|pattern| fits(pattern, text, cors.echoes_wildcards))).cloned()
 }
 
-/// The answer, if this is a preflight request. It still needs [`add_headers`].
+/// The response, if this is a preflight request. It still needs [`add_headers`].
 pub fn preflight(cors: &Cors, head: &Parts) -> Option<LocalReply> {
     if head.method != Method::OPTIONS || !head.headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD) {
         return None;
@@ -48,7 +48,7 @@ pub fn preflight(cors: &Cors, head: &Parts) -> Option<LocalReply> {
     Some(reply)
 }
 
-/// Adds the headers that each answer gets. They replace those of the backend.
+/// Adds the headers that each response gets. They replace those of the backend.
 pub fn add_headers(cors: &Cors, origin: Option<&HeaderValue>, headers: &mut HeaderMap) {
     headers.remove(header::ACCESS_CONTROL_ALLOW_ORIGIN);
     headers.remove(header::ACCESS_CONTROL_ALLOW_CREDENTIALS);

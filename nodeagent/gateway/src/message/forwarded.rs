@@ -21,7 +21,7 @@ const HTTP: HeaderValue = HeaderValue::from_static(scheme(false));
 const HTTPS: HeaderValue = HeaderValue::from_static(scheme(true));
 /// The longest id that a client may choose.
 const ID_BYTES: usize = 128;
-/// The headers that the gateway adds to a usual request.
+/// The headers that the gateway adds to a typical request.
 const ADDED_HEADERS: usize = 9;
 
 /// The sender of a request.
@@ -60,7 +60,7 @@ fn value(bytes: Vec<u8>) -> HeaderValue {
     HeaderValue::from_maybe_shared(Bytes::from(bytes)).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
 }
 
-/// Whether backends believe this header because a proxy sets it.
+/// Whether backends trust this header because a proxy sets it.
 fn is_from_proxies(name: &str) -> bool {
     let starts = ["x-forwarded-", "x-original-forwarded-"];
     starts.iter().any(|start| name.starts_with(start))
@@ -68,8 +68,8 @@ fn is_from_proxies(name: &str) -> bool {
         || is_misleading(name)
 }
 
-/// Whether some backends prefer this header to the client or the path that the guards have seen. Tunnels and CDNs pass
-/// it on from their clients.
+/// Whether some backends prefer this header to the client or the path that the access rules have seen. Tunnels and CDNs
+/// pass it on from their clients.
 fn is_misleading(name: &str) -> bool {
     matches!(name, "forwarded" | "x-original-url" | "x-rewrite-url")
 }
@@ -119,7 +119,7 @@ pub fn port(authority: &HeaderValue, is_https: bool) -> HeaderValue {
     }
 }
 
-/// Adds the gateway to the header `Via` (RFC 9110, section 7.6.3).
+/// Adds the gateway to the `Via` header (RFC 9110, section 7.6.3).
 pub fn add_via(headers: &mut HeaderMap, version: Version) {
     let own = match version {
         Version::HTTP_10 => const { HeaderValue::from_static("1.0 minipod") },

@@ -1,6 +1,6 @@
 //! Finds a head with both `Content-Length` and `Transfer-Encoding`, which hyper does not show to its service.
 //!
-//! hyper drops the length of such a request, reads the body as chunks, and closes the connection after the answer.
+//! hyper drops the length of such a request, reads the body as chunks, and closes the connection after the response.
 //! RFC 9112 allows that, but the gateway refuses the request. The scan sees only a head that arrives while no other
 //! request is open. So a pipelined request gets hyper's treatment.
 

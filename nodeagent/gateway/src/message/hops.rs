@@ -31,7 +31,7 @@ pub fn is_same_name(one: &str, other: &str) -> bool {
     one.bytes().map(plain).eq(other.bytes().map(plain))
 }
 
-/// Whether `Transfer-Encoding` is just `chunked`. The gateway could not pass on another coding.
+/// Whether `Transfer-Encoding` is just `chunked`. The gateway could not forward another coding.
 fn is_only_chunked(headers: &HeaderMap) -> bool {
     let mut codings = items(headers, &header::TRANSFER_ENCODING);
     codings.next().is_some_and(|coding| coding.eq_ignore_ascii_case(b"chunked")) && codings.next().is_none()
@@ -97,7 +97,7 @@ pub fn clean_request(head: &mut Parts) -> Option<HeaderValue> {
         return None;
     }
 
-    // After an upgrade to HTTP/2, the client could send requests to the backend that no guard sees.
+    // After an upgrade to HTTP/2, the client could send requests to the backend that no access rule sees.
     let is_http = |protocol: &[u8]| {
         let begins_with = |name: &[u8]| protocol.get(..name.len()).is_some_and(|it| it.eq_ignore_ascii_case(name));
         begins_with(b"h2") || begins_with(b"http") || begins_with(b"tls")
@@ -163,7 +163,7 @@ pub fn clean_response(status: StatusCode, headers: &mut HeaderMap, may_upgrade: 
     Ok(())
 }
 
-/// Whether a request is a call of gRPC. Such a call may be a stream that is silent before its first message.
+/// Whether a request is a gRPC call. Such a call may be a stream that is idle before its first message.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }

@@ -1,5 +1,5 @@
-//! Pure functions on the heads of requests and answers. The fuzz target `gateway_headers` includes this folder, so it
-//! uses nothing else of the crate.
+//! Pure functions on the heads of requests and responses. The fuzz target `gateway_headers` includes this directory, so
+//! it uses nothing else of the crate.
 
 pub mod cookies;
 pub mod cors;

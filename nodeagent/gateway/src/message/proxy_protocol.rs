@@ -15,7 +15,7 @@ pub const MAX_BYTES: usize = 4_096;
 pub struct Origin {
     /// The client's address.
     pub client: IpAddr,
-    /// The port that the client has called.
+    /// The port that the client connected to.
     pub port: u16,
 }
 

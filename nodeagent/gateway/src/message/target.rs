@@ -14,7 +14,7 @@ use super::local_reply::LocalReply;
 /// DNS allows 253 bytes and a last dot.
 const HOST_BYTES: usize = 254;
 
-/// The checked host and the normal path of a request.
+/// The checked host and the normalized path of a request.
 #[derive(Debug)]
 pub struct Target {
     /// The host and the port as the client has written them. Only a request of HTTP/1.0 may have an empty one.
@@ -24,7 +24,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Reads a request's head.
+    /// Reads a request head.
     pub fn of(head: &Parts) -> Result<Target, LocalReply> {
         if head.method == Method::CONNECT {
             return Err(LocalReply::new(StatusCode::METHOD_NOT_ALLOWED, "the gateway does not serve CONNECT"));
@@ -66,17 +66,17 @@ impl Target {
         host_name(self.authority.to_str().unwrap_or_default())
     }
 
-    /// The normal path.
+    /// The normalized path.
     pub fn path(&self) -> &str {
         self.path_and_query.path()
     }
 
-    /// The normal path, and the client's query.
+    /// The normalized path, and the client's query.
     pub fn path_and_query(&self) -> &PathAndQuery {
         &self.path_and_query
     }
 
-    /// The normal form of a rewrite's result, with the client's query after the result's own.
+    /// The normalized form of a rewrite's result, with the client's query after the result's own.
     pub fn rewritten(&self, result: &str) -> Result<PathAndQuery, LocalReply> {
         let (path, query) = result.split_once('?').map_or((result, None), |(path, query)| (path, Some(query)));
         // With the pattern `/a(.*)` and the target `/public/$1`, the path `/a../b` would leave `/public`.
@@ -97,7 +97,7 @@ fn join<const N: usize>(path: &str, queries: [Option<&str>; N]) -> Result<PathAn
     PathAndQuery::try_from(joined).map_err(|_| LocalReply::bad("the path is too long, or has a forbidden character"))
 }
 
-/// The authority of the URI takes precedence over the header `Host` (RFC 9112, section 3.2.2). In HTTP/2 they must
+/// The authority of the URI takes precedence over the `Host` header (RFC 9112, section 3.2.2). In HTTP/2 they must
 /// agree.
 pub fn authority_of(head: &Parts) -> Result<HeaderValue, LocalReply> {
     let mut hosts = head.headers.get_all(header::HOST).into_iter();

@@ -20,7 +20,7 @@ const IN_LOCATION: &AsciiSet = &CONTROLS.add(b'\\');
 /// The values of the [`VARIABLES`] for one request.
 #[derive(Clone, Copy)]
 pub struct TemplateValues<'a> {
-    /// The host and the normal path.
+    /// The host and the normalized path.
     pub target: &'a Target,
     /// The path and the query that a backend would get.
     pub uri: &'a PathAndQuery,
@@ -30,9 +30,9 @@ pub struct TemplateValues<'a> {
     pub method: &'a Method,
     /// The request's id.
     pub id: &'a str,
-    /// The header `Origin`, or nothing.
+    /// The `Origin` header, or an empty string.
     pub origin: &'a str,
-    /// The name that has passed basic authentication, or nothing.
+    /// The name that has passed basic authentication, or an empty string.
     pub user: &'a str,
 }
 
@@ -75,7 +75,8 @@ impl TemplateValues<'_> {
         }
     }
 
-    /// The URL of a redirect. `port` is that of the listener, unless it is the usual one. A proxy may have ended TLS.
+    /// The URL of a redirect. `port` is that of the listener, unless it is the default port. A proxy may have
+    /// terminated TLS.
     pub fn relocated(&self, to: &Relocation, port: Option<u16>) -> Result<String, LocalReply> {
         let default_port = |is_https: bool| if is_https { 443 } else { 80 };
         let port = to.port.or(to.is_https.map(default_port)).or(port);

@@ -27,7 +27,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// The back-off after `accept` fails, for example because the process is out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The state that the answers come from.
+/// The state that the responses come from.
 pub struct ControlState {
     /// The counters, the logs and the table.
     pub shared: Arc<Shared>,

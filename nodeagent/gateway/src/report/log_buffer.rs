@@ -31,12 +31,12 @@ pub struct LogDetails {
     version: Option<Version>,
     referer: String,
     user_agent: String,
-    /// The length of the answer's body, if its head states one.
+    /// The length of the response's body, if its head states one.
     pub bytes: Option<u64>,
 }
 
 impl LogDetails {
-    /// Reads a request's head. The query of the referring page is left out, because it often has tokens.
+    /// Reads a request head. The query of the referring page is left out, because it often has tokens.
     pub fn of(head: &Parts) -> LogDetails {
         let text = |name: HeaderName| {
             let bytes = head.headers.get(name).map_or(&[][..], |value| value.as_bytes());

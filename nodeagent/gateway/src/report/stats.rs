@@ -49,7 +49,7 @@ pub struct Stats {
 /// The counters of one Ingress.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counters {
-    /// The answers with 1xx to 5xx.
+    /// The responses with 1xx to 5xx.
     pub by_class: [u64; 5],
     /// The non-cumulative histogram buckets for [`BOUNDS_US`].
     pub by_duration: [u64; BOUNDS_US.len()],
@@ -71,11 +71,11 @@ struct State {
 /// How a request finished.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestOutcome {
-    /// The status of the answer.
+    /// The status of the response.
     pub status: u16,
-    /// The endpoint that has answered.
+    /// The endpoint that has responded.
     pub endpoint: Option<SocketAddr>,
-    /// Why the gateway has answered itself.
+    /// Why the gateway sent a local reply.
     pub reason: &'static str,
 }
 
@@ -84,7 +84,7 @@ impl RequestOutcome {
     pub const CLIENT_GONE: RequestOutcome =
         RequestOutcome { status: 499, endpoint: None, reason: "the client has left before the answer" };
 
-    /// The outcome of a request that the gateway has answered itself.
+    /// The outcome of a request that the gateway handled locally.
     pub fn of(local_reply: &LocalReply) -> RequestOutcome {
         RequestOutcome { status: local_reply.status.as_u16(), endpoint: None, reason: local_reply.reason }
     }
@@ -96,11 +96,11 @@ pub struct RequestRecord<'a> {
     pub client: IpAddr,
     /// The method, the host and the path.
     pub texts: [&'a str; 3],
-    /// Its id, or nothing.
+    /// Its id, or an empty string.
     pub id: &'a str,
     /// How it finished.
     pub outcome: RequestOutcome,
-    /// The time until the head of the answer.
+    /// The time until the response headers.
     pub duration: Duration,
 }
 

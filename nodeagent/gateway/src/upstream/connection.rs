@@ -166,7 +166,7 @@ pub async fn open(
     }
 
     let mut builder = http2::Builder::new(LocalExecutor);
-    // The connection's window has room for all streams, so that a slow client cannot stop the answers of others.
+    // The connection's window has capacity for all streams, so that a slow client cannot stop the responses of others.
     builder
         .initial_stream_window_size(H2_WINDOW)
         .initial_connection_window_size(H2_WINDOW * H2_STREAMS as u32)

@@ -20,14 +20,14 @@ use super::{
 };
 use crate::{socket::Tunnel, timer::DeadlineTimer};
 
-/// The body of an answer. It gives its connection back to the pool when it is complete.
+/// The body of a response. It gives its connection back to the pool when it is complete.
 pub struct Download {
     incoming: Incoming,
     conn: Option<UpstreamConnection>,
     pools: Rc<Pools>,
     /// `None` if no other request may use the connection.
     key: Option<PoolKey>,
-    /// The request's body, which may still be on its way.
+    /// The request's body, which may still be in flight.
     upload: Option<Upload>,
     idle_timeout: Duration,
     waiting_since: Option<Instant>,
@@ -51,7 +51,7 @@ impl Download {
         Download { incoming, conn, pools, key, upload, idle_timeout, waiting_since: None, timer, has_ended: false }
     }
 
-    /// Closes the connection after this answer.
+    /// Closes the connection after this response.
     pub fn forbid_reuse(&mut self) {
         self.key = None;
     }
@@ -61,7 +61,7 @@ impl Download {
         &self.incoming
     }
 
-    /// The connection after an answer with the status 101.
+    /// The connection after a response with the status 101.
     pub fn take_tunnel(&mut self, idle_timeout: Duration) -> Option<Tunnel> {
         let UpstreamConnection::Http1(mut conn) = self.conn.take()? else { return None };
         conn.drive();

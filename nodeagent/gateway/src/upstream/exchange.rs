@@ -43,7 +43,7 @@ pub(super) const MAX_ATTEMPTS: usize = 6;
 /// The longest timeout that a route can set: a year, in milliseconds. A much longer one would overflow a deadline.
 pub const MAX_TIMEOUT_MS: u64 = 365 * 24 * 3_600_000;
 
-/// The time limits of one request. [`Limits`] explains them.
+/// The timeouts of one request. [`Limits`] explains them.
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
     connect: Duration,
@@ -83,7 +83,7 @@ pub struct Exchange<'a> {
     pub protocol: Protocol,
     /// The token of the endpoint that the client wants.
     pub token: Option<u64>,
-    /// The time limits.
+    /// The timeouts.
     pub timeouts: Timeouts,
     /// Counts the retries.
     pub stats: &'a Stats,
@@ -105,7 +105,7 @@ pub struct Exchange<'a> {
 enum AttemptError {
     /// The endpoint has certainly not processed the request.
     Unprocessed,
-    /// The connection has ended. The endpoint may have processed the request.
+    /// The connection has closed. The endpoint may have processed the request.
     Closed,
     /// Another attempt would not help.
     Final(LocalReply),
@@ -116,7 +116,7 @@ const fn bad_gateway(reason: &'static str) -> LocalReply {
 }
 
 impl Exchange<'_> {
-    /// The answer, and the endpoint that has given it.
+    /// The response, and the endpoint that has given it.
     pub async fn run(&mut self) -> Result<(Response<Download>, Endpoint), LocalReply> {
         let mut local_reply = LocalReply::new(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready endpoint");
         let Some(backend) = self.backend else { return Err(local_reply) };
@@ -170,7 +170,7 @@ impl Exchange<'_> {
                 conn.max_streams.set(0);
             }
 
-            // The other kept connections are probably closed too.
+            // The other pooled connections are probably closed too.
             needs_new_connection = true;
             if is_new {
                 failed.push(endpoint.address);
@@ -243,7 +243,7 @@ impl Exchange<'_> {
         let request = self.request(endpoint).map_err(|_| AttemptError::Final(LocalReply::misconfigured()))?;
         let result = match conn {
             UpstreamConnection::Http1(conn) => {
-                // The answer gets no real waker, so tokio's budget must not delay it.
+                // The response gets no real waker, so tokio's budget must not delay it.
                 let mut pending_response = pin!(unconstrained(conn.sender.try_send_request(request)));
                 let mut timer = std::mem::take(&mut conn.timer);
                 let result =

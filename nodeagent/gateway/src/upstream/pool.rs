@@ -29,7 +29,7 @@ const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 /// An endpoint and its protocol.
 pub type PoolKey = (SocketAddr, Protocol);
 
-/// The kept connections of one worker. They do not depend on the table, so a change of a route keeps them.
+/// The pooled connections of one worker. They do not depend on the routing table, so a change of a route keeps them.
 pub struct Pools {
     limits: Limits,
     tls: Connectors,
@@ -73,7 +73,7 @@ impl Pools {
         self.avoided_until.borrow().get(&address).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// A kept connection that can take a request.
+    /// A pooled connection that can take a request.
     pub fn take(&self, key: PoolKey) -> Option<UpstreamConnection> {
         if matches!(key.1, Protocol::H2c | Protocol::H2) {
             let has_room = |conn: &&Rc<Http2>| self.is_usable(conn) && Rc::strong_count(conn) <= conn.max_streams.get();
@@ -108,7 +108,7 @@ impl Pools {
         }
     }
 
-    /// Makes a new connection. The endpoint must accept it within `limit`.
+    /// Creates a new connection. The endpoint must accept it within `limit`.
     pub async fn connect(&self, key: PoolKey, limit: Duration) -> io::Result<UpstreamConnection> {
         let connect = async {
             let stream = timeout(limit, TcpStream::connect(key.0)).await??;
@@ -131,7 +131,7 @@ impl Pools {
         timeout(self.limits.handshake, connection::open(stream, key, &self.tls, self.limits.head_bytes)).await?
     }
 
-    /// Notes that an endpoint has not accepted a connection.
+    /// Records that an endpoint has not accepted a connection.
     pub fn avoid(&self, address: SocketAddr) {
         self.avoided_until.borrow_mut().insert(address, Instant::now() + self.limits.avoid);
     }

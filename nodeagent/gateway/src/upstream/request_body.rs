@@ -47,7 +47,7 @@ impl RequestBody {
         }
     }
 
-    /// The next bytes. It drops trailers, because no guard has seen them.
+    /// The next bytes. It drops trailers, because no access rule has seen them.
     pub fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyError>>> {
         match self {
             RequestBody::Http1(incoming) => {

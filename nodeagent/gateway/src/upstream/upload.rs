@@ -31,7 +31,7 @@ pub enum UploadPhase {
     Sent,
     /// The body is larger than the route allows.
     TooLarge,
-    /// The client has sent a malformed body, or has left.
+    /// The client has sent a malformed body, or has disconnected.
     Broken,
 }
 
@@ -70,7 +70,7 @@ impl Upload {
         }))))
     }
 
-    /// The length that the client has stated.
+    /// The length that the client declared.
     pub fn length(&self) -> Option<u64> {
         self.0.borrow().length
     }

@@ -93,7 +93,7 @@ impl Backend {
 }
 
 /// The second byte of this process's loopback addresses, and a socket that reserves it among all test processes. The
-/// kernel frees the name of an abstract socket when its process ends.
+/// kernel frees the name of an abstract socket when its process exits.
 static BLOCK: LazyLock<(u8, unix::UnixDatagram)> = LazyLock::new(|| {
     let reserve = |block: u8| {
         let name = unix::SocketAddr::from_abstract_name(format!("minipod-test-127.{block}")).expect("a name");
@@ -103,7 +103,7 @@ static BLOCK: LazyLock<(u8, unix::UnixDatagram)> = LazyLock::new(|| {
 });
 
 /// A socket that has a port, and refuses connections. Each has a loopback address of its own, so that no other test
-/// gets the address of a backend that has ended.
+/// gets the address of a backend that has stopped.
 pub fn bound() -> TcpSocket {
     static NUMBER: AtomicUsize = AtomicUsize::new(1);
     let [.., high, low] = NUMBER.fetch_add(1, Ordering::Relaxed).to_be_bytes();
@@ -147,7 +147,7 @@ async fn serve(
     counts.closed_connections.fetch_add(1, Ordering::SeqCst);
 }
 
-/// The end of the path chooses the behaviour. A request's header `reply-NAME` becomes the answer's header `NAME`, and
+/// The end of the path chooses the behaviour. A request's header `reply-NAME` becomes the response's header `NAME`, and
 /// `status-from-BACKEND` its status. The usual body describes the request.
 async fn answer(
     mut request: Request<Incoming>,

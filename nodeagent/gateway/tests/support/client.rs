@@ -58,7 +58,7 @@ pub fn get(path: &str) -> Builder {
     Request::get(path)
 }
 
-/// A whole answer.
+/// A whole response.
 #[derive(Debug)]
 pub struct Reply {
     pub status: u16,
@@ -73,7 +73,7 @@ impl Reply {
         Reply { status: head.status.as_u16(), headers: head.headers, body: String::from_utf8_lossy(&body).into() }
     }
 
-    /// A header of the answer, or an empty text.
+    /// A header of the response, or an empty string.
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().expect("text"))
     }

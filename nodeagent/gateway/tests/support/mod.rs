@@ -63,7 +63,7 @@ pub fn route(prefix: &str, forward: Forward) -> Route {
     Route { source: "team/shop".into(), path: PathMatch::Prefix(prefix.into()), action, ..Route::default() }
 }
 
-/// A route to the backend `web` with these guards.
+/// A route to the backend `web` with these access rules.
 pub fn guarded(prefix: &str, guards: AccessRules) -> Route {
     Route { guards, ..route(prefix, web()) }
 }
@@ -166,7 +166,7 @@ impl Gateway {
         self.directory.path().join("table")
     }
 
-    /// Replaces the file. `more` has further lines.
+    /// Replaces the file. `more` has additional lines.
     pub fn write(&self, rows: &[Row], more: &str) {
         let mut file = table::to_file(rows.iter().map(|row| (row.key(), row.to_json())));
         file.extend(more.as_bytes());

@@ -1,8 +1,8 @@
-//! The boundary of an encrypted cluster: packets for pods and cluster IPs enter and leave a node only through
-//! minipod's own interfaces.
+//! The boundary of an encrypted cluster: packets for pods and cluster IPs enter and leave a node only through minipod's
+//! own interfaces.
 //!
 //! This file decides which addresses are *protected* in that way, and writes the firewall rules. They look only at
-//! interfaces, so they hold whatever other programs do to routes. `plan.rs` routes the same addresses.
+//! interfaces, so they apply whatever other processes do to routes. `plan.rs` routes the same addresses.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use super::firewall_rules::ARRIVED_MARK;
 use crate::Cidr;
 use crate::firewall::set_of;
 
-/// A bit of the packet mark: the sender may not use cluster IPs. The table of Services acts on it, because only that
-/// table knows the cluster IPs outside the protected ranges, such as those of further ServiceCIDRs.
+/// A bit of the packet mark: the sender may not use cluster IPs. The Services table acts on it, because only that table
+/// knows the cluster IPs outside the protected ranges, such as those of additional ServiceCIDRs.
 pub(crate) const OUTSIDER_MARK: u32 = 0x0400_0000;
 /// The only priority in the hook `prerouting` at which packets have [`OUTSIDER_MARK`]. It comes after connection
 /// tracking, and before NAT changes the destination.

@@ -26,7 +26,7 @@ impl From<PathReport> for NodePath {
     }
 }
 
-/// The paths that are broken, undecided, relayed or narrow, in that order.
+/// The paths that are broken, undecided, relayed or MTU-limited, in that order.
 pub(crate) fn notable(mut paths: Vec<NodePath>) -> Vec<NodePath> {
     let rank = |path: &NodePath| {
         let state = path.state();

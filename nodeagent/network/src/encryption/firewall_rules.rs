@@ -25,7 +25,7 @@ pub(super) const ARRIVED_MARK: u32 = 0x0400_0000;
 /// The inputs of the chains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EncryptionRules {
-    /// Its firewall rules hold in the stage On. Before that, other nodes may still send unencrypted packets.
+    /// Its firewall rules apply in encryption stage `On`. Before that, other nodes may still send unencrypted packets.
     pub(super) boundary: Option<Boundary>,
     pub(super) stage: Stage,
     pub(super) bridge: String,
@@ -37,7 +37,7 @@ pub(crate) struct EncryptionRules {
     pub(super) address: Option<Ipv4Addr>,
     /// The machine's address into which a router translates the InternalIP (1:1 NAT).
     pub(super) private_address: Option<Ipv4Addr>,
-    /// The InternalIPs of the other nodes, and the moving addresses.
+    /// The InternalIPs of the other nodes, and the virtual IPs.
     pub(super) nodes: BTreeSet<Ipv4Addr>,
     /// If false, any address outside of `nodes` may belong to a node too.
     pub(super) knows_nodes: bool,
@@ -58,13 +58,13 @@ impl EncryptionRules {
 
     /// The commands that add the chains to a table whose chains are empty.
     ///
-    /// Chain `wg_arriving`: helper addresses, and in the stage On the addresses of other nodes' pods, come only from
-    /// the device. For a machine behind 1:1 NAT, this chain and `wg_leaving` do the router's work on packets that the
-    /// router could not see.
+    /// Chain `wg_arriving`: monitoring addresses, and in encryption stage `On` the addresses of other nodes' pods, come
+    /// only from the device. For a machine behind 1:1 NAT, this chain and `wg_leaving` do the router's work on packets
+    /// that the router could not see.
     ///
-    /// Chain `wg_choice`: the answer to a client of a node port returns on the route by which the request arrived. A
-    /// TCP connection stays on the route on which it started, because its sender's address differs between the two
-    /// routes. An ICMP error quotes a packet, so it is encrypted if that packet was.
+    /// Chain `wg_choice`: the reply to a client of a node port returns on the route by which the request arrived. A TCP
+    /// connection stays on the route on which it started, because its sender's address differs between the two routes.
+    /// An ICMP error quotes a packet, so it is encrypted if that packet was.
     ///
     /// Chain `wg_prerouting`: packets that only pass through the machine stay as they are.
     ///
@@ -76,7 +76,7 @@ impl EncryptionRules {
     /// Chain `wg_forward`: a peer cannot use this node as an exit node, and a pod of a relay cannot impersonate other
     /// nodes.
     ///
-    /// Chain `wg_leaving`: in the stage On, it drops the packets that deleted routing rules would let out.
+    /// Chain `wg_leaving`: in encryption stage `On`, it drops the packets that deleted routing rules would let out.
     pub(crate) fn commands(&self, table: &str, api: Option<ApiForward>) -> String {
         let Self { stage, bridge, device, pod_cidr, cluster_cidr, .. } = self;
         // A rule of a later stage becomes a comment.

@@ -16,7 +16,7 @@ use crate::requests::{ignore_errno, is_errno, netlink_error};
 use crate::route_table::RouteKey;
 use crate::{Cidr, NetError};
 
-/// The priority of the agent's first rule, unless another program has an earlier rule.
+/// The priority of the agent's first rule, unless another process has an earlier rule.
 pub(super) const DEFAULT_PRIORITY: u32 = 1090;
 /// Only the kernel's rule for the machine's own addresses comes before this priority.
 pub(super) const EARLIEST_PRIORITY: u32 = 1;
@@ -30,7 +30,7 @@ const LOCAL_TABLE: u32 = 255;
 pub(super) struct RoutingTables {
     /// The table with the addresses of the other nodes.
     pub(super) nodes: u32,
-    /// The table with the addresses that exist only inside the cluster: pods, cluster IPs and helper addresses.
+    /// The table with the addresses that exist only inside the cluster: pods, cluster IPs and monitoring addresses.
     pub(super) internal: u32,
 }
 
@@ -58,7 +58,7 @@ pub(super) struct IpRule {
     pub(super) priority: u32,
     pub(super) from: Option<Cidr>,
     pub(super) to: Option<Cidr>,
-    /// The link on which the packet has arrived. `lo` stands for the machine's own packets.
+    /// The link on which the packet has arrived. `lo` represents the machine's own packets.
     pub(super) link: Option<String>,
     /// A bit that the packet's mark has.
     pub(super) mark: Option<u32>,
@@ -71,7 +71,7 @@ pub(super) struct IpRule {
 }
 
 impl IpRule {
-    /// Whether this is another program's rule that could take the cluster's packets. The rules of other agents cannot,
+    /// Whether this is another process's rule that could take the cluster's packets. The rules of other agents cannot,
     /// and nor can the lookups in the local table and in that of a VRF, which names no table.
     fn is_competing(&self) -> bool {
         let is_of_agent = self.table.to_be_bytes().starts_with(b"mp");
@@ -90,7 +90,7 @@ impl IpRule {
         let attributes = [
             Some(RuleAttribute::Priority(self.priority)),
             Some(RuleAttribute::Table(self.table)),
-            // systemd-networkd deletes the rules of other programs, unless they have this protocol.
+            // systemd-networkd deletes the rules of other processes, unless they have this protocol.
             Some(RuleAttribute::Protocol(RouteProtocol::Kernel)),
             self.from.map(|range| RuleAttribute::Source(range.base.into())),
             self.to.map(|range| RuleAttribute::Destination(range.base.into())),

@@ -64,7 +64,7 @@ impl NodeKey {
     /// The name of the key's file in the agent's data directory. The file has the format of `wg genkey`.
     pub const FILE: &str = "wireguard.key";
 
-    /// Reads the node's key. Makes a new key if the file is missing or damaged: other nodes learn the public key from
+    /// Reads the node's key. Creates a new key if the file is missing or corrupt: other nodes learn the public key from
     /// each registration.
     ///
     /// # Errors
@@ -119,8 +119,8 @@ fn decode(text: &[u8]) -> Option<[u8; 32]> {
     STANDARD.decode(text).ok()?.try_into().ok()
 }
 
-/// Sets the five fixed bits of a secret key (RFC 7748, section 5). The kernel stores a key in this form. It would treat
-/// any other form of the same key as a new key, and end all sessions.
+/// Sets the five fixed bits of a private key (RFC 7748, section 5). The kernel stores a key in this form. It would
+/// treat any other form of the same key as a new key, and end all sessions.
 fn clamped(mut secret: [u8; 32]) -> [u8; 32] {
     secret[0] &= 0b1111_1000;
     secret[31] = (secret[31] & 0b0111_1111) | 0b0100_0000;

@@ -31,7 +31,7 @@ pub(super) fn set_addresses(netlink: &mut Netlink, device: &Device, pod_cidr: Ci
     requests::set_single_addresses(netlink, device.name(), device.index(), addresses)?;
 
     // A reply may take a different route than its request while the stage changes, so the reverse path filter is loose.
-    // A relay sends packets back into the device, and a redirect would quote them in plain text. The kernel sends
+    // A relay sends packets back into the device, and a redirect would quote them in plaintext. The kernel sends
     // redirects if `all` or the link asks for it. The kernel's own WireGuard clears both too.
     let name = device.name();
     for (link, parameter, value) in [(name, "rp_filter", 2), (name, "send_redirects", 0), ("all", "send_redirects", 0)]

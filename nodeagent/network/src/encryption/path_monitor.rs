@@ -26,19 +26,19 @@ use crate::echo::{EchoSocket, wait_for_input};
 use crate::host_firewall::HELLO_PORT;
 use crate::netlink::Netlink;
 
-/// The most packets that the thread reads from one socket before it does its other work.
+/// The maximum number of packets that the thread reads from one socket before it does its other work.
 const PACKETS_AT_A_TIME: usize = 256;
 /// Enough for one hello from each of several thousand peers. The kernel allocates memory only for queued packets.
 const HELLO_BUFFER_BYTES: usize = 2 << 20;
-/// The pause after an error of the device or of a socket.
+/// The delay after an error of the device or of a socket.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The shortest time between two reports of such errors. Each report causes a repair, which may fail in the same way.
+/// The minimum interval between reports of such errors. Each report causes a repair, which may fail in the same way.
 const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Manages the device's peers and the paths to them. Dropping it stops the thread and leaves the device as it is.
 #[derive(Debug)]
 pub(crate) struct PathMonitor {
-    /// The thread ends when this sender is gone.
+    /// The thread exits when this sender is gone.
     requests: Option<SyncSender<Request>>,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -61,7 +61,7 @@ struct Request {
 }
 
 impl PathMonitor {
-    /// Starts the thread in this thread's namespace. The device must have both helper addresses of `pod_cidr`. Its
+    /// Starts the thread in this thread's namespace. The device must have both monitoring addresses of `pod_cidr`. Its
     /// peers stay untouched until [`PathMonitor::set_peers`].
     ///
     /// The thread calls `changed` when the report has changed or the device has failed. `changed` must not block.
@@ -97,7 +97,7 @@ impl PathMonitor {
     pub(crate) fn set_peers(&self, own: OwnNode, is_behind_nat: bool, peers: &[Peer]) -> io::Result<()> {
         let (done, outcome) = mpsc::sync_channel(1);
         if let Some(requests) = &self.requests {
-            // If the thread has ended, the wait for the outcome fails.
+            // If the thread has exited, the wait for the outcome fails.
             let _ = requests.send(Request { own, is_behind_nat, peers: peers.to_vec(), done });
         }
         self.shared.wake.write(1)?;
@@ -126,7 +126,7 @@ impl Drop for PathMonitor {
     fn drop(&mut self) {
         self.requests = None;
         if let (Ok(_), Some(thread)) = (self.shared.wake.write(1), self.thread.take()) {
-            // An error would mean that the thread has panicked. Outside of tests a panic ends the whole process.
+            // An error would mean that the thread has panicked. Outside of tests a panic aborts the whole process.
             let _ = thread.join();
         }
     }

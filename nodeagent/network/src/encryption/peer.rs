@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::key::PublicKey;
 use crate::Cidr;
 
-/// The range of all helper addresses. It is reserved (RFC 1112, section 4), so no network of a user has it.
+/// The range of all monitoring addresses. It is reserved (RFC 1112, section 4), so no network of a user has it.
 pub(crate) const MONITORING_RANGE: Cidr = Cidr { base: Ipv4Addr::new(240, 0, 0, 0), prefix: 4 };
 
 /// Another node, as the API server describes it.
@@ -29,11 +29,11 @@ pub struct Peer {
     pub key: PublicKey,
     /// The addresses at which the node's WireGuard may be reached, the most likely first.
     pub endpoints: Vec<SocketAddr>,
-    /// Whether an administrator lets the node pass on the packets of other nodes.
+    /// Whether an administrator lets the node forward the packets of other nodes.
     pub is_relay: bool,
     /// Whether other nodes reach the node only while it keeps sending to them.
     pub is_behind_nat: bool,
-    /// The moving addresses that the node holds. The plan of encryption fills this in.
+    /// The virtual IPs that the node owns. The plan of encryption fills this in.
     #[serde(skip)]
     pub virtual_ips: Vec<Ipv4Addr>,
 }
@@ -76,7 +76,7 @@ pub(crate) fn routable_node_addresses(own: &OwnNode, peers: &[Peer]) -> Vec<Opti
         (*all, *relays) = (*all + 1, *relays + u32::from(peer.is_relay));
     }
 
-    // The cluster's range may be unknown, and a node may still have a range of a former cluster.
+    // The cluster's range may be unknown, and a node may still have a range of a previous cluster.
     let pod_cidrs: BTreeSet<Cidr> = peers.iter().map(|peer| peer.pod_cidr).collect();
     let prefixes: BTreeSet<u8> = pod_cidrs.iter().map(|range| range.prefix).collect();
     let carried = peers.iter().map(|peer| {

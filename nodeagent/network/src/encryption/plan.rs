@@ -48,7 +48,7 @@ pub(super) struct PlanInputs<'a> {
     pub(super) private_address: Option<Ipv4Addr>,
     /// The addresses of nodes that have just left. Pods may still have connections to them.
     pub(super) departed: BTreeSet<Ipv4Addr>,
-    /// The MTUs of the narrow paths in bytes, by the name of the node.
+    /// The MTUs of the paths with a reduced MTU in bytes, by the name of the node.
     pub(super) mtus: BTreeMap<&'a str, u32>,
 }
 
@@ -57,20 +57,20 @@ pub(super) struct PlanInputs<'a> {
 pub(crate) struct EncryptionPlan {
     /// The routes that [`RoutingTables::owns`].
     pub(super) routes: AgentRoutes,
-    /// The routes to the pods of other nodes. `None` while these are plain.
+    /// The routes to the pods of other nodes. `None` while these are unencrypted.
     pub(super) pod_routes: Option<AgentRoutes>,
     pub(super) ip_rules: Vec<IpRule>,
     /// This node, and the peers that its device should have.
     pub(super) own: Option<OwnNode>,
     pub(super) peers: Vec<Peer>,
     pub(crate) firewall_rules: EncryptionRules,
-    /// A text for each node whose pods cannot be reached with encryption, by the name of the node.
+    /// A message for each node whose pods cannot be reached with encryption, by the name of the node.
     pub(crate) unreachable: BTreeMap<String, String>,
 }
 
 impl PlanInputs<'_> {
     /// Whether the node with these pods and this address is this machine too: another agent here, or an earlier
-    /// registration of this node. A link of another program may have the address of a node's bridge by chance.
+    /// registration of this node. A link of another process may have the address of a node's bridge by chance.
     fn is_here(&self, pod_cidr: Cidr, address: Option<IpAddr>) -> bool {
         let has_bridge = self.addresses.contains_key(&pod_cidr.gateway());
         pod_cidr.overlaps(self.config.pod_cidr) || (has_bridge && address.is_none_or(|address| self.is_own(address)))
@@ -88,7 +88,7 @@ impl PlanInputs<'_> {
         foreign.filter(|ip| can_be_node_address(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
     }
 
-    /// The holder of each moving address. Addresses of this machine count too, because they may move at any time.
+    /// The owner of each virtual IP. Addresses of this machine count too, because they may move at any time.
     fn virtual_ips(&self) -> BTreeMap<Ipv4Addr, &str> {
         let moving = self.view.moving.iter().map(|(ip, holder)| (*ip, holder.as_str()));
         moving.filter(|(ip, _)| can_be_node_address(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
@@ -163,7 +163,7 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
     }
     let is_sending = view.stage >= Stage::Sending;
 
-    // Packets for these ranges never leave in plain text. Without nftables, nothing translates a cluster IP or the
+    // Packets for these ranges never leave in plaintext. Without nftables, nothing translates a cluster IP or the
     // address of the name server, and their packets would take the default route.
     let untranslated = view.service_cidr.into_iter().chain([Cidr::around(NAMESERVER, 32)]).filter(|_| is_sending);
     let open: Vec<_> =
@@ -333,7 +333,8 @@ pub(super) mod tests {
         OtherNode { name: peer.name.clone(), pod_cidr: peer.pod_cidr, address: peer.address }
     }
 
-    /// The plan of node 0, on whose machine node 9 runs too. Node 8 has just left, and the path to node 1 is narrow.
+    /// The plan of node 0, on whose machine node 9 runs too. Node 8 has just left, and the path to node 1 has a reduced
+    /// MTU.
     fn plan(stage: Stage, has_device: bool, peers: &[Peer], without_key: &[Peer]) -> EncryptionPlan {
         let Peer { key, pod_cidr, address, .. } = peer(0);
         let cluster_cidr = "10.42.0.0/16".parse().ok();

@@ -22,7 +22,8 @@ pub const VIEW_FILE: &str = "encryption.json";
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterView {
     pub(crate) stage: Stage,
-    /// Whether the node has been in the stage Sending since it got its device. Connections from that time may need it.
+    /// Whether the node has been in encryption stage `Sending` since it got its device. Connections from that time may
+    /// need it.
     pub(crate) has_sent: bool,
     /// The address that other nodes use for this node.
     pub(crate) address: Option<IpAddr>,
@@ -36,7 +37,7 @@ pub(crate) struct ClusterView {
     /// that the allowed machines lose no packet.
     #[serde(default = "true_in_older_files")]
     pub(crate) awaits_sources: bool,
-    /// `None` until an API server has named the other nodes. The existing plain routes stay until then.
+    /// `None` until an API server has sent the other nodes. The existing unencrypted routes stay until then.
     pub(crate) nodes: Option<Vec<OtherNode>>,
     pub(crate) peers: Vec<Peer>,
     /// The owner of each virtual IP, or an empty string.
@@ -58,7 +59,7 @@ pub fn saved_stage(data_dir: &Path) -> Stage {
 }
 
 impl ClusterView {
-    /// The view of a node that has lost its file. It must not guess that it may send plain text.
+    /// The view of a node that has lost its file. It must not guess that it may send plaintext.
     pub(super) fn lost() -> Self {
         Self { stage: Stage::On, ..Self::default() }
     }
@@ -67,7 +68,8 @@ impl ClusterView {
         self.nodes.as_deref().unwrap_or_default()
     }
 
-    /// An API server sends no peers in the stage Off, and none if it does not know stages. The former peers stay then.
+    /// An API server sends no peers in encryption stage `Off`, and none if it does not know stages. The previous peers
+    /// stay then.
     pub(crate) fn set_nodes(&mut self, stage: Option<Stage>, nodes: &[OtherNode], peers: &[Peer]) {
         if stage.is_some_and(|stage| stage != Stage::Off) {
             self.peers = peers.to_vec();
@@ -110,7 +112,7 @@ impl ViewFile {
     /// Writes the file, if its content changes or somebody has deleted it. `None` removes the file.
     ///
     /// Only a new stage waits for the disk, because the agent's heartbeats wait too, and each join changes the file. A
-    /// file that a power cut leaves empty counts as damaged.
+    /// file that a power failure leaves empty counts as corrupt.
     pub(super) fn write(&mut self, view: Option<&ClusterView>) -> Result<(), FileError> {
         if view == self.content() && (view.is_none() || self.path.exists()) {
             return Ok(());

@@ -1,7 +1,7 @@
 //! Sets up and tears down the WireGuard device, and the routes and routing rules for encryption.
 //!
-//! Back in the stage Off, connections to other nodes' addresses that began encrypted still need the device. So the
-//! device stays *frozen*, without probes and keep-alives, until it has been idle for some time.
+//! Back in encryption stage `Off`, connections to other nodes' addresses that began encrypted still need the device. So
+//! the device stays *frozen*, without probes and keep-alives, until it has been idle for some time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,7 +29,7 @@ use crate::{Cidr, NetConfig, NetError, firewall, host_firewall, source_without_v
 /// The agent removes a frozen device that has carried no packet for this time.
 const FROZEN_IDLE_TIME: Duration = Duration::from_secs(600);
 /// How long pods cannot reach the address of a removed node. Its endpoints leave the Services in that time. The machine
-/// may go on as an API server, so the time is short.
+/// may continue as an API server, so the time is short.
 const DEPARTED_TIME: Duration = Duration::from_secs(120);
 
 /// The device with this node's key.
@@ -87,7 +87,7 @@ impl Encryption {
 
         self.is_in_kernel = true;
         if let Err(error) = self.file.write(Some(view)) {
-            // With an outdated stage, a boot would send all packets in plain text. With outdated nodes, that holds only
+            // With an outdated stage, a boot would send all packets in plaintext. With outdated nodes, that holds only
             // for packets to the new nodes' own addresses, as for nodes that join while this machine is off.
             if self.file.content().is_none_or(|saved| saved.stage < view.stage.min(Stage::Sending)) {
                 self.note(chain(&error));
@@ -128,7 +128,7 @@ impl Encryption {
             let _ = host_firewall::add(host_firewall::for_encryption());
         }
 
-        // The routing rules lead the filter's lookup into the device, also for the packets that stay plain.
+        // The routing rules lead the filter's lookup into the device, also for the packets that stay unencrypted.
         sysctls::loosen_reverse_path_filter().map_err(|error| format!("loosen the reverse path filter: {error}"))
     }
 
@@ -201,11 +201,11 @@ impl Encryption {
         Ok(Some(plan))
     }
 
-    /// The last step, after the packet rules: gives the plan to the kernel. Without a plan, it removes everything.
+    /// The last step, after the firewall rules: applies the plan to the kernel. Without a plan, it removes everything.
     /// While the nodes are unknown, the device keeps the peers and the routes of an earlier agent.
     ///
     /// # Errors
-    /// An error of netlink.
+    /// An error from netlink.
     pub(crate) fn apply(
         &mut self,
         netlink: &mut Netlink,
@@ -256,7 +256,8 @@ impl Encryption {
                 ip_rules::PRIORITIES
             );
 
-            // In the stage On, the firewall drops these packets. All others arrive, so the node must stay ready.
+            // In encryption stage `On`, the firewall drops these packets. All others arrive, so the node must stay
+            // ready.
             if view.stage == Stage::On {
                 self.diversion = Some(diversion);
             } else {
@@ -274,7 +275,7 @@ impl Encryption {
         remove_from_kernel(netlink, bridge)?;
         firewall::nft(&firewall_rules::removal(&firewall::table_name(bridge))).map_err(NetError::Rules)?;
 
-        // The plain routes must not wait for the disk. The next update tries again.
+        // The unencrypted routes must not wait for the disk. The next update tries again.
         match self.file.write(None) {
             Ok(()) => self.is_in_kernel = false,
             Err(error) => tracing::warn!(error = chain(&error), "after a boot, this node may begin in a former stage"),
@@ -282,7 +283,7 @@ impl Encryption {
         Ok(())
     }
 
-    /// Records a failure of the present update.
+    /// Records a failure of the current update.
     pub(crate) fn note(&mut self, problem: String) {
         self.problem.get_or_insert(problem);
     }
@@ -386,7 +387,7 @@ fn set_routes(
     refused.map_or(Ok(()), |(to, error)| Err(netlink_error("add the route to", &to.to_string(), error)))
 }
 
-/// Notes the counters of a frozen device. Returns whether they have moved within [`FROZEN_IDLE_TIME`].
+/// Records the counters of a frozen device. Returns whether they have moved within [`FROZEN_IDLE_TIME`].
 fn is_in_use(idle: &mut Option<(PacketCounts, Instant)>, counts: PacketCounts, now: Instant) -> bool {
     idle.take_if(|(before, _)| *before != counts);
     now < idle.get_or_insert((counts, now)).1 + FROZEN_IDLE_TIME

@@ -8,19 +8,19 @@ use super::PublicKey;
 /// A step between an unencrypted and an encrypted pod network. Nodes in adjacent stages can reach each other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
-    /// The node sends and accepts plain packets.
+    /// The node sends and accepts unencrypted packets.
     #[default]
     Off,
-    /// The node sends plain packets, and accepts encrypted ones too.
+    /// The node sends unencrypted packets, and accepts encrypted ones too.
     Prepared,
-    /// The node sends encrypted packets, and accepts plain ones too.
+    /// The node sends encrypted packets, and accepts unencrypted ones too.
     Sending,
     /// The node sends and accepts only encrypted packets.
     On,
 }
 
 impl Stage {
-    /// `None` if the API server has not named a stage.
+    /// `None` if the API server has not sent a stage.
     #[must_use]
     pub fn from_api(stage: EncryptionStage) -> Option<Self> {
         match stage {
@@ -61,7 +61,7 @@ pub struct EncryptionReport {
     pub implementation: &'static str,
     /// The key that the node encrypts with. `None` until it has needed one.
     pub key: Option<PublicKey>,
-    /// All paths that are broken, undecided, relayed or narrow, in that order. In [`Stage::Off`] these are plain paths,
-    /// and otherwise those of WireGuard.
+    /// All paths that are broken, undecided, relayed or MTU-limited, in that order. In [`Stage::Off`] these are
+    /// unencrypted paths, and otherwise those of WireGuard.
     pub paths: Vec<NodePath>,
 }

@@ -57,7 +57,7 @@ impl Internet {
         Self { netns: router(), sites: 0 }
     }
 
-    /// Makes a new site with its machine.
+    /// Creates a new site with its machine.
     pub(crate) fn machine(&mut self, uplink: Uplink) -> Machine {
         self.sites += 1;
         let site = self.sites;

@@ -29,13 +29,13 @@ impl Network {
         self.shared.with_others(|others| others.view.moving = holders);
     }
 
-    /// Sets the cluster's stage and all other nodes, and makes exactly the routes to their pods. If one route fails,
-    /// the others are still made. `peers` has those nodes that can encrypt. Without a stage, the node keeps its stage,
-    /// and the peers that are still nodes.
+    /// Sets the cluster's stage and all other nodes, and creates exactly the routes to their pods. If one route fails,
+    /// the others are still created. `peers` has those nodes that can encrypt. Without a stage, the node keeps its
+    /// stage, and the peers that are still nodes.
     ///
     /// # Errors
     /// [`NetError::Unreachable`] when the pods of some nodes cannot be reached; it names these nodes. Otherwise an
-    /// error of netlink or nft. A missing WireGuard is no error: [`Network::encryption`] reports it.
+    /// error from netlink or nft. A missing WireGuard is no error: [`Network::encryption`] reports it.
     pub fn set_nodes(&self, stage: Option<Stage>, nodes: &[OtherNode], peers: &[Peer]) -> Result<(), NetError> {
         self.shared.update_others(|others| others.view.set_nodes(stage, nodes, peers))
     }

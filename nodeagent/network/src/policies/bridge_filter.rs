@@ -14,7 +14,7 @@ use crate::{Cidr, firewall, mac_of};
 /// The highest byte of all groups: the ASCII code of "m".
 const GROUP_MARK: u32 = 0x6d00_0000;
 const ADDRESS_BITS: u32 = 0x00ff_ffff;
-/// The most addresses of a node whose senders the table checks. Each one is an element of a set.
+/// The maximum number of addresses of a node whose senders the table checks. Each one is an element of a set.
 const MAX_SENDERS: u32 = 1 << 16;
 
 /// The contents of the table.
@@ -42,7 +42,7 @@ pub(super) fn exists(name: &str) -> bool {
     firewall::nft(&format!("list chain bridge {name} between_pods\n")).is_ok()
 }
 
-/// The commands for nft that turn the table `old` into `new`. Without `old` they work whatever the kernel has.
+/// The nft commands that turn the table `old` into `new`. Without `old` they work whatever the kernel has.
 pub(super) fn changes(name: &str, old: Option<&BridgeFilter>, new: Option<&BridgeFilter>) -> String {
     let delete = format!("table bridge {name}\ndelete table bridge {name}\n");
     let Some(new) = new else { return delete };

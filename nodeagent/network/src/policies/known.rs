@@ -139,7 +139,7 @@ impl KnownPolicies {
         known.address.is_some()
     }
 
-    /// Notes that the API server has removed the pods with certain uids.
+    /// Records that the API server has removed the pods with certain uids.
     pub fn note_gone(&mut self, is_gone: impl Fn(&str) -> bool) {
         self.pods.retain(|uid, pod| {
             pod.is_gone |= is_gone(uid);

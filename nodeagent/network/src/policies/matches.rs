@@ -16,7 +16,7 @@ pub(super) const PORT_FIELDS: &str = "ip daddr . meta l4proto . th dport";
 /// The first and the last number of a range.
 pub(super) type Span = (u32, u32);
 
-/// The IPv4 addresses in `ranges` that are not in `except`. Other texts, such as IPv6 ranges, are left out.
+/// The IPv4 addresses in `ranges` that are not in `except`. Other strings, such as IPv6 ranges, are left out.
 pub(super) fn without(ranges: &[String], except: &[String]) -> Vec<Span> {
     let parsed = |texts: &[String]| merged(texts.iter().filter_map(|text| span(text)).collect());
     let holes = parsed(except);

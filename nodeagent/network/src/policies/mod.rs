@@ -34,13 +34,13 @@ pub struct PolicyPlan {
     freed: BTreeSet<Ipv4Addr>,
 }
 
-/// The rules that this agent has given to the kernel. The kernel keeps them when the agent ends.
+/// The rules that this agent has loaded into the kernel. The kernel keeps them when the agent exits.
 #[derive(Debug)]
 pub struct PolicyRules {
     bridge: String,
     /// `None`: the kernel's tables are not known, and have to be replaced.
     applied: Option<PolicyPlan>,
-    /// Whether the kernel has refused the table of the bridge.
+    /// Whether the kernel has refused the bridge table.
     lacks_bridge_filter: bool,
 }
 
@@ -54,26 +54,26 @@ impl PolicyRules {
     /// Makes the kernel's rules match the plan, in one transaction. It runs nft only if something has changed.
     ///
     /// # Errors
-    /// An error of nft. The old rules stay, and the next call replaces them all.
+    /// An error from nft. The old rules stay, and the next call replaces them all.
     pub fn apply(&mut self, plan: PolicyPlan) -> io::Result<()> {
         let old = self.applied.take();
         let has_changed = old.as_ref().is_some_and(|old| {
             let commands = self.changes(old, &plan);
-            // This fails if another program has deleted the tables.
+            // This fails if another process has deleted the tables.
             commands.is_empty() || firewall::nft(&commands).is_ok()
         });
         if !has_changed {
             self.replace(&plan)?;
         }
 
-        // Otherwise the next pod with such an address could go on with the connections of the peer.
+        // Otherwise the next pod with such an address could continue with the connections of the peer.
         let was_peer = |address: &&Ipv4Addr| old.as_ref().is_some_and(|old| old.table.has_peer(**address));
         Self::forget_connections(&plan.freed.iter().filter(was_peer).copied().collect());
         self.applied = Some(plan);
         Ok(())
     }
 
-    /// Checks whether another program has deleted the rules. Then the next [`PolicyRules::apply`] makes them again.
+    /// Checks whether another process has deleted the rules. Then the next [`PolicyRules::apply`] recreates them.
     pub fn check(&mut self) {
         let Some(applied) = &self.applied else { return };
         let name = table_name(&self.bridge);

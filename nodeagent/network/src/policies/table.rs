@@ -158,7 +158,7 @@ impl Table {
         Some(format!("@{prefix}{id}"))
     }
 
-    /// The commands for nft that turn the table `old` into this one.
+    /// The nft commands that turn the table `old` into this one.
     pub fn changes_since(&self, old: &Table, name: &str, bridge: &str) -> String {
         if self.is_empty() {
             return if old.is_empty() { String::new() } else { firewall::delete_table(name) };

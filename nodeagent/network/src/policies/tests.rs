@@ -111,7 +111,7 @@ impl Node {
     }
 
     fn socket(&self, pod: usize, address: IpAddr, port: u16) -> UdpSocket {
-        // A program that another test starts holds a copy of the last socket at this port for a moment.
+        // A process that another test starts holds a copy of the last socket at this port for a moment.
         let mut socket = None;
         wait_until("the port is free", || {
             socket = self.pods[pod].run(|| UdpSocket::bind((address, port))).expect("entered").ok();
@@ -282,7 +282,7 @@ fn no_sort_of_packet_gets_past_a_policy() {
             node.set(vec![policy("a", None, Some(Vec::new()))], Vec::new());
             try_all(&node, false);
 
-            // Allowed packets still find their way, also those of a pod to itself.
+            // Allowed packets still arrive, including those of a pod to itself.
             node.set(vec![policy("b", allowing("10.99.0.2/32"), Some(Vec::new()))], Vec::new());
             node.expect(A, B, 53, true);
             for from in [A, B] {

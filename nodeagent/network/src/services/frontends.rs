@@ -106,7 +106,7 @@ pub(super) struct Routing {
     waiting: Arc<WaitingPorts>,
     /// The Services whose connections wait while they have no backend.
     wakeable: BTreeSet<String>,
-    /// The `healthCheckNodePort` of each Service that has one, and the answer there.
+    /// The `healthCheckNodePort` of each Service that has one, and the reply there.
     health: BTreeMap<String, (u16, ServiceHealth)>,
 }
 
@@ -327,7 +327,7 @@ impl Routing {
         all
     }
 
-    /// Whether the holder of a refused port is an endpoint of the Service, with a `hostPort` or in the node's network.
+    /// Whether the holder of a refused port is an endpoint of the Service, with a `hostPort` or on the host network.
     /// Then the Service does answer there.
     fn is_own_pod(&self, key: &str, refusal: &PortRefusal) -> bool {
         let PortRequest { frontend, index, .. } = refusal.request;

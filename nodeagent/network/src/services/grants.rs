@@ -274,7 +274,7 @@ mod tests {
     /// The node has the addresses 192.0.2.1 and 192.0.2.9. Another node has 192.0.2.2.
     #[test]
     fn a_service_gets_only_free_ports() {
-        // The Services in the order of their age, the ports of the machine's programs, and the decision.
+        // The Services in the order of their age, the ports of host processes, and the decision.
         for (services, programs, want) in [
             ("a 80 203.0.113.1", "tcp/*:80", "a gets tcp/203.0.113.1:80"),
             ("a 80 10.42.7.7", "", "a lacks tcp/10.42.7.7:80: the address is in the range of pods"),

@@ -1,4 +1,4 @@
-//! Reads the ports on which programs in this thread's network namespace accept IPv4 clients.
+//! Reads the ports on which processes in this thread's network namespace accept IPv4 clients.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use super::socket_tables::{Bound, TCP_LISTENS, UDP_LISTENS, parse_sctp, parse_so
 use crate::Protocol;
 use crate::netlink::{RECEIVE_BUFFER_BYTES, connect_to_kernel};
 
-/// A port on which a program listens.
+/// A port on which a process listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Listener {
     /// `None`: all addresses.
@@ -32,7 +32,7 @@ pub(super) fn all() -> BTreeSet<Listener> {
     let read = |file: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
     let mut all = BTreeSet::new();
     for (protocol, state) in [(Protocol::Tcp, TCP_LISTENS), (Protocol::Udp, UDP_LISTENS)] {
-        // Without an answer, a socket counts as one for IPv4 too. That is the safe side.
+        // Without a reply, a socket counts as one for IPv4 too. That is the safe side.
         let only_ipv6 = LazyCell::new(|| only_ipv6(protocol).unwrap_or_default());
         let text = read(protocol.name()) + &read(&format!("{}6", protocol.name()));
         for Bound { address, port, inode } in text.lines().filter_map(|line| parse_socket(line, state)) {
@@ -115,7 +115,7 @@ mod tests {
         all.into_iter().map(one).collect::<Vec<_>>().join(" ")
     }
 
-    /// Needs root. The network namespace ends with the test's thread.
+    /// Needs root. The network namespace is destroyed with the test's thread.
     #[test]
     fn only_programs_that_ipv4_clients_reach_are_listeners() {
         let test = || {

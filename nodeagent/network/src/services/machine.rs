@@ -13,7 +13,7 @@ use crate::{Cidr, NetError, Network, Protocol, links};
 pub struct ServiceExclusions {
     /// The range of the cluster IPs. API servers of version 0.1.1 do not send it.
     pub services: Option<Cidr>,
-    /// The TCP ports of the API servers and of the store.
+    /// The TCP ports of the API servers and of the datastore.
     pub servers: BTreeSet<SocketAddrV4>,
     /// The external IPs that are addresses of nodes.
     pub of_nodes: BTreeSet<Ipv4Addr>,
@@ -22,9 +22,9 @@ pub struct ServiceExclusions {
 /// What occupies a port on the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PortHolder {
-    /// An API server or a member of the store, also while it restarts.
+    /// An API server or a member of the datastore, even while it restarts.
     Server,
-    /// The tunnel between the nodes, also while no node needs it, or WireGuard.
+    /// The tunnel between the nodes, even while no node needs it, or WireGuard.
     Tunnel,
     /// The `hostPort` of the pod with this address.
     Pod(Ipv4Addr),

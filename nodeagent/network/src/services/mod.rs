@@ -48,7 +48,7 @@ use crate::{Cidr, NetError, Network, firewall};
 /// agent's periodic calls of [`ServiceRules::apply`].
 const MACHINE_SCAN_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The rules that this agent has given to the kernel. The kernel keeps them when the agent ends.
+/// The rules that this agent has loaded into the kernel. The kernel keeps them when the agent exits.
 #[derive(Debug)]
 pub struct ServiceRules {
     bridge: String,
@@ -100,7 +100,7 @@ impl ServiceRules {
     /// Applies these changes to the kernel's rules, in one transaction. It runs nft only if a rule changes.
     ///
     /// # Errors
-    /// An error of nft or netlink. The old rules stay, and the next call retries these changes.
+    /// An error from nft or netlink. The old rules stay, and the next call retries these changes.
     pub fn apply(
         &mut self,
         network: &Network,
@@ -160,7 +160,7 @@ impl ServiceRules {
         self.routing.needs_queue().then(|| Arc::clone(self.routing.waiting()))
     }
 
-    /// The `healthCheckNodePort`s of the Services, each with this node's answer.
+    /// The `healthCheckNodePort`s of the Services, each with this node's reply.
     #[must_use]
     pub fn health_ports(&self) -> BTreeMap<u16, ServiceHealth> {
         self.routing.health_ports()
@@ -178,10 +178,10 @@ impl ServiceRules {
         self.routing.refused()
     }
 
-    /// Checks whether another program has deleted the rules. Then the next [`ServiceRules::apply`] makes them again.
+    /// Checks whether another process has deleted the rules. Then the next [`ServiceRules::apply`] recreates them.
     ///
     /// # Errors
-    /// An error of netlink.
+    /// An error from netlink.
     pub fn check(&mut self) -> io::Result<()> {
         let name = firewall::table_name(&self.bridge) + firewall::SERVICES;
         if self.table.as_ref().is_some_and(|table| table.exists) && !firewall::table_exists(&name)? {

@@ -17,10 +17,10 @@ const NFTA_TABLE: u16 = 1;
 /// The name prefix of an anonymous set, which is defined inside a rule and deleted with it.
 const ANONYMOUS: &str = "__";
 
-/// The commands for nft that remove all rules, chains and maps of a table, and the sets that are not kept.
+/// The nft commands that remove all rules, chains and maps of a table, and the sets that are not kept.
 ///
 /// # Errors
-/// An error of netlink.
+/// An error from netlink.
 pub(super) fn all_but_sets(table: &str, is_kept: impl Fn(&str) -> bool) -> io::Result<String> {
     let mut commands = format!("table ip {table}\nflush table ip {table}\n");
     // The maps come first, because their elements lead to chains.

@@ -101,7 +101,7 @@ impl SourceFilter {
         format!("ip saddr {ranges} goto {}; drop", self.next)
     }
 
-    /// The name is a digest, so a gate never changes, and frontends with equal gates share one.
+    /// The name is a digest, so a source filter never changes, and frontends with equal source filters share one.
     fn chain(&self) -> String {
         digest_name("gate", &(self.rules() + &self.next))
     }
@@ -133,7 +133,7 @@ pub(super) struct Table {
     /// A node without Services has no table.
     pub exists: bool,
     groups: BTreeSet<Group>,
-    /// Each gate with the number of its frontends.
+    /// Each source filter with the number of its frontends.
     source_filters: BTreeMap<SourceFilter, usize>,
     affinity: AffinityParts,
     /// The backends that are pods of this node, each with the number of its uses.
@@ -245,7 +245,7 @@ impl Table {
         self.is_replaced && self.exists
     }
 
-    /// Gives the last commands to the kernel, in one transaction. A new table takes over the sets of clients, so the
+    /// Applies the last commands to the kernel, in one transaction. A new table takes over the sets of clients, so the
     /// clients keep their backends when the agent restarts.
     pub fn load(&self, commands: &str) -> io::Result<()> {
         if !self.is_replaced {
@@ -303,7 +303,7 @@ impl Table {
         commands
     }
 
-    /// Counts the gates of these frontends. Returns the commands that add the new ones.
+    /// Counts the source filters of these frontends. Returns the commands that add the new ones.
     fn add_source_filters(&mut self, frontends: &Frontends) -> String {
         let name = self.layout.table();
         let mut commands = String::new();
@@ -323,7 +323,7 @@ impl Table {
         commands
     }
 
-    /// Stops counting the gates of these frontends. Returns the commands that delete the unused ones.
+    /// Stops counting the source filters of these frontends. Returns the commands that delete the unused ones.
     fn remove_source_filters(&mut self, frontends: &Frontends) -> String {
         let name = self.layout.table();
         let mut commands = String::new();
@@ -370,10 +370,10 @@ impl Table {
 
 /// The table without its groups and its elements.
 ///
-/// Chain `source`: the backend's answer must come back through this node, which restores the addresses. That is so if
+/// Chain `source`: the backend's reply must come back through this node, which restores the addresses. That is so if
 /// the client or the backend is a pod of this node, and then the backend sees the client's address. Otherwise, and for
 /// a pod that reaches itself, the node puts its own address in the client's place. A packet that no rule has redirected
-/// has its mark from another program.
+/// has its mark from another process.
 ///
 /// Chain `outsiders`: closes the cluster IPs to the senders that the boundary of an encrypted node has marked.
 ///
@@ -445,8 +445,8 @@ fn rules(layout: &NetworkLayout) -> String {
 /// The commands that make a new TCP connection try another backend if its backend does not answer, as on a node that
 /// has just died. They add to a new table, and fail on a kernel without `CONFIG_NF_CONNTRACK_TIMEOUT`.
 ///
-/// The kernel forgets its choice of a backend after a second without an answer. So it chooses again when the client
-/// repeats its SYN. The client would give up at the error "host unreachable", so the node does not send that error.
+/// The kernel forgets its choice of a backend after a second without a reply. So it chooses again when the client
+/// retransmits its SYN. The client would give up at the error "host unreachable", so the node does not send that error.
 pub(super) fn failover(layout: &NetworkLayout) -> String {
     let name = layout.table();
     let NetworkLayout { pods, cluster, .. } = layout;
@@ -496,7 +496,7 @@ mod tests {
         all
     }
 
-    /// Needs root. The network namespace ends with the test's thread.
+    /// Needs root. The network namespace is destroyed with the test's thread.
     fn in_own_network(test: fn(NetworkLayout)) {
         let thread = std::thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("this test needs root");

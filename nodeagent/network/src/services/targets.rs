@@ -52,7 +52,7 @@ impl Target {
     }
 }
 
-/// The answer of this node at the `healthCheckNodePort` of a Service.
+/// The reply of this node at the `healthCheckNodePort` of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceHealth {
     /// The Service's key.
@@ -107,7 +107,7 @@ fn addresses<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, port: usize) -> 
 }
 
 /// The value of [`Target::clients`]. As in Kubernetes, the source ranges apply only to the LoadBalancer's own
-/// frontends. They apply there also if the Service has got the same frontend as a node port or as an external IP.
+/// frontends. They apply there even if the Service was granted the same frontend as a node port or as an external IP.
 pub(super) fn clients(service: &ServiceRoute, frontend: Frontend, machine: &Machine) -> Option<Arc<[Cidr]>> {
     let balancer = service.limited_balancer.as_ref()?;
     let is_at_balancer = match frontend.address {

@@ -48,7 +48,7 @@ pub fn changes(routes: impl IntoIterator<Item = ServiceRoute>) -> ServiceChanges
     routes.into_iter().map(|route| (route.key.clone(), Some(Arc::new(route)))).collect()
 }
 
-/// A node whose programs have these ports, in the form of [`shown`].
+/// A node whose processes have these ports, in the form of [`shown`].
 pub fn machine(programs: &str) -> Machine {
     let reserved = ServiceExclusions {
         services: "10.43.0.0/16".parse().ok(),

@@ -24,7 +24,7 @@ const MAX_CLIENTS: usize = 10;
 /// address.
 ///
 /// # Errors
-/// An error of nft or netlink.
+/// An error from nft or netlink.
 pub fn use_of(bridge: &str, pod: Ipv4Addr, watched: Duration, ignored: &IgnoredTraffic) -> io::Result<PodUse> {
     let table = firewall::table_name(bridge) + firewall::SLEEP;
     let mut open = Vec::new();

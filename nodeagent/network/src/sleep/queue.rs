@@ -41,7 +41,7 @@ const VERDICTS_AT_ONCE: usize = 128;
 pub enum PacketStage {
     /// It comes from a pod or another machine, and waits for a backend of a Service.
     Arriving,
-    /// It comes from a program of the node, and waits for a backend of a Service.
+    /// It comes from a process of the node, and waits for a backend of a Service.
     FromNode,
     /// It has passed the NetworkPolicies, and is about to enter a pod.
     ToPod,
@@ -65,7 +65,7 @@ pub struct Packet {
 pub enum PacketVerdict {
     /// The packet is lost. A TCP client sends it again.
     Drop = 0,
-    /// The packet goes on. One that has waited for a backend gets none, so the node refuses its connection.
+    /// The packet continues. One that has waited for a backend gets none, so the node refuses its connection.
     Pass = 1,
     /// The rules that queued the packet evaluate it again.
     Repeat = 4,
@@ -87,7 +87,7 @@ impl PacketQueue {
     /// Opens the queue of the agent with this bridge.
     ///
     /// # Errors
-    /// When the kernel lacks the queue, or another program has it.
+    /// When the kernel lacks the queue, or another process has it.
     pub fn open(bridge: &str) -> io::Result<PacketQueue> {
         let socket = nfnetlink::open()?;
         // An overflow only loses packets, so it need not fail a read.
@@ -104,7 +104,7 @@ impl PacketQueue {
         let queue = PacketQueue { socket, number: number_of(bridge) };
         queue.socket.send(&message_about(queue.number, CONFIG, NLM_F_ACK, &settings.concat()), 0)?;
 
-        // A packet may come before the acknowledgement. Its sender repeats it.
+        // A packet may come before the acknowledgement. Its sender retransmits it.
         let mut early = Vec::new();
         nfnetlink::receive(&queue.socket, |attributes| early.extend(parse(attributes)))?;
         queue.decide(early.iter().map(|packet| (packet.id, PacketVerdict::Drop)))?;
@@ -114,7 +114,7 @@ impl PacketQueue {
     /// Blocks until the kernel sends a message, and returns its packets.
     ///
     /// # Errors
-    /// An error of netlink.
+    /// An error from netlink.
     pub fn receive(&self) -> io::Result<Vec<Packet>> {
         let mut datagram = Vec::with_capacity(2_048);
         self.socket.recv(&mut datagram, 0)?;
@@ -125,7 +125,7 @@ impl PacketQueue {
     /// Issues verdicts for held packets. The kernel forwards them within this call.
     ///
     /// # Errors
-    /// An error of netlink.
+    /// An error from netlink.
     pub fn decide(&self, verdicts: impl IntoIterator<Item = (u32, PacketVerdict)>) -> io::Result<()> {
         let encoded = |(id, verdict): (u32, PacketVerdict)| {
             let header = [(verdict as u32).to_be_bytes(), id.to_be_bytes()].concat();

@@ -38,7 +38,7 @@ pub struct WatchedPods {
     pub ignored: IgnoredTraffic,
 }
 
-/// The table that this agent has given to the kernel.
+/// The table that this agent has loaded into the kernel.
 #[derive(Debug)]
 pub struct SleepRules {
     bridge: String,
@@ -57,7 +57,7 @@ impl SleepRules {
     /// Removes the table of an earlier agent.
     ///
     /// # Errors
-    /// An error of nft.
+    /// An error from nft.
     pub fn remove_old(&self) -> io::Result<()> {
         if firewall::table_exists(&self.name).unwrap_or(false) {
             firewall::nft(&firewall::delete_table(&self.name))
@@ -76,7 +76,7 @@ impl SleepRules {
     /// a table is deleted.
     ///
     /// # Errors
-    /// An error of nft, or a kernel without the queue. The next call makes a new table.
+    /// An error from nft, or a kernel without the queue. The next call creates a new table.
     pub fn apply(&mut self, wanted: &WatchedPods) -> io::Result<()> {
         let old = match self.applied.take() {
             Some(old) => old,
@@ -118,7 +118,7 @@ impl SleepRules {
     /// duration in `after`.
     ///
     /// # Errors
-    /// An error of nft or netlink.
+    /// An error from nft or netlink.
     pub fn read_activity(&self, after: &BTreeMap<Ipv4Addr, Duration>) -> io::Result<BTreeMap<Ipv4Addr, PodActivity>> {
         let used = last_uses(&self.name)?;
         let mut activities = BTreeMap::new();
@@ -146,7 +146,7 @@ impl SleepRules {
     /// Stops rejecting ignored connections, for pods that keep running without an agent.
     ///
     /// # Errors
-    /// An error of nft.
+    /// An error from nft.
     pub fn stop_rejecting(&mut self) -> io::Result<()> {
         let refuses = self.applied.as_ref().is_some_and(|applied| !applied.ignored.pods.is_empty());
         if refuses { self.apply(&WatchedPods::default()) } else { Ok(()) }
@@ -157,7 +157,7 @@ impl SleepRules {
 /// frozen pod, which would otherwise miss it. Their bare acknowledgements do not, or TCP's keep-alive would keep each
 /// pod awake.
 ///
-/// Chain `client`: only the start and the end of a TCP connection go there, so its data costs no further update.
+/// Chain `client`: only the start and the end of a TCP connection go there, so its data costs no additional update.
 fn rules(name: &str) -> String {
     let remembered_s = ACTIVITY_TTL.as_secs();
     let client_s = CLIENT_TTL.as_secs();

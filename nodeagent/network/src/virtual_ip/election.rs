@@ -9,9 +9,9 @@ use sha2::{Digest as _, Sha256};
 
 use super::heartbeat::{Heartbeat, Penalty};
 
-/// The time between two heartbeats.
+/// The interval between heartbeats.
 pub const HEARTBEAT_INTERVAL_MS: u64 = 500;
-/// The time without a heartbeat after which an address has no holder.
+/// The time without a heartbeat after which an address has no owner.
 const OWNER_TIMEOUT_MS: u64 = 2_000;
 /// Each node waits up to this much longer, by its rank. So mostly only one of them takes an address.
 const SKEW_MS: u64 = 750;
@@ -44,7 +44,7 @@ enum AddressState {
     },
 }
 
-/// The addresses that this node must hold now, and those of them that it must announce.
+/// The addresses that this node must own now, and those of them that it must announce.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ElectionResult {
     pub held: BTreeSet<Ipv4Addr>,
@@ -54,7 +54,7 @@ pub(super) struct ElectionResult {
     pub lost: Vec<Ipv4Addr>,
 }
 
-/// The state of each address that this node could hold.
+/// The state of each address that this node could own.
 #[derive(Debug)]
 pub(super) struct Election {
     node: u64,
@@ -110,8 +110,8 @@ impl Election {
         !self.lost.is_empty()
     }
 
-    /// `candidates` has the addresses that this node could hold, and `present` those that its links have. In the first
-    /// round, these are the addresses of the former process, which are kept without interruption.
+    /// `candidates` has the addresses that this node could own, and `present` those that its links have. In the first
+    /// round, these are the addresses of the previous process, which are kept without interruption.
     pub fn decide(
         &mut self,
         candidates: &BTreeMap<Ipv4Addr, Penalty>,
@@ -183,7 +183,7 @@ mod tests {
             Link { nodes: (0..count).map(node).collect(), now_ms: 0, announced: None }
         }
 
-        /// Returns the holders after this time. Nodes that act in the same step do not hear each other before.
+        /// Returns the owners after this time. Nodes that act in the same step do not hear each other before.
         fn run(&mut self, duration_ms: u64) -> Vec<usize> {
             for _ in 0..duration_ms / STEP_MS {
                 self.now_ms += STEP_MS;
@@ -218,7 +218,7 @@ mod tests {
             (0..self.nodes.len()).filter(|index| self.nodes[*index].holds).collect()
         }
 
-        /// The one holder after this time. The neighbours must know it.
+        /// The one owner after this time. The neighbours must know it.
         fn holder_after(&mut self, duration_ms: u64) -> usize {
             let holders = self.run(duration_ms);
             assert_eq!(holders, Vec::from_iter(self.announced));

@@ -13,7 +13,7 @@ use ring::{digest, hmac};
 
 /// Enough for 256 Service addresses, plus those of the gateway and the API.
 pub(super) const MAX_BYTES: usize = 1_200;
-/// The most senders whose counters a node keeps.
+/// The maximum number of senders whose counters a node keeps.
 const MAX_SENDERS: usize = 4_096;
 const OUTDATED: u8 = 1;
 
@@ -34,7 +34,7 @@ impl Penalty {
     }
 }
 
-/// A node says which addresses it holds.
+/// A node says which addresses it owns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Heartbeat {
     pub node: u64,

@@ -52,7 +52,7 @@ impl Link {
     }
 }
 
-/// A moving address that a link has.
+/// A virtual IP that a link has.
 #[derive(Debug, Clone, Copy)]
 struct Held {
     index: u32,
@@ -114,7 +114,7 @@ impl Links {
         self.held.get(&address).zip(self.for_address(address)).is_some_and(|(held, link)| held.index != link.index)
     }
 
-    /// The moving addresses that this machine has.
+    /// The virtual IPs that this machine has.
     pub fn held(&self) -> impl Iterator<Item = Ipv4Addr> {
         self.held.keys().copied()
     }

@@ -39,7 +39,7 @@ pub struct VipElector {
 }
 
 impl VipElector {
-    /// Opens the port. The former process of this node may still have it too.
+    /// Opens the port. The previous process of this node may still have it too.
     ///
     /// # Errors
     /// When the system refuses a socket.
@@ -77,7 +77,7 @@ impl VipElector {
     /// [`VipElector::listen`]. `served` has the addresses whose connections this node could serve now.
     ///
     /// # Errors
-    /// When the machine's addresses cannot be read. The addresses that this node holds then expire.
+    /// When the machine's addresses cannot be read. The addresses that this node owns then expire.
     pub fn run_round(
         &mut self,
         served: &BTreeMap<Ipv4Addr, Penalty>,
@@ -149,7 +149,7 @@ mod tests {
 
         // Each change with the link that must have the address, and the last number of that link's own address.
         for (change, want) in [
-            // The route leads into a link without a carrier, so no answer would arrive.
+            // The route leads into a link without a carrier, so no reply would arrive.
             ("link set lo up", None),
             ("link set cable-end up", Some(("cable", 2))),
             ("link set cable down", Some(("wifi", 3))),

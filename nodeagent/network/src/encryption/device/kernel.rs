@@ -109,7 +109,7 @@ impl KernelControl {
     }
 }
 
-/// Sends a request, and reads its answers up to the acknowledgement (`NLM_F_ACK`) or the end of the dump
+/// Sends a request, and reads its replies up to the acknowledgement (`NLM_F_ACK`) or the end of the dump
 /// (`NLM_F_DUMP`). The kernel answers within the calls, so they never wait.
 fn exchange<F>(socket: &Socket, request: GenlMessage<F>, flags: u16) -> io::Result<Vec<F>>
 where

@@ -38,7 +38,7 @@ const PLACEHOLDER_KEY: PublicKey = PublicKey(*b"minipod: ranges without an owner
 pub enum Implementation {
     /// The kernel's module `wireguard`.
     Kernel,
-    /// The program `wireguard-go`.
+    /// The binary `wireguard-go`.
     WireGuardGo,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct PeerState {
     pub(crate) allowed: BTreeSet<Cidr>,
     /// 0: the device sends no regular keep-alives.
     pub(crate) keepalive_s: u16,
-    /// Both counters include handshakes (148 bytes, and 92 for the answer) and keep-alives (32 bytes).
+    /// Both counters include handshakes (148 bytes, and 92 for the reply) and keep-alives (32 bytes).
     pub(crate) rx_bytes: u64,
     pub(crate) tx_bytes: u64,
 }
@@ -77,7 +77,7 @@ pub(crate) enum PeerChange {
         key: PublicKey,
         endpoint: Option<SocketAddr>,
         keepalive_s: Option<u16>,
-        /// Further ranges for the peer. A range that another peer has moves to this one in one step.
+        /// Additional ranges for the peer. A range that another peer has moves to this one in one step.
         allow: Vec<Cidr>,
     },
     /// Removes these ranges from the peers that have them, without interrupting their other ranges.
@@ -140,7 +140,7 @@ impl Device {
     /// hangs, is replaced. A new device has a new [`Device::index`] and no peers.
     ///
     /// # Errors
-    /// When the machine has no WireGuard, or the port is taken. The text names the remedy.
+    /// When the machine has no WireGuard, or the port is taken. The message names the remedy.
     pub(crate) fn ensure(key: &NodeKey, port: u16, bridge: &str) -> io::Result<Self> {
         Self::ensure_by(create, key, port, bridge)
     }
@@ -227,7 +227,7 @@ impl Device {
         peers.map_err(|error| self.failed("read the peers of", &error))
     }
 
-    /// Makes the changes in their order. After an error, the device may have the first ones.
+    /// Applies the changes in their order. After an error, the device may have the first ones.
     pub(crate) fn apply(&self, changes: &[PeerChange]) -> io::Result<()> {
         let updates = updates_for(changes);
         let applied = match &self.control {

@@ -1,11 +1,11 @@
-//! Parses an answer from the socket of `wireguard-go`: lines of `name=value`, of which the last is `errno`
+//! Parses a response from the socket of `wireguard-go`: lines of `name=value`, of which the last is `errno`
 //! (<https://www.wireguard.com/xplatform/>). The fuzz target `uapi_answer` includes this file, so it uses nothing of
 //! this crate.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// The state of a device. The answer to a change is empty.
+/// The state of a device. The response to a change is empty.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct UapiResponse {
     pub has_key: bool,
@@ -14,7 +14,7 @@ pub struct UapiResponse {
     pub peers: Vec<UapiPeer>,
 }
 
-/// A peer in an answer.
+/// A peer in a response.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct UapiPeer {
     pub key: [u8; 32],
@@ -29,8 +29,8 @@ pub struct UapiPeer {
 /// Skips unknown names, which later versions may add.
 ///
 /// # Errors
-/// The answer's `errno`, or that the answer is malformed or incomplete. An error never quotes the answer, because the
-/// answer has the secret key.
+/// The response's `errno`, or that the response is malformed or incomplete. An error never quotes the response, because
+/// the response has the private key.
 pub fn parse_response(text: &str) -> io::Result<UapiResponse> {
     let mut response = UapiResponse::default();
     // A last line without a newline may be truncated.

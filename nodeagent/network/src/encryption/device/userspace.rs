@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A process counts as hung if an empty request or its exit takes longer than this.
 const HANG_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Starts the program in this thread's namespace, and waits until it answers.
+/// Starts the process in this thread's namespace, and waits until it answers.
 pub(super) fn start(name: &str) -> io::Result<()> {
     let Some(program) = find_program(PROGRAM) else {
         let lack = "the kernel lacks the module wireguard: install it, or reboot if the kernel was upgraded, or install \
@@ -49,7 +49,7 @@ pub(super) fn start(name: &str) -> io::Result<()> {
     let failed = |error: io::Error| io::Error::new(error.kind(), format!("start {program}: {error}"));
     let output = command.output().map_err(failed)?;
     if !output.status.success() {
-        // The program logs to its standard output. Its standard error has only a banner.
+        // The process logs to its standard output. Its standard error has only a banner.
         let log = String::from_utf8_lossy(&output.stdout);
         let reason = log.lines().last().map_or_else(|| output.status.to_string(), str::to_owned);
         return Err(failed(io::Error::other(reason)));
@@ -76,7 +76,7 @@ pub(super) fn remove_stale_sockets() {
         let socket = entry.path();
         let is_ours = entry.file_name().to_string_lossy().starts_with(NAME_PREFIX);
         if is_ours && nobody_listens(&socket) && is_old(&socket) {
-            // A socket that stays does no harm: the program replaces it.
+            // A socket that stays does no harm: the process replaces it.
             let _ = fs::remove_file(socket);
         }
     }
@@ -137,14 +137,14 @@ impl UserspaceControl {
         let deadline = Instant::now() + TIMEOUT;
         let mut state = self.get()?;
 
-        // The program reports a taken port only after it has noticed that its link is up. A new device shows that
+        // The process reports a taken port only after it has noticed that its link is up. A new device shows that
         // moment by taking a random port.
         while !state.has_key && state.port == 0 && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(5));
             state = self.get()?;
         }
 
-        // The program would close and open its sockets even for the same port.
+        // The process would close and open its sockets even for the same port.
         if state.has_key && state.port == port {
             return Ok(());
         }
@@ -178,7 +178,7 @@ impl UserspaceControl {
         stream.write_all(request.as_bytes())?;
         let mut lines = BufReader::new(stream);
         let mut response = String::new();
-        // An empty line ends the answer.
+        // An empty line ends the response.
         while lines.read_line(&mut response)? > 1 {}
         Ok(response)
     }

@@ -10,9 +10,9 @@ use crate::encryption::peer::{MONITORING_RANGE, OwnNode, Peer};
 
 /// How long each candidate is tried. WireGuard retries a handshake after 5 s plus up to a third of a second of jitter.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(6);
-/// The time that the present endpoint gets when a search begins.
+/// The time that the current endpoint gets when a search begins.
 const FIRST_CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A search goes on for this long after the last direct hello. WireGuard repeats its handshake meanwhile.
+/// A search continues for this long after the last direct hello. WireGuard repeats its handshake meanwhile.
 const SEARCH_DURATION: Duration = Duration::from_secs(40);
 /// An endpoint stays for this long after a packet has come from it.
 const ENDPOINT_TTL: Duration = Duration::from_secs(10);
@@ -104,7 +104,7 @@ impl EndpointSearch {
         (self.kept_until.max(now) < self.searched_until).then_some(self.kept_until)
     }
 
-    /// Goes on to the next candidate. Returns it, unless it is the present endpoint.
+    /// Continues to the next candidate. Returns it, unless it is the current endpoint.
     pub(super) fn turn(&mut self, now: Duration, peer: &Peer, networks: &LocalNetworks) -> Option<SocketAddr> {
         let neighbours = peer.endpoints.iter().filter(|endpoint| networks.has_neighbour(endpoint.ip()));
         let all = neighbours.chain(self.seen.values()).chain(&peer.endpoints).copied();

@@ -13,7 +13,7 @@ const FAILOVER_AFTER: Duration = Duration::from_secs(2);
 /// after 5 s.
 const BROKEN_AFTER: Duration = Duration::from_secs(13);
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
-/// The pause between attempts while there are signs that the next attempt will succeed.
+/// The delay between attempts while there are signs that the next attempt will succeed.
 const SHORT_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A retry schedule. Each delay is a quarter of the time since the first attempt. So an outage lasts at most a quarter
@@ -44,7 +44,7 @@ impl Backoff {
 #[derive(Debug)]
 pub(super) struct PathHealth {
     pub(super) state: PathState,
-    /// The echoes since the last answer. Until the first of them is sent, `next` is its time.
+    /// The echoes since the last reply. Until the first of them is sent, `next` is its time.
     echoes: Backoff,
     is_unanswered: bool,
     /// The time since which the device has sent data and received nothing.
@@ -57,7 +57,7 @@ impl PathHealth {
         Self { state: PathState::Undecided, echoes, is_unanswered: false, unanswered_since: None }
     }
 
-    /// Whether the last echo has no answer yet.
+    /// Whether the last echo has no reply yet.
     pub(super) fn is_unanswered(&self) -> bool {
         self.is_unanswered
     }
@@ -86,7 +86,7 @@ impl PathHealth {
         *self = Self { state: PathState::Works, ..Self::new(next_echo) };
     }
 
-    /// Records the device's traffic with the peer since the last look, on a direct path.
+    /// Records the device's traffic with the peer since the last poll, on a direct path.
     pub(super) fn record_traffic(&mut self, now: Duration, has_sent_data: bool, has_received: bool) {
         if has_received {
             self.unanswered_since = None;

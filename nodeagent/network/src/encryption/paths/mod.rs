@@ -39,13 +39,13 @@ use super::device::{PeerChange, PeerState};
 use super::key::PublicKey;
 use super::peer::{OwnNode, Peer, link_address, probe_address, range_sets};
 
-/// The shortest time between two ticks. Each tick visits all peers.
+/// The minimum interval between ticks. Each tick visits all peers.
 const TICK: Duration = Duration::from_millis(500);
 /// The minimum interval between two polls of the device's peers.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The polling interval for the counters of an idle link.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The most direct paths for which one tick begins a probe.
+/// The maximum number of direct paths for which one tick begins a probe.
 const PROBES_AT_A_TIME: usize = 64;
 
 /// Whether a path carries packets.
@@ -137,7 +137,7 @@ pub(crate) struct Paths {
     last_tick: Duration,
     next_tick: Duration,
     last_poll: Duration,
-    /// The link's count of packets at the last look.
+    /// The link's count of packets at the last poll.
     link_packets: u64,
     actions: Actions,
 }
@@ -166,7 +166,7 @@ impl Paths {
         }
     }
 
-    /// Replaces the peers. `device` has the device's present peers. The actions also undo changes by other programs.
+    /// Replaces the peers. `device` has the device's current peers. The actions also undo changes by other processes.
     pub(crate) fn set_peers(&mut self, now: Duration, own: &LocalNodeInfo, peers: &[Peer], device: &[PeerState]) {
         let device = DevicePeers::new(device);
         let all = peers.iter().zip(range_sets(&own.node, peers)).zip(device.admits(&own.node, peers));
@@ -265,7 +265,7 @@ impl Paths {
             Leg::Direct => (sender, Via::Direct, None),
             Leg::FromRelay { from, seen } => (from, Via::Relay(sender), seen),
             Leg::ToRelay { to } => {
-                // This node can pass on the packets of pods only between two peers that it reaches directly.
+                // This node can forward the packets of pods only between two peers that it reaches directly.
                 let direct = |address| self.pairs.get(&address).filter(|pair| pair.via == Via::Direct);
                 if let (Some(pair), Some(_)) = (direct(sender), direct(to)) {
                     let leg = Leg::FromRelay { from: sender, seen: pair.endpoints.present };
@@ -282,7 +282,7 @@ impl Paths {
         self.next_tick = self.next_tick.min(pair.next_work(now).max(self.last_tick + TICK));
     }
 
-    /// Handles the answer to an echo.
+    /// Handles the reply to an echo.
     pub(crate) fn on_echo(&mut self, now: Duration, sender: Ipv4Addr, size: u32) {
         let pair = self.pairs.get_mut(&Ipv4Addr::from_bits(sender.to_bits() & !1));
         let Some(pair) = pair.filter(|pair| probe_address(pair.peer.pod_cidr) == sender) else { return };

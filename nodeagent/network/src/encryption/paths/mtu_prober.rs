@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::path_mtu::MtuSearch;
 
-/// The time that a round waits for its answers.
+/// The time that a round waits for its replies.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time between the checks of a path that carries traffic.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
@@ -17,7 +17,7 @@ const TRAFFIC_PACKETS: u64 = 6;
 #[derive(Debug)]
 pub(super) struct MtuProber {
     search: MtuSearch,
-    /// The end of the present round, and the sizes of its answers so far.
+    /// The end of the current round, and the sizes of its replies so far.
     round: Option<(Duration, Vec<u32>)>,
     /// Whether a search has ended since the agent started.
     pub(super) is_measured: bool,

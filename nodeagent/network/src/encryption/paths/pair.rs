@@ -25,11 +25,11 @@ const ECHO_RELAYED: Duration = Duration::from_secs(5);
 /// A restarted relay cannot contact a node behind NAT, and that node's device starts a new session only when it has
 /// data to send.
 const ECHO_TO_RELAY_FROM_NAT: Duration = Duration::from_secs(10);
-/// The longest pause between the echoes on a broken path. A node that returns sends echoes itself.
+/// The longest delay between the echoes on a broken path. A node that returns sends echoes itself.
 const MAX_BACKOFF_BROKEN: Duration = Duration::from_secs(120);
 /// The same for the path to a relay, which other paths need.
 const MAX_BACKOFF_BROKEN_RELAY: Duration = Duration::from_secs(15);
-/// The longest pause between the attempts to make a relayed path direct.
+/// The longest delay between the attempts to make a relayed path direct.
 const MAX_BACKOFF_RELAYED: Duration = Duration::from_secs(300);
 /// After the first pong through a relay, the leader waits this long for a better one.
 const COLLECT_WINDOW: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ pub(super) struct Pair {
     mtu_prober: MtuProber,
     is_leader: bool,
     negotiation: Negotiation,
-    /// Whether both ends have agreed on the present path since its last answer. Such a relay passes on hellos but no
+    /// Whether both ends have agreed on the current path since its last reply. Such a relay forwards hellos but no
     /// other packets.
     is_agreed_but_unanswered: bool,
     trial_echoes: u8,
@@ -87,7 +87,7 @@ pub(super) struct Pair {
     ignore_path_requests_until: Duration,
     /// The ticket that the follower accepts.
     ticket: u32,
-    /// The received and the sent bytes at the last look at the device.
+    /// The received and the sent bytes at the last poll of the device.
     counters: (u64, u64),
 }
 
@@ -167,7 +167,7 @@ impl Pair {
         }
     }
 
-    /// Shortens the pauses of a broken or relayed path, because its next attempt may succeed.
+    /// Shortens the delays of a broken or relayed path, because its next attempt may succeed.
     pub(super) fn shorten_backoff(&mut self) {
         self.health.shorten_backoff();
         self.upgrades.shorten_backoff();
@@ -211,7 +211,7 @@ impl Pair {
         match self.negotiation {
             Negotiation::Collecting { best, until } if now >= until => self.propose(best, step),
             Negotiation::Proposing { until, .. } if now >= until => {
-                // The follower may have changed, and only its answers are lost.
+                // The follower may have changed, and only its replies are lost.
                 self.negotiation = Negotiation::Settled;
                 self.health.probe_now(now);
             }
@@ -348,7 +348,7 @@ impl Pair {
 
         self.is_agreed_but_unanswered = true;
         if self.health.is_unanswered() {
-            // The pauses stay long, because this path may be as useless as the last one.
+            // The delays stay long, because this path may be as useless as the last one.
             self.trial_echoes = TRIAL_ECHOES;
         } else {
             self.health.probe_now(step.now);

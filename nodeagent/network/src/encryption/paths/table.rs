@@ -30,7 +30,7 @@ impl<'a> DevicePeers<'a> {
         self.owners.get(&Cidr::around(ip, 32)).copied()
     }
 
-    /// Whether the device has the peer with its present key and range.
+    /// Whether the device has the peer with its current key and range.
     fn has(&self, peer: &Peer) -> bool {
         self.owner_of(link_address(peer.pod_cidr)) == Some(peer.key)
     }

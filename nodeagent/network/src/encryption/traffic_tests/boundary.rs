@@ -33,7 +33,7 @@ fn add_vpn(internet: &Internet, node: &Node) {
     );
 }
 
-/// Does what the agent does when it hears of a change.
+/// Does what the agent does when it is notified of a change.
 fn react(node: &Node) {
     node.machine.run(|| node.network.restore_routes()).expect("routes");
 }
@@ -228,7 +228,7 @@ fn a_neighbour_reaches_cluster_ips_only_from_an_allowed_range() {
     Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod).round_trip(MARKER, "after decryption");
 }
 
-/// The cluster IP is outside the protected ranges here, like one of a further ServiceCIDR.
+/// The cluster IP is outside the protected ranges here, like one of an additional ServiceCIDR.
 #[test]
 fn a_lan_inside_the_ranges_works_but_reaches_no_pod_and_no_cluster_ip() {
     let mut internet = Internet::new();

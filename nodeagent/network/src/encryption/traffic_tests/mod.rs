@@ -121,7 +121,7 @@ impl Node {
         self.pod_ip = self.machine.run(|| self.network.attach("pod", &self.pod, &[])).expect("a pod").ip;
     }
 
-    /// Makes one Service for each backend. Service N has the cluster IP 10.43.0.N with the port 80, and the node port
+    /// Creates one Service for each backend. Service N has the cluster IP 10.43.0.N with the port 80, and the node port
     /// 30000 + N, for TCP and UDP.
     fn serve(&self, backends: &[Ipv4Addr]) -> ServiceRules {
         let services = (1..).zip(backends).map(|(number, backend)| {
@@ -224,7 +224,7 @@ fn send(from: &Netns, source: Ipv4Addr, target: Ipv4Addr, data: &[u8]) {
 }
 
 /// Sends the marker from each client to its target, which must lead to [`BACKEND_PORT`] in `to`, and back. The clients
-/// accept an answer only from their target.
+/// accept a reply only from their target.
 fn echo_by_udp(clients: &[(&Netns, SocketAddrV4)], to: &Netns) {
     let bind = |netns, port| {
         let socket = inside(netns, || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))).expect("bind");

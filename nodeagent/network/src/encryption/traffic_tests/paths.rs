@@ -1,4 +1,4 @@
-//! Tests of the paths between real devices: through NAT and relays, over IPv6, and on a narrow network.
+//! Tests of the paths between real devices: through NAT and relays, over IPv6, and on a network with a small MTU.
 
 use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, AsRawFd as _};
@@ -40,7 +40,7 @@ fn use_wireguard_go(node: &Node) {
     node.machine.run(|| Device::ensure_wireguard_go(&key, node.config.wireguard_port, BRIDGE)).expect("a device");
 }
 
-/// Connects two machines by a further link. Its addresses are their last endpoints.
+/// Connects two machines by an additional link. Its addresses are their last endpoints.
 fn share_a_link(nodes: [&mut Node; 2]) {
     let netns_path = format!("/proc/{}/fd/{}", std::process::id(), nodes[1].machine.netns.as_fd().as_raw_fd());
     ip(&nodes[0].machine.netns, &format!("link add eth1 type veth peer name eth1 netns {netns_path}"));

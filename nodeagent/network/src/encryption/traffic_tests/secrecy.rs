@@ -1,4 +1,4 @@
-//! Tests of the stage On: no plain packet leaves, and no plain or forged packet arrives.
+//! Tests of encryption stage `On`: no unencrypted packet leaves, and no unencrypted or forged packet arrives.
 
 use super::*;
 use crate::encryption::device::{self, Device};
@@ -6,7 +6,7 @@ use crate::{ApiForward, NAMESERVER, remove_from_machine};
 
 const ANY: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
 
-/// One connection of each kind from `a` to `b`, with the sender that `b` sees in the stage On.
+/// One connection of each kind from `a` to `b`, with the sender that `b` sees in encryption stage `On`.
 pub(super) fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Connection, Ipv4Addr)> {
     let host = &a.machine.netns;
     let gateway = a.config.pod_cidr.gateway();
@@ -30,7 +30,7 @@ pub(super) fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Co
     all
 }
 
-/// Sends the marker from `a` in all ways that need no answer.
+/// Sends the marker from `a` in all ways that need no reply.
 pub(super) fn send_everywhere(a: &Node, b: &Node) {
     for target in [b.pod_ip, b.address(), [10, 42, 77, 2].into(), [10, 43, 0, 1].into(), NAMESERVER] {
         send(&a.pod, ANY, target, MARKER);
@@ -148,7 +148,7 @@ fn packets_for_a_virtual_ip_are_encrypted_for_its_owner() {
     let all = [&a, &b, &c];
     let capture = Capture::start(&internet);
 
-    // The internet routes this address to the site of `b`, so a plain packet would show in the capture.
+    // The internet routes this address to the site of `b`, so an unencrypted packet would show in the capture.
     let address = Ipv4Addr::new(198, 18, 2, 200);
     let set_owner = |holder: &str| {
         all.iter().for_each(|node| node.network.set_virtual_ips([(address, holder.to_owned())].into()));
@@ -200,7 +200,8 @@ fn plain_and_forged_packets_reach_no_pod() {
         send(&client, b.pod_ip, a.pod_ip, data);
         send(&client, b.pod_ip, a.address(), data);
     };
-    // The client learns the node's MAC address, and the stage Sending shows that the forged packets can arrive.
+    // The client learns the node's MAC address, and encryption stage `Sending` shows that the forged packets can
+    // arrive.
     push_nodes_to_all(Stage::Sending, &[&a, &b, &c]);
     let socket = inside(&a.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");

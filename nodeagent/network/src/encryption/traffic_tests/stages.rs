@@ -19,7 +19,7 @@ fn open_connections_survive_each_step_to_on_and_back() {
     let cloud = "chain forward { type filter hook forward priority 0; ip saddr 10.42.0.0/16 drop; }";
     nft(&internet.netns, &format!("table ip cloud {{ {cloud}; }}\n"));
 
-    // A strict filter does no harm in a plain network.
+    // A strict filter does no harm in an unencrypted network.
     a.machine.run(|| std::fs::write("/proc/sys/net/ipv4/conf/eth0/rp_filter", "1")).expect("a parameter");
     a.serve(&[b.pod_ip, b.address()]);
     let client = a.client();
@@ -50,7 +50,7 @@ fn open_connections_survive_each_step_to_on_and_back() {
         }
     }
 
-    // A new connection is plain and has the node's address, although the frozen device is still there.
+    // A new connection is unencrypted and has the node's address, although the frozen device is still there.
     assert_ne!(a.network.encryption().implementation, "");
     assert_eq!(Connection::open(&a.pod, b.address(), &b.machine.netns).sender(), a.address());
 }

@@ -38,7 +38,7 @@ pub(super) struct Node {
     /// The router's public port and its last use, for each remote endpoint.
     pub(super) connections: BTreeMap<SocketAddr, (u16, Duration)>,
     next_requests: Duration,
-    /// The time of the last request that got an answer, for each address.
+    /// The time of the last request that got a reply, for each address.
     answered: BTreeMap<Ipv4Addr, Duration>,
 }
 
@@ -168,7 +168,7 @@ impl Cluster {
         self.nodes[node].connections.clear();
     }
 
-    /// Gives all agents the present table of nodes.
+    /// Gives all agents the current table of nodes.
     pub(super) fn push_nodes_to_all(&mut self) {
         (0..self.nodes.len()).for_each(|node| self.push_nodes(node));
     }
@@ -334,7 +334,7 @@ fn node(number: u16, uplink: Uplink, is_relay: bool) -> Node {
         sent_packets: 0,
         polls: 0,
         connections: BTreeMap::new(),
-        // The agent makes the first handshakes, as in the stage Prepared.
+        // The agent makes the first handshakes, as in encryption stage `Prepared`.
         next_requests: 5 * STEP,
         answered: BTreeMap::new(),
     }

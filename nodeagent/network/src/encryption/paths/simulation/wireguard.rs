@@ -28,7 +28,7 @@ pub(super) enum Content {
     Hello(Vec<u8>),
     EchoRequest,
     EchoReply,
-    /// A pod's request and its answer, with the time of the request.
+    /// A pod's request and its reply, with the time of the request.
     Request(Duration),
     Answer(Duration),
 }

@@ -53,7 +53,7 @@ fn each_kind_of_pair_finds_its_best_path() {
     }
 }
 
-/// On a plain network, the probes of a pair are four packets in 30 s.
+/// On an unencrypted network, the probes of a pair are four packets in 30 s.
 #[test]
 fn an_idle_public_pair_sends_less_than_on_a_plain_network() {
     for mtu in [DEVICE_MTU, 1_200] {

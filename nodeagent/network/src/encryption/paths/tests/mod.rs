@@ -230,7 +230,7 @@ fn the_bytes_of_a_hello_stay_the_same() {
     assert_eq!(hex::encode(packet), "050000010203fa00010000000000000000000000ffffc61200021de9");
 }
 
-/// The seed is fixed, so that a failure can be repeated.
+/// The seed is fixed, so that a failure can be reproduced.
 #[test]
 fn a_hello_survives_its_encoding_and_any_packet_is_read_without_a_panic() {
     let mut random = fastrand::Rng::with_seed(3);
