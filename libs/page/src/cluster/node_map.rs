@@ -177,12 +177,15 @@ fn remaining_nodes(nodes: &[NodeWithPods]) -> Markup {
     html! {
         details.card.further id="more-nodes" {
             summary {
-                strong { (counted(nodes.len(), "more node")) } " " (health_counts(nodes.iter().map(NodeWithPods::health))) " "
-                strong { "with " (counted(pods().count(), "pod")) } " " (health_counts(pods().map(|pod| pod.state.health)))
+                strong { (counted(nodes.len(), "more node")) } " "
+                (health_counts(nodes.iter().map(NodeWithPods::health))) " "
+                strong { "with " (counted(pods().count(), "pod")) } " "
+                (health_counts(pods().map(|pod| pod.state.health)))
             }
             ul {
                 @for node in nodes.iter().take(MAX_LISTED) {
-                    @let unhealthy = node.pods.iter().map(|pod| pod.state.health).filter(|health| health.is_unhealthy());
+                    @let unhealthy =
+                        node.pods.iter().map(|pod| pod.state.health).filter(|health| health.is_unhealthy());
                     li data-key=(node.name) {
                         a href=(PageRoute::Node(node.name.to_owned()).href()) title=(node.name) {
                             (state(node.health(), node.name))
