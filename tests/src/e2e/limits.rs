@@ -49,26 +49,26 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
     let workload = workload.divided(divisor);
     let plane = ControlPlane::start(store, port, dir)?;
     let client = plane.admin().client()?;
-    let board = Arc::new(PodTracker::new("pod", workload.measured.1));
-    let _nodes = load::join(plane.admin(), &workload, &[Arc::clone(&board)]).await?;
-    let pods = board.pods() as f64;
+    let tracker = Arc::new(PodTracker::new("pod", workload.measured.1));
+    let _nodes = load::join(plane.admin(), &workload, &[Arc::clone(&tracker)]).await?;
+    let pods = tracker.pods() as f64;
 
     let listed = client.list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?;
     let start = Instant::now();
-    load::create(plane.admin(), &board, PodShape::Default, NOBODY, 1).await?;
+    load::create(plane.admin(), &tracker, PodShape::Default, NOBODY, 1).await?;
     let creates = pods / start.elapsed().as_secs_f64();
 
     let start = Instant::now();
-    let events = watch_all(&client, listed.revision, board.pods()).await?;
+    let events = watch_all(&client, listed.revision, tracker.pods()).await?;
     let fan_out = events as f64 / start.elapsed().as_secs_f64();
 
     let items = items(&client, workload.nodes).await?;
     let start = Instant::now();
     bind(&client, items).await?;
     let binds = pods / start.elapsed().as_secs_f64();
-    board.all_seen(PROGRESS_TIMEOUT).await?;
+    tracker.all_seen(PROGRESS_TIMEOUT).await?;
     let shown = pods / start.elapsed().as_secs_f64();
-    verify::check(&client, &[&board]).await?;
+    verify::check(&client, &[&tracker]).await?;
     let measurement = |key: &str, value| (format!("{NAME}_{key}"), value);
     Ok(vec![
         measurement("creates_s", creates),

@@ -48,18 +48,23 @@ pub fn node_name(index: usize) -> String {
 ///
 /// # Errors
 /// When the API server refuses a node.
-pub async fn join(server: &Target, workload: &Workload, boards: &[Arc<PodTracker>]) -> Result<Vec<HollowNode>, String> {
+pub async fn join(
+    server: &Target,
+    workload: &Workload,
+    trackers: &[Arc<PodTracker>],
+) -> Result<Vec<HollowNode>, String> {
     let channels = (0..workload.nodes.div_ceil(SESSIONS)).map(|_| server.channel(identity));
     let channels: Vec<Channel> = channels.collect::<Result<_, _>>()?;
     let mut joining = JoinSet::new();
     let mut nodes = Vec::with_capacity(workload.nodes);
     for (index, channel) in (0..workload.nodes).map(|index| (index, channels[index / SESSIONS].clone())) {
         let zone = workload.zones[index % workload.zones.len()];
-        let boards = boards.to_vec();
+        let trackers = trackers.to_vec();
         joining.spawn(async move {
             let name = node_name(index);
             let shape = hollow::NodeTemplate { name: &name, allocatable: &ALLOCATABLE, labels: &[(ZONE, zone)] };
-            let seen: hollow::PodCallback = Arc::new(move |pod| boards.iter().for_each(|board| board.seen(pod, index)));
+            let seen: hollow::PodCallback =
+                Arc::new(move |pod| trackers.iter().for_each(|tracker| tracker.seen(pod, index)));
             HollowNode::join_as(channel, shape, seen).await.map_err(|status| format!("{name}: {status}"))
         });
         if joining.len() >= JOINING
@@ -81,7 +86,7 @@ pub async fn join(server: &Target, workload: &Workload, boards: &[Arc<PodTracker
 /// When the API server refuses a pod.
 pub async fn create(
     server: &Target,
-    board: &Arc<PodTracker>,
+    tracker: &Arc<PodTracker>,
     shape: PodShape,
     scheduler: &'static str,
     together: usize,
@@ -97,18 +102,18 @@ pub async fn create(
         let channel = server.channel(like_client)?;
         for stream in 0..streams {
             let channel = channel.clone();
-            let board = Arc::clone(board);
+            let tracker = Arc::clone(tracker);
             let first = (connection * streams + stream) * together;
 
             // Each task has its own copies, whose names it can change.
             let mut templates: Vec<Object> = colours.iter().cycle().take(together.max(COLOURS)).cloned().collect();
             creators.spawn(async move {
-                for from in (first..board.pods()).step_by(workers * together) {
-                    let pods = from..board.pods().min(from + together);
+                for from in (first..tracker.pods()).step_by(workers * together) {
+                    let pods = from..tracker.pods().min(from + together);
                     let called = if together == 1 {
-                        create_one(&channel, &board, &mut templates, from).await
+                        create_one(&channel, &tracker, &mut templates, from).await
                     } else {
-                        create_many(&channel, &board, &mut templates, pods.clone()).await
+                        create_many(&channel, &tracker, &mut templates, pods.clone()).await
                     };
                     called.map_err(|status| format!("create {pods:?}: {status}"))?;
                 }
@@ -125,39 +130,39 @@ pub async fn create(
 
 /// Gives `object` the name of the board's pod `index` and moves it out, which avoids a copy. The caller must put the
 /// object back.
-fn take_with_name(object: &mut Object, board: &PodTracker, index: usize) -> Object {
+fn take_with_name(object: &mut Object, tracker: &PodTracker, index: usize) -> Object {
     if let Some(meta) = object.meta_mut() {
-        meta.name = board.name(index);
+        meta.name = tracker.name(index);
     }
     std::mem::take(object)
 }
 
 async fn create_one(
     channel: &Channel,
-    board: &PodTracker,
+    tracker: &PodTracker,
     templates: &mut [Object],
     index: usize,
 ) -> Result<(), Status> {
     let Some(colour) = templates.get_mut(index % COLOURS) else { return Ok(()) };
-    let request = CreateRequest { object: Some(take_with_name(colour, board, index)), dry_run: false };
+    let request = CreateRequest { object: Some(take_with_name(colour, tracker, index)), dry_run: false };
     let bytes = request.encode_to_vec();
     *colour = request.object.unwrap_or_default();
-    board.created(index);
+    tracker.created(index);
     wire::unary::<Unread>(channel.clone(), "/minipod.v1.Objects/Create", bytes.into()).await.map(drop)
 }
 
 async fn create_many(
     channel: &Channel,
-    board: &PodTracker,
+    tracker: &PodTracker,
     templates: &mut [Object],
     pods: Range<usize>,
 ) -> Result<(), Status> {
     let objects =
-        pods.clone().zip(templates.iter_mut()).map(|(index, object)| take_with_name(object, board, index)).collect();
+        pods.clone().zip(templates.iter_mut()).map(|(index, object)| take_with_name(object, tracker, index)).collect();
     let request = CreateManyRequest { objects, dry_run: false };
     let bytes = request.encode_to_vec();
     request.objects.into_iter().zip(templates).for_each(|(object, place)| *place = object);
-    pods.clone().for_each(|index| board.created(index));
+    pods.clone().for_each(|index| tracker.created(index));
 
     let answer =
         wire::unary::<CreateManyResponse>(channel.clone(), "/minipod.v1.Objects/CreateMany", bytes.into()).await?;

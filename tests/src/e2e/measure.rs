@@ -58,8 +58,8 @@ pub async fn run(workload: &Workload, store: Store, port: Port, dir: &Path) -> R
 
     // The initial pods may be gone: in the preemption workload, pods of high priority replace them.
     let preempts = workload.measured.0 == super::workload::PodShape::High;
-    let boards: &[&PodTracker] = if preempts || !workload.init_fits() { &[&measured] } else { &[&init, &measured] };
-    verify::check(&client, boards).await?;
+    let trackers: &[&PodTracker] = if preempts || !workload.init_fits() { &[&measured] } else { &[&init, &measured] };
+    verify::check(&client, trackers).await?;
     let seconds: Vec<String> = measured.by_second().iter().map(usize::to_string).collect();
     eprintln!("    {} ({store:?}), pods each second: {}", workload.name, seconds.join(" "));
     Ok(measurements(workload.name, &measured, &before, &after))
@@ -73,11 +73,11 @@ fn editor(user: &str) -> String {
     )
 }
 
-fn measurements(name: &str, board: &PodTracker, before: &[(&str, f64)], after: &[(&str, f64)]) -> Measurements {
-    let latencies = board.latencies_ms();
-    let pods = board.pods() as f64;
+fn measurements(name: &str, tracker: &PodTracker, before: &[(&str, f64)], after: &[(&str, f64)]) -> Measurements {
+    let latencies = tracker.latencies_ms();
+    let pods = tracker.pods() as f64;
     let mut measurements = vec![
-        (format!("{name}_pods_s"), pods / board.span_s()),
+        (format!("{name}_pods_s"), pods / tracker.span_s()),
         (format!("{name}_p50_ms"), percentile(&latencies, 50)),
         (format!("{name}_p99_ms"), percentile(&latencies, 99)),
     ];

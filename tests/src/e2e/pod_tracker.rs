@@ -163,19 +163,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_pod_counts_once_and_a_second_node_is_noticed() {
-        let board = PodTracker::new("pod", 2);
-        board.created(0);
-        board.seen(&named("pod-0"), 3);
-        board.seen(&named("pod-0"), 3);
-        board.seen(&named("init-1"), 3);
-        board.seen(&named("pod-2"), 3);
-        assert_eq!((board.count(), board.moved(), board.node(0), board.node(1)), (1, 0, Some(3), None));
-        assert!(board.all_seen(Duration::from_millis(1)).await.is_err());
+        let tracker = PodTracker::new("pod", 2);
+        tracker.created(0);
+        tracker.seen(&named("pod-0"), 3);
+        tracker.seen(&named("pod-0"), 3);
+        tracker.seen(&named("init-1"), 3);
+        tracker.seen(&named("pod-2"), 3);
+        assert_eq!((tracker.count(), tracker.moved(), tracker.node(0), tracker.node(1)), (1, 0, Some(3), None));
+        assert!(tracker.all_seen(Duration::from_millis(1)).await.is_err());
 
-        board.seen(&named("pod-0"), 4);
-        board.seen(&named("pod-1"), 0);
-        assert_eq!((board.count(), board.moved(), board.node(1)), (2, 1, Some(0)));
-        assert_eq!(board.all_seen(Duration::ZERO).await, Ok(()));
-        assert_eq!(board.latencies_ms().len(), 1, "of the second pod no create was told");
+        tracker.seen(&named("pod-0"), 4);
+        tracker.seen(&named("pod-1"), 0);
+        assert_eq!((tracker.count(), tracker.moved(), tracker.node(1)), (2, 1, Some(0)));
+        assert_eq!(tracker.all_seen(Duration::ZERO).await, Ok(()));
+        assert_eq!(tracker.latencies_ms().len(), 1, "of the second pod no create was told");
     }
 }

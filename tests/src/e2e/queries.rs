@@ -47,8 +47,8 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
     let plane = ControlPlane::start(store, port, dir)?;
     let client = plane.admin().client()?;
     let large = Arc::new(PodTracker::new("large", 1));
-    let board = Arc::new(PodTracker::new("pod", workload.measured.1));
-    let _nodes = load::join(plane.admin(), &workload, &[Arc::clone(&board)]).await?;
+    let tracker = Arc::new(PodTracker::new("pod", workload.measured.1));
+    let _nodes = load::join(plane.admin(), &workload, &[Arc::clone(&tracker)]).await?;
     load::create(plane.admin(), &large, workload.init.0, SCHEDULER, 1).await?;
 
     let done = Arc::new(AtomicBool::new(false));
@@ -56,8 +56,8 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
     for _ in 0..ASKERS {
         askers.spawn(ask(client.clone(), workload.nodes, Arc::clone(&done)));
     }
-    load::create(plane.admin(), &board, workload.measured.0, SCHEDULER, workload.together).await?;
-    let seen = board.all_seen(PROGRESS_TIMEOUT).await;
+    load::create(plane.admin(), &tracker, workload.measured.0, SCHEDULER, workload.together).await?;
+    let seen = tracker.all_seen(PROGRESS_TIMEOUT).await;
     done.store(true, Ordering::Release);
     let mut explain_ms = Vec::new();
     while let Some(answers) = askers.join_next().await {
@@ -68,9 +68,9 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
     let stalls = plane.scheduler_count("minipod_scheduler_loop_stall_seconds_count")?;
 
     let evict_ms = evictions(&client, divisor).await?;
-    let bound = board.latencies_ms();
+    let bound = tracker.latencies_ms();
     let measurements = [
-        ("pods_s", board.pods() as f64 / board.span_s()),
+        ("pods_s", tracker.pods() as f64 / tracker.span_s()),
         ("pods_p99_ms", percentile(&bound, 99)),
         ("explains", explain_ms.len() as f64),
         ("explain_p50_ms", percentile(&explain_ms, 50)),

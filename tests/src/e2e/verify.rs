@@ -16,19 +16,19 @@ use super::pod_tracker::PodTracker;
 ///
 /// # Errors
 /// When a check fails, or the pods or nodes cannot be listed.
-pub async fn check(client: &Client, boards: &[&PodTracker]) -> Result<(), String> {
+pub async fn check(client: &Client, trackers: &[&PodTracker]) -> Result<(), String> {
     let pods = client.list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?.items;
     let nodes = client.list::<Node>(&Query::all()).await.map_err(|error| error.to_string())?.items;
     overcommit(&pods, &nodes)?;
     let bound: HashMap<&str, Option<&str>> = pods.iter().map(|pod| (pod.name(), pod.node_name())).collect();
-    for board in boards {
-        if board.moved() > 0 {
-            return Err(format!("{} pods came to a second node", board.moved()));
+    for tracker in trackers {
+        if tracker.moved() > 0 {
+            return Err(format!("{} pods came to a second node", tracker.moved()));
         }
 
-        for index in 0..board.pods() {
-            let name = board.name(index);
-            let seen = board.node(index).map(node_name);
+        for index in 0..tracker.pods() {
+            let name = tracker.name(index);
+            let seen = tracker.node(index).map(node_name);
             let stored = bound.get(name.as_str()).copied().flatten();
             if stored.is_none() || stored != seen.as_deref() {
                 return Err(format!("pod {name} is bound to {stored:?} in the store, but was brought to {seen:?}"));

@@ -127,7 +127,7 @@ struct OwnPod {
 pub struct Agent {
     index: usize,
     target: Target,
-    board: Arc<PodTracker>,
+    tracker: Arc<PodTracker>,
     totals: Arc<Totals>,
     pods: Vec<OwnPod>,
     /// The number of the newest report.
@@ -151,9 +151,9 @@ fn send_encoded(sender: &Sender, message: &impl prost::Message) {
 
 impl Agent {
     /// The node with this number. It notes its pods on the board.
-    pub fn new(index: usize, target: Target, board: Arc<PodTracker>, totals: Arc<Totals>) -> Agent {
+    pub fn new(index: usize, target: Target, tracker: Arc<PodTracker>, totals: Arc<Totals>) -> Agent {
         let routes_version = String::new();
-        Agent { index, target, board, totals, pods: Vec::new(), sequence: 0, routes_version, next_restart: 0 }
+        Agent { index, target, tracker, totals, pods: Vec::new(), sequence: 0, routes_version, next_restart: 0 }
     }
 
     /// Keeps a session until the future is dropped. For each number from `restarts`, the node reports that one of its
@@ -249,7 +249,7 @@ impl Agent {
     fn take_pod(&mut self, pod: Names, sender: &Sender) {
         if self.pods.iter().all(|own| own.uid != pod.uid) {
             let Names { namespace, name, uid } = pod;
-            self.board.seen(&ObjectMeta { name: name.clone(), ..ObjectMeta::default() }, self.index);
+            self.tracker.seen(&ObjectMeta { name: name.clone(), ..ObjectMeta::default() }, self.index);
             self.pods.push(OwnPod { namespace, name, uid, restarts: None, unacknowledged: None });
             self.report(self.pods.len() - 1, sender);
         }

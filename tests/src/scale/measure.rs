@@ -42,7 +42,7 @@ const STREAM_S: usize = 10;
 struct Cluster {
     plane: ControlPlane,
     totals: Arc<Totals>,
-    board: Arc<PodTracker>,
+    tracker: Arc<PodTracker>,
     /// For each node, the channel that makes it report a restart.
     restarts: Vec<mpsc::UnboundedSender<i32>>,
     _agents: JoinSet<()>,
@@ -73,7 +73,7 @@ impl Cluster {
         let plane = ControlPlane::start(Store::Embedded, Port::Secure, dir)?;
         let servers = Servers::new([plane.admin().url()]).map_err(|error| error.to_string())?;
         let totals = Arc::new(Totals::default());
-        let board = Arc::new(PodTracker::new("pod", nodes * PODS_PER_NODE));
+        let tracker = Arc::new(PodTracker::new("pod", nodes * PODS_PER_NODE));
         let login = |index| plane.login(&User::node(&load::node_name(index)).name, NODES);
         let logins: Vec<_> = (0..nodes).map(login).collect::<Result<_, _>>()?;
         let mut agents = JoinSet::new();
@@ -84,21 +84,21 @@ impl Cluster {
             sleep_until(start + JOINING.mul_f64(index as f64 / nodes as f64)).await;
             reach("sessions", &totals.sessions, index.saturating_sub(MAX_JOINING)).await?;
             let (sender, receiver) = mpsc::unbounded_channel();
-            let agent = Agent::new(index, login, Arc::clone(&board), Arc::clone(&totals));
+            let agent = Agent::new(index, login, Arc::clone(&tracker), Arc::clone(&totals));
             agents.spawn(agent.run(servers.clone(), receiver));
             restarts.push(sender);
         }
 
         reach("sessions", &totals.sessions, nodes).await?;
-        Ok(Cluster { plane, totals, board, restarts, _agents: agents })
+        Ok(Cluster { plane, totals, tracker, restarts, _agents: agents })
     }
 
     /// Creates the pods, and waits until all of them run.
     async fn fill(&self) -> Result<Vec<(&'static str, f64)>, String> {
         let start = Instant::now();
-        let pods = self.board.pods();
+        let pods = self.tracker.pods();
         let without_pods_mb = self.megabytes(kernel::rss_kb)?;
-        load::create(self.plane.admin(), &self.board, PodShape::Default, SCHEDULER, TOGETHER).await?;
+        load::create(self.plane.admin(), &self.tracker, PodShape::Default, SCHEDULER, TOGETHER).await?;
         reach("running pods", &self.totals.running, pods).await?;
         Ok(vec![
             ("nodes", self.restarts.len() as f64),
@@ -132,11 +132,11 @@ impl Cluster {
         let revision = client.list::<Pod>(&none).await.map_err(|error| error.to_string())?.revision;
         let mut watcher = Watcher::open(self.plane.admin(), revision).await?;
         let rate = self.restarts.len();
-        let pods = self.board.pods();
+        let pods = self.tracker.pods();
         let events = rate * STREAM_S;
 
         // Each report is about another pod, so that the API server cannot merge two of them.
-        let nodes = (0..events).filter_map(|event| self.board.node(event * pods / events));
+        let nodes = (0..events).filter_map(|event| self.tracker.node(event * pods / events));
         let senders: Vec<_> = nodes.map(|node| self.restarts[node].clone()).collect();
         let cpu_s = self.cpu_seconds();
         let start = Instant::now();

@@ -22,18 +22,19 @@ fn plan(rng: &mut Rng, nodes: &[String], servers: &[String], schedulers: &[Strin
 
     // Each daemon gets one strike at most.
     let count = rng.usize(1..=3);
-    let mut strikes: Vec<Disruption> = daemons.iter().take(count).map(|&name| random_disruption(rng, name)).collect();
+    let mut disruptions: Vec<Disruption> =
+        daemons.iter().take(count).map(|&name| random_disruption(rng, name)).collect();
     if rng.u32(0..15) == 0 {
-        strikes = daemons.into_iter().map(|name| Disruption::Kill(name.clone())).collect();
+        disruptions = daemons.into_iter().map(|name| Disruption::Kill(name.clone())).collect();
     }
 
-    let last = strikes.len() - 1;
+    let last = disruptions.len() - 1;
     let mut pause_ms = |index| match (index == last, rng.u32(0..4)) {
         (false, _) => rng.u64(0..1_000),
         (true, 0) => rng.u64(LONG_MS / 2..LONG_MS + 5_000),
         (true, _) => rng.u64(0..6_000),
     };
-    strikes
+    disruptions
         .into_iter()
         .enumerate()
         .map(|(index, disruption)| (disruption, Duration::from_millis(pause_ms(index))))

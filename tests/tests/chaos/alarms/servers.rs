@@ -7,9 +7,9 @@ use crate::faults::disks;
 use crate::run::Run;
 
 /// Plays a round whose rows are about `server`.
-async fn play(run: &mut Run, mut round: Round, server: &str, strikes: &[Disruption]) {
+async fn play(run: &mut Run, mut round: Round, server: &str, disruptions: &[Disruption]) {
     round.name_server(run, server);
-    strikes.iter().for_each(|disruption| run.inject(disruption));
+    disruptions.iter().for_each(|disruption| run.inject(disruption));
     round.until_firing(run, UNTIL_END).await;
     run.heal();
     round.until_ended(run).await;

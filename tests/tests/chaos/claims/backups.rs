@@ -146,7 +146,7 @@ fn check_with_restic(run: &Run, writers: &Writers, step: &str, password: &str, b
 
         let done = restic.arg("--target").arg(target.path()).output().expect("restic starts: run `cargo xtask setup`");
         assert!(done.status.success(), "{what} does not restore: {}", text(&done.stderr));
-        let write = writers.witness(claim, |witness| witness.last_write_before(saved.time_ms).cloned());
+        let write = writers.history(claim, |history| history.last_write_before(saved.time_ms).cloned());
         let write = write.unwrap_or_else(|| panic!("{what} is from before the first write"));
         let is_complete = writers.ballast().is_copy_with(&target.path().join("claims").join(&claim.name), &write);
         assert!(is_complete, "{what} is partial, or lacks {write:?}");
@@ -160,7 +160,7 @@ async fn restore(run: &Run, writers: &Writers, step: &str, backup: &BackupSummar
     for claim in claims_of(writers, step) {
         let name = &claim.name;
         let time_ms = backup.claims.iter().find(|saved| saved.name == *name).map(|saved| saved.time_ms);
-        writers.witness(claim, |witness| witness.announced_ms = time_ms);
+        writers.history(claim, |history| history.announced_ms = time_ms);
         let spec = RestoreSpec {
             destination: step.to_owned(),
             backup: backup.name.clone(),

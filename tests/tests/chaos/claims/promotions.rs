@@ -65,8 +65,8 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
         moves::bring(run, &writers.claims, &route.receiver).await;
         writers.until_all_write(run, &route.receiver).await;
         for claim in &writers.claims {
-            let has_lost = writers.witness(claim, |witness| witness.announced_ms.take().is_none());
-            if let Some(loss) = writers.witness(claim, |witness| witness.losses.last().cloned()).filter(|_| has_lost) {
+            let has_lost = writers.history(claim, |history| history.announced_ms.take().is_none());
+            if let Some(loss) = writers.history(claim, |history| history.losses.last().cloned()).filter(|_| has_lost) {
                 until_reported(run, claim, &loss).await;
             }
         }
@@ -96,7 +96,7 @@ async fn lose_sender(run: &Run, writers: &Writers, route: &Route) {
     until_silent(run, &route.sender).await;
     for claim in &writers.claims {
         let time_ms = time_of_copy(claim).await;
-        writers.witness(claim, |witness| witness.announced_ms = Some(time_ms));
+        writers.history(claim, |history| history.announced_ms = Some(time_ms));
     }
 }
 

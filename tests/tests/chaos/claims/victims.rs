@@ -91,7 +91,7 @@ impl Route {
         };
         run.journal.note(format_args!("the victim is {victim:?}, between {} and {}", self.sender, self.receiver));
         disk.iter().for_each(SmallDisk::fill);
-        self.strikes(run, victim, &stops).iter().for_each(|disruption| run.inject(disruption));
+        self.disruptions(run, victim, &stops).iter().for_each(|disruption| run.inject(disruption));
 
         // The other operations would make room for the first: a move discards its copy, and a backup frees a reserve.
         let others = if victim == Victim::ReceiverDisk { stops.split_off_others() } else { Breakpoints::default() };
@@ -110,7 +110,7 @@ impl Route {
         run.heal();
     }
 
-    fn strikes(&self, run: &mut Run, victim: Victim, stops: &Breakpoints) -> Vec<Disruption> {
+    fn disruptions(&self, run: &mut Run, victim: Victim, stops: &Breakpoints) -> Vec<Disruption> {
         let disruption = match victim {
             Victim::Nobody | Victim::SenderDisk | Victim::ReceiverDisk => return Vec::new(),
             Victim::AllServers => return run.servers.iter().cloned().map(Disruption::Kill).collect(),

@@ -127,8 +127,8 @@ fn write_history_violations_are_found() {
         (Some(1_500), "start b whole 1 a;wrote b 2 3.00;start c whole 2 a;", "given up"),
         (Some(1_500), "start b whole 1 a;wrote b 2 3.00;start c whole 3 a;", "given up"),
     ] {
-        let mut witness = WriteHistory { announced_ms, ..WriteHistory::new(0) };
-        let verdict = witness.read(&format!("{begin}{rest}").replace(';', "\n")).err().unwrap_or_default();
+        let mut history = WriteHistory { announced_ms, ..WriteHistory::new(0) };
+        let verdict = history.read(&format!("{begin}{rest}").replace(';', "\n")).err().unwrap_or_default();
         assert!(verdict.contains(want) && verdict.is_empty() == want.is_empty(), "{rest}: {verdict}");
     }
 }

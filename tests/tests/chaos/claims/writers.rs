@@ -117,16 +117,16 @@ struct Evidence {
     ballast: Ballast,
     /// The uid of each claim, by its name.
     uids: BTreeMap<String, String>,
-    witnesses: Mutex<BTreeMap<String, WriteHistory>>,
+    histories: Mutex<BTreeMap<String, WriteHistory>>,
 }
 
 impl Evidence {
     /// Checks N, F and K.
     fn check_invariants(&self) {
         let mut broken = Vec::new();
-        for (claim, witness) in lock(&self.witnesses).iter_mut() {
+        for (claim, history) in lock(&self.histories).iter_mut() {
             let record = fs::read_to_string(self.dir.join(claim)).unwrap_or_default();
-            let verdicts = [witness.read(&record), self.is_kept(claim, witness)];
+            let verdicts = [history.read(&record), self.is_kept(claim, history)];
             broken.extend(verdicts.into_iter().filter_map(Result::err).map(|what| format!("{what} (claim {claim})")));
         }
         if !broken.is_empty() {
@@ -135,10 +135,10 @@ impl Evidence {
     }
 
     /// K: some disk has a complete copy with the last write. So it has for the writes that the claim has lost.
-    fn is_kept(&self, claim: &str, witness: &WriteHistory) -> Result<(), String> {
+    fn is_kept(&self, claim: &str, history: &WriteHistory) -> Result<(), String> {
         let places = || copies::places(&self.node_dirs, &self.uids[claim]);
         let is_found = |write| (0..SEARCHES).any(|_| places().iter().any(|path| self.ballast.is_kept_in(path, write)));
-        let mut wanted = witness.losses.iter().map(|loss| &loss.last).chain(witness.last_write());
+        let mut wanted = history.losses.iter().map(|loss| &loss.last).chain(history.last_write());
         let Some(Write { number, run, .. }) = wanted.find(|write| !is_found(*write)) else { return Ok(()) };
         Err(format!("K: no complete copy with line {number} of {run} is left in {:?}", places()))
     }
@@ -168,10 +168,10 @@ impl Writers {
             uids.insert(claim.name.clone(), claim.read(run).await.uid().to_owned());
         }
         let boot_ms = boot_ms();
-        let witnesses = Mutex::new(uids.keys().map(|name| (name.clone(), WriteHistory::new(boot_ms))).collect());
+        let histories = Mutex::new(uids.keys().map(|name| (name.clone(), WriteHistory::new(boot_ms))).collect());
         let node_dirs = (0..run.nodes.len()).map(|index| run.slot().node_data_dir(index)).collect();
         let journal = Arc::clone(&run.journal);
-        let evidence = Arc::new(Evidence { journal, dir, node_dirs, ballast, uids, witnesses });
+        let evidence = Arc::new(Evidence { journal, dir, node_dirs, ballast, uids, histories });
         let shared_evidence = Arc::downgrade(&evidence);
         run.load.spawn(async move {
             while let Some(evidence) = shared_evidence.upgrade() {
@@ -186,8 +186,8 @@ impl Writers {
     }
 
     /// Reads or changes the record of a claim.
-    pub fn witness<T>(&self, claim: &Claim, look: impl FnOnce(&mut WriteHistory) -> T) -> T {
-        look(lock(&self.evidence.witnesses).get_mut(&claim.name).expect("a claim of this test"))
+    pub fn history<T>(&self, claim: &Claim, look: impl FnOnce(&mut WriteHistory) -> T) -> T {
+        look(lock(&self.evidence.histories).get_mut(&claim.name).expect("a claim of this test"))
     }
 
     pub fn ballast(&self) -> &Ballast {
@@ -205,7 +205,7 @@ impl Writers {
 
     /// Waits until the pod of a claim has written on `node` after a time.
     pub async fn until_writes(&self, run: &Run, claim: &Claim, node: &str, since_ms: i64) {
-        let last = || self.witness(claim, |witness| witness.last_write().cloned());
+        let last = || self.history(claim, |history| history.last_write().cloned());
         let has_written = || last().is_some_and(|write| write.node() == node && write.time_ms > since_ms);
         let waited =
             tokio::time::timeout(operations::OPERATION_TIMEOUT, wait::until_true("a write", has_written)).await;
@@ -218,7 +218,7 @@ impl Writers {
     /// Deletes the pods and the claims. O: no copy stays on any node.
     pub async fn remove(self, run: &Run) {
         self.evidence.check_invariants();
-        lock(&self.evidence.witnesses).clear();
+        lock(&self.evidence.histories).clear();
         let options = DeleteOptions::default();
         for Claim { name, .. } in &self.claims {
             let pod = format!("{name}-0");

@@ -79,8 +79,8 @@ async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, sta
     let release = Rollout::begin(run, user, number).await;
     // Hooks wake the apps, so only a round without a backup lets the other work meet stopped ones.
     let plan = if number % 2 == 1 { Some(Plan::begin(run, user, format!("round-{number}")).await) } else { None };
-    let chores = [AdminCommand::begin_with_claims(run, user), AdminCommand::begin_with_app(run, user)];
-    let (drains, chores): (Vec<_>, Vec<_>) = chores.into_iter().partition(AdminCommand::is_drain);
+    let commands = [AdminCommand::begin_with_claims(run, user), AdminCommand::begin_with_app(run, user)];
+    let (drains, commands): (Vec<_>, Vec<_>) = commands.into_iter().partition(AdminCommand::is_drain);
     tokio::time::sleep(Duration::from_millis(run.rng.u64(0..MAX_HEAD_START_MS))).await;
     rounds.inject(run).await;
 
@@ -94,8 +94,8 @@ async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, sta
         drain.finish(run, user).await;
     }
     let version = release.finish(run, user, stable).await;
-    for chore in chores {
-        chore.finish(run, user).await;
+    for admin_command in commands {
+        admin_command.finish(run, user).await;
     }
     visitor_tasks.shutdown().await;
     let backups = if let Some(plan) = plan { plan.finish(run, user).await } else { Vec::new() };
