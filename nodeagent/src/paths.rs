@@ -162,9 +162,9 @@ impl Paths {
         self.run.join("gateway")
     }
 
-    /// The directory of the process that holds moving addresses, see [`crate::node::moving_addresses`].
+    /// The directory of the process that holds moving addresses, see [`crate::node::virtual_ips`].
     #[must_use]
-    pub fn moving_addresses(&self) -> PathBuf {
+    pub fn virtual_ips(&self) -> PathBuf {
         self.run.join("addresses")
     }
 
@@ -207,7 +207,7 @@ impl Paths {
     /// Everything that the agent makes in its run directory.
     #[must_use]
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
-        let daemon_paths = [self.dns_lock(), self.gateway(), self.moving_addresses()];
+        let daemon_paths = [self.dns_lock(), self.gateway(), self.virtual_ips()];
         let others = [self.pods_run(), self.sources(), self.kubelet_mount_marker(), self.run.join("agent.lock")];
         daemon_paths.into_iter().chain(others).chain([self.warnings()]).collect()
     }

@@ -34,8 +34,8 @@ fn rootfs(version: &str) -> (Vec<u8>, ImageBlob) {
 async fn send_request(node: &Node, request: Request, data: &[u8]) -> (Vec<Frame>, Code) {
     let mut tunnel = node.api.open("", request).await;
     let mut frames = Vec::new();
-    for piece in data.chunks(100_000) {
-        tunnel.send(Frame::Data(piece.to_vec().into())).await;
+    for chunk in data.chunks(100_000) {
+        tunnel.send(Frame::Data(chunk.to_vec().into())).await;
     }
 
     loop {
@@ -110,7 +110,7 @@ fn a_replica_holder_keeps_its_blobs_until_the_cluster_removes_them() {
         let (frames, _) = send_request(&node, prune, &[]).await;
         assert!(matches!(&frames[..], [Frame::Images(removed)] if removed.images.len() == 3), "{frames:?}");
         let (frames, code) = send_request(&node, send, &[]).await;
-        let data = |frame| if let Frame::Data(piece) = frame { piece.to_vec() } else { Vec::new() };
+        let data = |frame| if let Frame::Data(chunk) = frame { chunk.to_vec() } else { Vec::new() };
         assert!(code == Code::Ok && frames.into_iter().flat_map(data).eq(bytes.iter().copied()), "{code:?}");
 
         // The keeper needs no other node for its own pods.

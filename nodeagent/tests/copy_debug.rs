@@ -163,9 +163,9 @@ fn files_go_into_containers_and_out_of_them() {
 
         // Copy into a volume that both containers mount. The file is large enough to reach the limit of unconfirmed
         // bytes.
-        let piece = "x".repeat(64 << 10);
+        let chunk = "x".repeat(64 << 10);
         let mut parts = vec![entry("", Kind::Directory, ""), entry("big", Kind::File, "")];
-        parts.extend((0..40).map(|_| data(&piece)));
+        parts.extend((0..40).map(|_| data(&chunk)));
         parts.extend([
             entry("same", Kind::HardLink, "big"),
             entry("l", Kind::Symlink, "/etc/passwd"),

@@ -61,7 +61,7 @@ pub fn pair(frames: mpsc::Sender<TunnelFrame>) -> (OperationFeed, OperationChann
     let (data, chunks) = mpsc::channel(QUEUED_FRAMES);
     let (orders, ordered) = mpsc::channel(QUEUED_ORDERS);
     let progress = Arc::<AtomicU64>::default();
-    let wrap = |piece| TunnelFrame { frame: Some(Frame::Data(piece)) };
+    let wrap = |chunk| TunnelFrame { frame: Some(Frame::Data(chunk)) };
     let output = Writer { messages: frames, wrap, chunk_bytes: FRAME_BYTES };
     let stop = Arc::<AtomicBool>::default();
     let feed = OperationFeed { data, orders, progress: progress.clone(), stop: stop.clone() };

@@ -146,12 +146,12 @@ pub(super) fn send(
     let mut sent_bytes = 0;
     with_child(&mut command, |child| {
         let mut stream = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        let mut piece = Vec::with_capacity(FRAME_BYTES);
-        while stream.by_ref().take(FRAME_BYTES as u64).read_to_end(&mut piece)? > 0 {
-            io::Write::write_all(&mut output, &piece)?;
-            sent_bytes += piece.len() as u64;
+        let mut chunk = Vec::with_capacity(FRAME_BYTES);
+        while stream.by_ref().take(FRAME_BYTES as u64).read_to_end(&mut chunk)? > 0 {
+            io::Write::write_all(&mut output, &chunk)?;
+            sent_bytes += chunk.len() as u64;
             progress.store(sent_bytes, Ordering::Relaxed);
-            piece.clear();
+            chunk.clear();
         }
         Ok(())
     })?;

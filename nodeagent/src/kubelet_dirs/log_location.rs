@@ -24,16 +24,16 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
 }
 
 /// Makes the node's logs appear at `place`. If the agent dies meanwhile, the next call completes the work.
-pub(super) fn establish(paths: &Paths, place: &Path) -> Result<(), FileError> {
+pub(super) fn establish(paths: &Paths, location: &Path) -> Result<(), FileError> {
     let logs = paths.logs();
-    if is_same(&logs, place) && !place.is_symlink() {
+    if is_same(&logs, location) && !location.is_symlink() {
         return Ok(());
     }
     if is_own_link(&logs) {
         move_logs_back(paths).map_err(file_error("move the logs to", &logs))?;
     }
     fs::create_dir_all(&logs).map_err(file_error("create", &logs))?;
-    move_or_mount(&logs, place).map_err(file_error("put the logs at", place))
+    move_or_mount(&logs, location).map_err(file_error("put the logs at", location))
 }
 
 /// Whether the agent has made this link. An administrator may have made one to another disk.
@@ -61,36 +61,36 @@ fn move_logs_back(paths: &Paths) -> io::Result<()> {
     fs::remove_file(draft)
 }
 
-fn move_or_mount(logs: &Path, place: &Path) -> io::Result<()> {
+fn move_or_mount(logs: &Path, location: &Path) -> io::Result<()> {
     // A link to the logs is of no use in a pod. A link that leads nowhere is from an interrupted move.
-    if place.is_symlink() && (is_same(logs, place) || !place.exists()) {
-        fs::remove_file(place)?;
+    if location.is_symlink() && (is_same(logs, location) || !location.exists()) {
+        fs::remove_file(location)?;
     }
-    if is_same(logs, place) {
+    if is_same(logs, location) {
         return Ok(());
     }
 
-    fs::create_dir_all(place)?;
-    if entries(place).next().is_some() {
+    fs::create_dir_all(location)?;
+    if entries(location).next().is_some() {
         return Err(io::Error::other("it has the logs of another program; remove them, or use --kubelet-dirs=own"));
     }
 
-    if !logs.is_symlink() && !place.is_symlink() && !is_mount_point(place) {
-        fs::remove_dir(place)?;
+    if !logs.is_symlink() && !location.is_symlink() && !is_mount_point(location) {
+        fs::remove_dir(location)?;
         // A relative link lets the data directory move.
-        let relative = logs.parent().and_then(|data_dir| place.strip_prefix(data_dir).ok());
-        symlink(relative.unwrap_or(place), place)?;
+        let relative = logs.parent().and_then(|data_dir| location.strip_prefix(data_dir).ok());
+        symlink(relative.unwrap_or(location), location)?;
 
         // One step, because a supervisor may rotate a log at any time.
-        if exchange(logs, place).is_ok() {
+        if exchange(logs, location).is_ok() {
             return Ok(());
         }
 
-        fs::remove_file(place)?;
-        fs::create_dir(place)?;
+        fs::remove_file(location)?;
+        fs::create_dir(location)?;
     }
 
-    Ok(mount(Some(logs), place, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    Ok(mount(Some(logs), location, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
 }
 
 fn exchange(one: &Path, other: &Path) -> nix::Result<()> {

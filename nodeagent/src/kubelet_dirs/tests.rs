@@ -45,7 +45,7 @@ fn only_the_kubelets_paths_are_in_the_view() {
 fn open_logs_of_an_earlier_release_appear_in_var_log_on_any_file_system() {
     for is_other_file_system in [false, true] {
         with_private_mounts(|root, paths| {
-            let place = below(root, POD_LOGS);
+            let location = below(root, POD_LOGS);
             fs::create_dir_all(below(root, LOG_DIR)).expect("a directory");
             if is_other_file_system {
                 mount(Some("tmpfs"), &below(root, LOG_DIR), Some("tmpfs"), MsFlags::empty(), None::<&str>)
@@ -53,16 +53,16 @@ fn open_logs_of_an_earlier_release_appear_in_var_log_on_any_file_system() {
             }
 
             // An agent has died in the middle of the move.
-            std::os::unix::fs::symlink(&place, &place).expect("a link");
+            std::os::unix::fs::symlink(&location, &location).expect("a link");
             let mut open = create(&paths.logs().join(LOG));
             for _ in 0..2 {
-                log_location::establish(&paths, &place).expect("established");
+                log_location::establish(&paths, &location).expect("established");
                 open.write_all(b"x").expect("written");
             }
 
-            assert_eq!(fs::read(place.join(LOG)).expect("the log"), b"xx");
-            assert!(log_location::is_same(&paths.logs(), &place) && !place.is_symlink());
-            assert_eq!(is_mount_point(&place), is_other_file_system);
+            assert_eq!(fs::read(location.join(LOG)).expect("the log"), b"xx");
+            assert!(log_location::is_same(&paths.logs(), &location) && !location.is_symlink());
+            assert_eq!(is_mount_point(&location), is_other_file_system);
             assert!(!has_kubelet(root, &paths.logs()));
         });
     }
@@ -71,23 +71,23 @@ fn open_logs_of_an_earlier_release_appear_in_var_log_on_any_file_system() {
 #[test]
 fn a_kubelet_that_comes_later_keeps_its_logs() {
     with_private_mounts(|root, paths| {
-        let place = below(root, POD_LOGS);
+        let location = below(root, POD_LOGS);
         create(&paths.logs().join(LOG));
         create(&paths.pods_run().join("u1/spec"));
-        log_location::establish(&paths, &place).expect("established");
-        create(&place.join("other_pod_u2/app/0.log"));
+        log_location::establish(&paths, &location).expect("established");
+        create(&location.join("other_pod_u2/app/0.log"));
         let sign = below(root, KUBELET_DIR).join("cpu_manager_state");
         create(&sign);
         assert!(has_kubelet(root, &paths.logs()));
 
         let own = KubeletDirs::choose(View::Own, &paths);
         own.open(&paths).expect("opened");
-        assert_eq!(entries(&place).collect::<Vec<_>>(), ["other_pod_u2"]);
+        assert_eq!(entries(&location).collect::<Vec<_>>(), ["other_pod_u2"]);
         assert_eq!(entries(&own.pod_logs()).collect::<Vec<_>>(), ["shop_web_u1"]);
         assert_eq!(entries(&own.container_logs()).count(), 1);
         fs::remove_file(sign).expect("removed");
         assert!(has_kubelet(root, &paths.logs()), "its logs are a sign too");
-        assert!(log_location::establish(&paths, &place).is_err() && paths.logs().join(LOG).exists());
+        assert!(log_location::establish(&paths, &location).is_err() && paths.logs().join(LOG).exists());
     });
 }
 

@@ -59,7 +59,7 @@ struct HealthReport {
 impl HealthPorts {
     /// Serves exactly these ports. Returns those that it cannot open; the next call tries them again. Call it within a
     /// runtime.
-    pub fn follow(&mut self, wanted: BTreeMap<u16, ServiceHealth>, has_rules: bool) -> Vec<RefusedPort> {
+    pub fn reconcile(&mut self, wanted: BTreeMap<u16, ServiceHealth>, has_rules: bool) -> Vec<RefusedPort> {
         self.open.retain(|port, _| wanted.contains_key(port));
         let mut refused = Vec::new();
         for (port, health) in wanted {
@@ -169,21 +169,21 @@ mod tests {
 
         let mut ports = HealthPorts::default();
         let program = listen(31_000).expect("a free port");
-        let refused = ports.follow(wanted(2, true), true);
+        let refused = ports.reconcile(wanted(2, true), true);
         assert_eq!((refused[0].service.as_str(), refused[0].port.as_str()), ("shop/web", "TCP/31000"));
 
         drop(program);
         for (endpoints, wants_connections, has_rules, status, weight) in
             [(2, true, true, 200, 2), (0, false, true, 503, 0), (0, true, true, 200, 1), (2, true, false, 503, 2)]
         {
-            assert_eq!(ports.follow(wanted(endpoints, wants_connections), has_rules), []);
+            assert_eq!(ports.reconcile(wanted(endpoints, wants_connections), has_rules), []);
             let _silent_client = TcpStream::connect("127.0.0.1:31000").await.expect("a connection");
             let answer = ask().await.expect("an answer");
             let parts = [format!("1.1 {status}"), format!("weight: {weight}"), format!("Endpoints\": {endpoints}")];
             assert!(parts.iter().all(|part| answer.contains(part)), "{answer}");
         }
 
-        ports.follow(BTreeMap::new(), true);
+        ports.reconcile(BTreeMap::new(), true);
         assert!(ask().await.is_err());
     }
 }

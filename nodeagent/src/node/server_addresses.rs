@@ -18,7 +18,7 @@ pub(super) struct ServerAddresses(Mutex<BTreeMap<String, Vec<SocketAddrV4>>>);
 
 impl ServerAddresses {
     /// Forgets all servers but these, and resolves the new ones.
-    pub async fn follow(&self, servers: BTreeSet<String>) {
+    pub async fn reconcile(&self, servers: BTreeSet<String>) {
         let new: Vec<String> = {
             let mut known = lock(&self.0);
             known.retain(|server, _| servers.contains(server));
@@ -79,7 +79,7 @@ mod tests {
             ("https://192.0.2.1:6443/ 192.0.2.2:7660 https://192.0.2.3", "192.0.2.1:6443 192.0.2.2:7660 192.0.2.3:443"),
             ("192.0.2.2:7660 [2001:db8::1]:6443 no-port", "192.0.2.2:7660"),
         ] {
-            addresses.follow(servers.split(' ').map(str::to_owned).collect()).await;
+            addresses.reconcile(servers.split(' ').map(str::to_owned).collect()).await;
             assert_eq!(addresses.all().iter().map(ToString::to_string).collect::<Vec<_>>().join(" "), want);
         }
     }

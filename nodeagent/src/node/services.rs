@@ -265,13 +265,13 @@ impl NodeServices {
         let Some(network) = self.network.now() else { return };
         let Some(mut servers) = lock(&self.known).as_ref().map(|known| known.reserved.servers.clone()) else { return };
         servers.extend_from_slice(&lock(&self.own_servers));
-        self.server_addresses.follow(servers.into_iter().collect()).await;
+        self.server_addresses.reconcile(servers.into_iter().collect()).await;
         let services = Arc::clone(self);
         // An error means that the agent is ending.
-        let _ = tokio::task::spawn_blocking(move || services.follow(&network)).await;
+        let _ = tokio::task::spawn_blocking(move || services.reconcile(&network)).await;
     }
 
-    fn follow(&self, network: &Network) {
+    fn reconcile(&self, network: &Network) {
         let data_plane = &mut *lock(&self.data_plane);
         let (changes, reserved, zone) = match &mut *lock(&self.known) {
             Some(known) => (std::mem::take(&mut known.changes), known.reserved.clone(), known.zone.clone()),
@@ -281,7 +281,7 @@ impl NodeServices {
 
         let outcome = self.sync_rules(network, data_plane, changes.clone(), &reserved);
         let mut refused = data_plane.rules.refused();
-        refused.extend(data_plane.health_ports.follow(data_plane.rules.health_ports(), outcome.is_ok()));
+        refused.extend(data_plane.health_ports.reconcile(data_plane.rules.health_ports(), outcome.is_ok()));
         *lock(&self.refused) = refused;
 
         // Rules that fail to load do not get better if pods wait for them.

@@ -52,7 +52,7 @@ pub(super) async fn serve(
 async fn pass_on(incoming: &mut Streaming<TunnelFrame>, feed: OperationFeed) -> Result<(), Status> {
     while let Ok(Some(TunnelFrame { frame })) = incoming.message().await {
         match frame {
-            Some(Frame::Data(piece)) if !piece.is_empty() => drop(feed.data.send(piece).await),
+            Some(Frame::Data(chunk)) if !chunk.is_empty() => drop(feed.data.send(chunk).await),
             Some(Frame::ClaimWork(order)) => match claim_work::decode(&order)? {
                 Order::EndOfData => drop(feed.data.send(Bytes::new()).await),
                 order => drop(feed.orders.send(order).await),

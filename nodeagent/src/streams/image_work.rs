@@ -80,13 +80,13 @@ async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob
     let mut awaited_bytes = total_bytes(&blobs);
     let storing = tokio::task::spawn_blocking(move || cluster.blobs.receive(&blobs, Reader::new(chunks)));
     while awaited_bytes > 0 {
-        let piece: Bytes = match tunnel.incoming.message().await {
-            Ok(Some(TunnelFrame { frame: Some(Frame::Data(piece)) })) => piece,
+        let chunk: Bytes = match tunnel.incoming.message().await {
+            Ok(Some(TunnelFrame { frame: Some(Frame::Data(chunk)) })) => chunk,
             _ => break,
         };
-        awaited_bytes = awaited_bytes.saturating_sub(piece.len() as u64);
+        awaited_bytes = awaited_bytes.saturating_sub(chunk.len() as u64);
         // The thread has the reason for which it takes no more.
-        if !piece.is_empty() && sender.send(piece).await.is_err() {
+        if !chunk.is_empty() && sender.send(chunk).await.is_err() {
             break;
         }
     }

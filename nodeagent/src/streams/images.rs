@@ -244,8 +244,8 @@ pub(super) async fn send_written(
     loop {
         tokio::select! {
             // Cancel safe: the next piece stays in the channel.
-            piece = chunks.recv() => match piece {
-                Some(piece) => tunnel.send(piece).await?,
+            chunk = chunks.recv() => match chunk {
+                Some(chunk) => tunnel.send(chunk).await?,
                 None => break,
             },
             // Cancel safe: the user sends nothing more, so this branch only notices when the user is gone.

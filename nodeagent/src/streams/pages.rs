@@ -28,9 +28,9 @@ pub(super) async fn query_gateway(tunnel: &Tunnel, paths: Paths, question: Bytes
 }
 
 async fn send_content(tunnel: &Tunnel, content: &[u8]) -> Result<(), Status> {
-    for piece in content.chunks(CHUNK_BYTES) {
+    for chunk in content.chunks(CHUNK_BYTES) {
         // A copy, so that the last frames for a slow reader do not keep the whole page in memory.
-        tunnel.send(Frame::Data(piece.to_vec().into())).await?;
+        tunnel.send(Frame::Data(chunk.to_vec().into())).await?;
     }
     Ok(())
 }

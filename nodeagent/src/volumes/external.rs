@@ -56,7 +56,12 @@ pub fn is_external(pod: &Pod, volume: &Volume, find: impl FnOnce(&Reference) -> 
 ///
 /// # Errors
 /// When the volume is not what the pod needs.
-pub fn place(pod: &Pod, volume: &str, mounted: MountedVolume, facts: &PodContext) -> Result<PathBuf, VolumeError> {
+pub fn path_on_host(
+    pod: &Pod,
+    volume: &str,
+    mounted: MountedVolume,
+    facts: &PodContext,
+) -> Result<PathBuf, VolumeError> {
     check_mode(pod, volume, matches!(mounted, MountedVolume::Device(_)))?;
     match mounted {
         MountedVolume::Directory { path, .. } | MountedVolume::Device(path) => Ok(path),

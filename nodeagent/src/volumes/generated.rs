@@ -37,16 +37,16 @@ pub(super) fn make_dir(paths: &PodPaths, dir: &Path, users: Option<IdRange>) -> 
         minipod_fs::remove::tree(dir).map_err(file_error("remove", dir))?;
     }
 
-    let place = tmpfs_path_of(paths, dir)?;
+    let tmpfs_path = tmpfs_path_of(paths, dir)?;
     {
         let _guard = MOUNTING.lock().unwrap_or_else(PoisonError::into_inner);
         let top = top_of(paths);
         std::fs::create_dir_all(top).map_err(file_error("create", top))?;
         mount_memory(top, OPTIONS)?;
-        std::fs::create_dir_all(&place).map_err(file_error("create", &place))?;
+        std::fs::create_dir_all(&tmpfs_path).map_err(file_error("create", &tmpfs_path))?;
     }
-    own(&place, memory_owner(users, None), 0o755)?;
-    link(dir, &place).map_err(file_error("create", dir))
+    own(&tmpfs_path, memory_owner(users, None), 0o755)?;
+    link(dir, &tmpfs_path).map_err(file_error("create", dir))
 }
 
 /// Removes the files in memory that `dir`, a path in the pod's data directory, leads to. The link stays.
@@ -84,14 +84,14 @@ fn tmpfs_path_of(paths: &PodPaths, dir: &Path) -> Result<PathBuf, FileError> {
     Ok(paths.generated.join(dir.strip_prefix(&paths.data).map_err(outside)?))
 }
 
-fn link(dir: &Path, place: &Path) -> io::Result<()> {
+fn link(dir: &Path, tmpfs_path: &Path) -> io::Result<()> {
     match dir.read_link() {
-        Ok(target) if target == place => return Ok(()),
+        Ok(target) if target == tmpfs_path => return Ok(()),
         // The data directory has moved.
         Ok(_) => std::fs::remove_file(dir)?,
         Err(_) => dir.parent().map_or(Ok(()), std::fs::create_dir_all)?,
     }
-    std::os::unix::fs::symlink(place, dir)
+    std::os::unix::fs::symlink(tmpfs_path, dir)
 }
 
 #[cfg(test)]

@@ -223,8 +223,8 @@ fn send_response(
         }
         Some(Reply::Slowly(body, chunks, pause)) => {
             send(ok_head("x/y", body.len()).as_bytes())?;
-            for piece in body.chunks(body.len().div_ceil(*chunks)) {
-                send(piece)?;
+            for chunk in body.chunks(body.len().div_ceil(*chunks)) {
+                send(chunk)?;
                 std::thread::sleep(*pause);
             }
             Some(())

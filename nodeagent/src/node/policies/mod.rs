@@ -184,7 +184,7 @@ impl NodePolicies {
         if is_new {
             PolicyRules::forget_connections(&BTreeSet::from([address]));
         }
-        self.follow(network).map_err(|error| format!("load the packet rules of the pod's NetworkPolicies: {error}"))
+        self.reconcile(network).map_err(|error| format!("load the packet rules of the pod's NetworkPolicies: {error}"))
     }
 
     /// Call this when the pod's sandbox is gone, before its address is freed.
@@ -222,14 +222,14 @@ impl NodePolicies {
             if checks {
                 lock(&this.rules).check();
             }
-            this.follow(&network)
+            this.reconcile(&network)
         };
 
         // `follow` has noted its own error. Another error means that the agent is ending.
         let _ = tokio::task::spawn_blocking(work).await;
     }
 
-    fn follow(&self, network: &Network) -> Result<(), String> {
+    fn reconcile(&self, network: &Network) -> Result<(), String> {
         let range = network.ranges().0;
         let mut rules = lock(&self.rules);
 

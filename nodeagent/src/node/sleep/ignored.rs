@@ -18,16 +18,16 @@ pub type Groups = BTreeMap<String, Members>;
 
 /// The traffic that is no use of one pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ignoring {
+pub struct PodIgnoreList {
     ports: BTreeSet<u16>,
     clients: BTreeSet<String>,
 }
 
-impl Ignoring {
+impl PodIgnoreList {
     /// `None` if all traffic is use. The paths are the gateway's job, but the node must recognize its requests.
     #[must_use]
-    pub fn of(ignored: &Ignored, pod: &Pod) -> Option<Ignoring> {
-        (!ignored.is_empty()).then(|| Ignoring {
+    pub fn of(ignored: &Ignored, pod: &Pod) -> Option<PodIgnoreList> {
+        (!ignored.is_empty()).then(|| PodIgnoreList {
             ports: ignored.ports_of(pod).into_iter().take(MAX_ENTRIES).collect(),
             clients: ignored.clients.iter().take(MAX_ENTRIES).cloned().collect(),
         })
@@ -35,12 +35,12 @@ impl Ignoring {
 }
 
 /// The traffic that these pods ignore.
-pub fn resolve<'a>(pods: impl Iterator<Item = (Ipv4Addr, &'a Ignoring)>, groups: &Groups) -> IgnoredTraffic {
+pub fn resolve<'a>(pods: impl Iterator<Item = (Ipv4Addr, &'a PodIgnoreList)>, groups: &Groups) -> IgnoredTraffic {
     let members = |name: &str| -> Vec<Ipv4Addr> {
         groups.get(name).into_iter().flat_map(|it| it.iter()).map(|it| Member::unpack(*it).address).collect()
     };
     let mut traffic = IgnoredTraffic::default();
-    for (address, Ignoring { ports, clients }) in pods {
+    for (address, PodIgnoreList { ports, clients }) in pods {
         let ranges = clients.iter().filter_map(|client| Client::parse(client)?.addresses());
         let clients = clients.iter().flat_map(|client| members(client)).map(|it| it..=it).chain(ranges).collect();
         traffic
@@ -64,7 +64,7 @@ mod tests {
     fn a_range_of_clients_never_hides_the_visitors_of_a_gateway() {
         let clients = vec!["10.1.0.0/16".to_owned(), "monitoring/*".to_owned()];
         let ignored = Ignored { ports: vec!["9100".to_owned()], clients, paths: Vec::new() };
-        let ignoring = Ignoring::of(&ignored, &Pod::default()).expect("it has entries");
+        let ignoring = PodIgnoreList::of(&ignored, &Pod::default()).expect("it has entries");
         let groups = [(GATEWAYS, [10, 1, 0, 2]), ("monitoring/*", [10, 2, 0, 3]), ("other/*", [10, 2, 0, 4])]
             .map(|(name, address)| (name.to_owned(), Members::new([Member::at(address.into()).pack()].into())));
         let pod = Ipv4Addr::new(10, 0, 0, 5);

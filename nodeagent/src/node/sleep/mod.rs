@@ -22,7 +22,7 @@ use minipod_proto::v1::{PodUse, WakeRequest};
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 
-pub use self::ignored::{Groups, Ignoring};
+pub use self::ignored::{Groups, PodIgnoreList};
 use self::pods::IdleTracker;
 pub use self::pods::{IdleState, IdleStatus, SleepConfig};
 use self::waiting::{Caller, Effects, PendingWake, WAKE_RETRY_INTERVAL, WaitingConnections};

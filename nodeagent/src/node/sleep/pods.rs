@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use minipod_proto::sleep::Depth;
 use tokio::sync::watch;
 
-use super::ignored::{self, Groups, Ignoring};
+use super::ignored::{self, Groups, PodIgnoreList};
 use crate::clock::wall_ms;
 use crate::freezer::FrozenPods;
 use crate::net::sleep::{PodActivity, WatchedPods};
@@ -28,7 +28,7 @@ pub struct SleepConfig {
     /// Whether it is frozen then.
     pub depth: Depth,
     /// The traffic that is no use of it.
-    pub ignored: Option<Ignoring>,
+    pub ignored: Option<PodIgnoreList>,
 }
 
 /// The state of a pod for its condition, with the time at which that has begun.
@@ -161,12 +161,12 @@ impl IdleTracker {
     }
 
     pub fn end_request(&mut self, uid: &str, request_kind: &str, now: Instant) {
-        if let Some(visitors) = self.active_requests.get_mut(uid)
-            && let Some(position) = visitors.iter().position(|it| it == request_kind)
+        if let Some(kinds) = self.active_requests.get_mut(uid)
+            && let Some(position) = kinds.iter().position(|it| it == request_kind)
         {
-            visitors.swap_remove(position);
+            kinds.swap_remove(position);
         }
-        self.active_requests.retain(|_, visitors| !visitors.is_empty());
+        self.active_requests.retain(|_, kinds| !kinds.is_empty());
         if let Some(pod) = self.pods.get_mut(uid) {
             pod.restart(now);
         }

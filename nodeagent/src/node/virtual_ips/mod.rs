@@ -50,7 +50,7 @@ impl NodeVirtualIps {
     /// Changes nothing yet.
     #[must_use]
     pub fn new(node: String, paths: Paths, services: Arc<NodeServices>) -> Self {
-        let node_daemon = Mutex::new(NodeDaemon::new(paths.moving_addresses().join(LOCK)));
+        let node_daemon = Mutex::new(NodeDaemon::new(paths.virtual_ips().join(LOCK)));
         Self {
             node,
             paths,
@@ -95,7 +95,7 @@ impl NodeVirtualIps {
     }
 
     fn reconcile(&self, is_connected: bool) -> Option<NodeMovingAddresses> {
-        let dir = self.paths.moving_addresses();
+        let dir = self.paths.virtual_ips();
         let known = lock(&self.list).clone();
         let list = known.clone().or_else(|| plan::read(&dir))?;
         if plan::all(&list).next().is_none() || self.has_withdrawn.load(Ordering::Relaxed) {
@@ -125,7 +125,7 @@ impl NodeVirtualIps {
             return Ok(());
         }
         let mut command = NodeDaemon::command(process::FLAG);
-        command.arg(self.paths.moving_addresses()).arg(&self.node).arg(super::gateway::lock_file(&self.paths));
+        command.arg(self.paths.virtual_ips()).arg(&self.node).arg(super::gateway::lock_file(&self.paths));
         let started = node_daemon.start(command, &self.node);
         started.map_err(|error| io::Error::new(error.kind(), format!("start the process for addresses: {error}")))
     }
@@ -136,5 +136,5 @@ impl NodeVirtualIps {
 /// # Errors
 /// When it does not end.
 pub fn kill(paths: &Paths) -> io::Result<()> {
-    daemon::stop(&paths.moving_addresses().join(LOCK))
+    daemon::stop(&paths.virtual_ips().join(LOCK))
 }

@@ -101,7 +101,7 @@ fn make_ready(
     stop: &AtomicBool,
 ) -> Result<PathBuf, VolumeError> {
     let takes_group = matches!(mounted, MountedVolume::Directory { takes_group: true, .. });
-    let path = external::place(&context.pod, volume, mounted, &context.host.facts(&context.pod))?;
+    let path = external::path_on_host(&context.pod, volume, mounted, &context.host.facts(&context.pod))?;
     if takes_group && let Err(error) = external::change_group(&context.pod, &path, &context.host.paths, stop) {
         context.warn("", "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
     }

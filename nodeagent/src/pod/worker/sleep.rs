@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::Worker;
 use crate::api::events::Severity;
 use crate::api::time;
-use crate::node::sleep::{IdleState, IdleStatus, Ignoring, SleepConfig};
+use crate::node::sleep::{IdleState, IdleStatus, PodIgnoreList, SleepConfig};
 use crate::pod::plan::Plan;
 use crate::pod::plan::handover::Version;
 use crate::pod::probe::expedited_interval_ms;
@@ -142,7 +142,7 @@ impl Worker {
         let after_seconds = if may_sleep && state.start.is_none() { state.settings.after_seconds } else { None };
         let config = after_seconds.and_then(|after_s| {
             let after = Duration::from_secs(after_s.into());
-            let ignored = Ignoring::of(&state.settings.ignored, &self.pod);
+            let ignored = PodIgnoreList::of(&state.settings.ignored, &self.pod);
             Some(SleepConfig { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth, ignored })
         });
 
