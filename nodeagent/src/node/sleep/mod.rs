@@ -255,7 +255,7 @@ impl NodeSleep {
             if due.is_empty() {
                 return Ok(());
             }
-            let checks = rules.check(&due)?;
+            let checks = rules.read_activity(&due)?;
             unused = lock(&self.tracker).evaluate(&checks, now);
         }
 
