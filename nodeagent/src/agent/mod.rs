@@ -182,21 +182,10 @@ impl Agent {
         };
         let node = Arc::new(LocalNode::new(name, machine, settings, inputs));
 
-        let states = Arc::<PodStates>::default();
-        let start_inputs = watch::Sender::new(());
         let tokens = Arc::new(Tokens::new(config.max_token_age_ms));
-        let images = Arc::new(Images {
-            session: tokens.sessions(),
-            cluster: ClusterImageStore::open(store.clone(), node.name.clone())?,
-            blob_client: BlobClient::new(node.name.clone(), dialer.clone()),
-            eviction_thresholds: housekeeping.eviction.thresholds.clone(),
-            store,
-            puller,
-            dir: paths.images(),
-            pods: states.clone(),
-            node: node.clone(),
-            start_inputs: start_inputs.clone(),
-        });
+        let images = open_images(store, puller, &paths, &node, &tokens, &dialer, &housekeeping)?;
+        let states: Arc<PodStates> = images.pods.clone();
+        let start_inputs = images.start_inputs.clone();
 
         let sources = Arc::new(Sources::load(paths.sources()));
         let hooks = Arc::new(AgentVolumeHooks { states: states.clone(), outbox: outbox.clone() });
@@ -318,7 +307,7 @@ impl Agent {
     pub async fn run_virtual_ips(&self) {
         let is_connected = || self.is_connected.load(Ordering::Relaxed);
         self.addresses
-            .keep(is_connected, |addresses| self.host.node.note(|node| node.moving_addresses = addresses))
+            .run(is_connected, |addresses| self.host.node.note(|node| node.moving_addresses = addresses))
             .await;
     }
 
@@ -364,7 +353,7 @@ impl Agent {
             return Err(of_other_cluster(&self.host.node.name));
         }
 
-        self.host.network.problems.lack().map_or(Ok(()), |lack| Err(lack.message))
+        self.host.network.problems.not_ready_reason().map_or(Ok(()), |reason| Err(reason.message))
     }
 }
 
@@ -384,6 +373,29 @@ fn check_run_dir(config: &Config) -> Result<(), AgentError> {
     }
 
     Ok(())
+}
+
+fn open_images(
+    store: Arc<ImageStore>,
+    puller: Puller,
+    paths: &Paths,
+    node: &Arc<LocalNode>,
+    tokens: &Tokens,
+    dialer: &Dialer,
+    housekeeping: &HousekeepingSettings,
+) -> Result<Arc<Images>, AgentError> {
+    Ok(Arc::new(Images {
+        session: tokens.sessions(),
+        cluster: ClusterImageStore::open(store.clone(), node.name.clone())?,
+        blob_client: BlobClient::new(node.name.clone(), dialer.clone()),
+        eviction_thresholds: housekeeping.eviction.thresholds.clone(),
+        store,
+        puller,
+        dir: paths.images(),
+        pods: Arc::default(),
+        node: node.clone(),
+        start_inputs: watch::Sender::new(()),
+    }))
 }
 
 fn streams(config: &Config, host: &Arc<PodHost>, dialer: &Dialer, cluster: &Arc<Membership>) -> Arc<Streams> {
@@ -465,12 +477,12 @@ pub(crate) fn lock_dir(run_dir: &Path) -> Result<std::fs::File, AgentError> {
 }
 
 fn supervisors(config: &Config) -> Result<Supervisors, AgentError> {
-    let podshim = Config::helper(config.podshim.as_ref(), "minipod-podshim").map_err(AgentError::Settings)?;
+    let podshim = Config::companion_binary(config.podshim.as_ref(), "minipod-podshim").map_err(AgentError::Settings)?;
     let podshim = Program::sealed(&podshim).unwrap_or_else(|error| {
         tracing::warn!(%error, "containers are kept from the supervisor's file only while it runs");
         Program::plain(podshim)
     });
-    let pause = Config::helper(config.pause.as_ref(), "minipod-pause").map_err(AgentError::Settings)?;
+    let pause = Config::companion_binary(config.pause.as_ref(), "minipod-pause").map_err(AgentError::Settings)?;
     Ok(Supervisors::new(podshim, pause, config.cgroup_root.clone()))
 }
 

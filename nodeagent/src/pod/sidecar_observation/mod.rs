@@ -107,14 +107,14 @@ impl Observations {
 
         for injected in to_observe() {
             let known = self.versions.get(&injected.run_name);
-            let mut watch = match known {
-                Some(watch) if watch.stage == Stage::Over => continue,
-                Some(watch) if watch.stage != Stage::Before => watch.clone(),
+            let mut observation = match known {
+                Some(observation) if observation.stage == Stage::Over => continue,
+                Some(observation) if observation.stage != Stage::Before => observation.clone(),
                 _ => Box::new(self.begin(injected, snapshot)),
             };
-            watch.advance(injected, snapshot);
-            has_changed |= known != Some(&watch);
-            self.versions.insert(injected.run_name.clone(), watch);
+            observation.advance(injected, snapshot);
+            has_changed |= known != Some(&observation);
+            self.versions.insert(injected.run_name.clone(), observation);
         }
 
         has_changed
@@ -128,9 +128,9 @@ impl Observations {
             return Observation { stage: Stage::Over, report, ..Observation::default() };
         }
 
-        let mut watch = Observation::default();
+        let mut observation = Observation::default();
         let is_new = observed.shim != Shim::Up || !apps_ran(spec, observed);
-        watch.report.was_new = is_new;
+        observation.report.was_new = is_new;
         for container in spec.containers.iter().filter(|container| is_meant_to_run(container, observed)) {
             let name = &container.name;
             let is_app = container.injected.is_none();
@@ -144,13 +144,13 @@ impl Observations {
                     subject.prior_failures = self.prior_failures_of(name, snapshot);
                     snapshot.probes.get(name).into_iter().for_each(|probes| subject.record_baseline(probes));
                 }
-                watch.subjects.insert(name.clone(), subject);
+                observation.subjects.insert(name.clone(), subject);
             } else {
-                watch.report.was_sick |= is_app;
+                observation.report.was_sick |= is_app;
             }
         }
 
-        watch
+        observation
     }
 
     fn prior_failures_of(&self, name: &str, snapshot: PodSnapshot<'_>) -> PriorFailures {
@@ -172,18 +172,22 @@ impl Observations {
     /// Takes the outcome of a container's probe. Returns whether a watch has counted it.
     pub fn record_probe(&mut self, container: &str, probed: ProbeSample<'_>) -> bool {
         let mut has_counted = false;
-        for (version, watch) in &mut self.versions {
-            let counts = matches!(watch.stage, Stage::Alone { since_ms } if since_ms <= probed.began_ms)
-                && watch.subjects.get(version).is_some_and(|injected| injected.was_ready);
-            let Some(subject) = watch.subjects.get_mut(container).filter(|it| counts && it.was_ready) else { continue };
+        for (version, observation) in &mut self.versions {
+            let counts = matches!(observation.stage, Stage::Alone { since_ms } if since_ms <= probed.began_ms)
+                && observation.subjects.get(version).is_some_and(|injected| injected.was_ready);
+            let Some(subject) = observation.subjects.get_mut(container).filter(|it| counts && it.was_ready) else {
+                continue;
+            };
             has_counted = true;
             let Some(harm) = subject.count(probed) else { continue };
 
             match subject.prior_failures {
-                PriorFailures::Everything if !subject.fails_since_change() => watch.exclude_as_unhealthy(container),
+                PriorFailures::Everything if !subject.fails_since_change() => {
+                    observation.exclude_as_unhealthy(container)
+                }
                 // If it hangs for its own reasons, the restart cures it.
                 PriorFailures::Everything if subject.hangs() => {}
-                _ => watch.end_with(harm),
+                _ => observation.end_with(harm),
             }
         }
 
@@ -192,26 +196,29 @@ impl Observations {
 
     /// Takes the end of a container's run. `crash` says how it has ended, if that was its own fault.
     pub fn record_termination(&mut self, container: &str, attempt: u32, crash: Option<&str>) {
-        for (version, watch) in self.versions.iter_mut().filter(|(_, watch)| watch.stage != Stage::Before) {
-            let Some(subject) = watch.subjects.get_mut(container) else { continue };
+        for (version, observation) in
+            self.versions.iter_mut().filter(|(_, observation)| observation.stage != Stage::Before)
+        {
+            let Some(subject) = observation.subjects.get_mut(container) else { continue };
             subject.start_again();
 
             // The version's own crash has a field of its own in the status.
             let Some(crash) = crash.filter(|_| version != container) else { continue };
             if subject.prior_failures != PriorFailures::Nothing {
                 if !subject.fails_since_change() {
-                    watch.exclude_as_unhealthy(container);
+                    observation.exclude_as_unhealthy(container);
                 }
                 continue;
             }
 
             let harm = format!("container {} has ended: {crash}", subject.name);
-            watch.report.app_restarts = watch.report.app_restarts.saturating_add(1);
-            let is_starting = watch.report.was_new && watch.report.app_restarts <= TOLERATED_STARTUP_RESTARTS.into();
-            if watch.stage != Stage::Over && !is_starting {
-                watch.end_with(harm);
+            observation.report.app_restarts = observation.report.app_restarts.saturating_add(1);
+            let is_starting =
+                observation.report.was_new && observation.report.app_restarts <= TOLERATED_STARTUP_RESTARTS.into();
+            if observation.stage != Stage::Over && !is_starting {
+                observation.end_with(harm);
             }
-            if !watch.report.passed {
+            if !observation.report.passed {
                 self.blamed_runs.insert(container.to_owned(), attempt);
             }
         }
@@ -220,23 +227,25 @@ impl Observations {
     /// The report on a version.
     #[must_use]
     pub fn report(&self, run_name: &str) -> Option<PodHelperWatch> {
-        self.versions.get(run_name).map(|watch| watch.report.clone())
+        self.versions.get(run_name).map(|observation| observation.report.clone())
     }
 
     fn counting(&self) -> impl Iterator<Item = &Observation> {
-        self.versions.values().map(Box::as_ref).filter(|watch| matches!(watch.stage, Stage::Alone { .. }))
+        self.versions.values().map(Box::as_ref).filter(|observation| matches!(observation.stage, Stage::Alone { .. }))
     }
 
     /// When the next watch ends. `None` if none counts probes.
     #[must_use]
     pub fn end_ms(&self) -> Option<u64> {
-        self.counting().map(|watch| watch.end_ms).min()
+        self.counting().map(|observation| observation.end_ms).min()
     }
 
     /// Whether a watch waits for the probes of this container.
     #[must_use]
     pub fn awaits(&self, container: &str) -> bool {
-        self.counting().filter_map(|watch| watch.subjects.get(container)).any(|it| it.was_ready && !it.has_passed())
+        self.counting()
+            .filter_map(|observation| observation.subjects.get(container))
+            .any(|it| it.was_ready && !it.has_passed())
     }
 }
 
