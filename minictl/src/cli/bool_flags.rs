@@ -1,4 +1,4 @@
-//! Switches with a value, as in kubectl: `--all-containers=true`.
+//! Boolean flags (switches) with an explicit value, as in kubectl: `--all-containers=true`.
 
 use std::ffi::OsString;
 

@@ -1,5 +1,5 @@
-//! Answers a shell that asks how to complete a word. clap_complete knows commands, flags and files. This module adds
-//! kinds, objects, containers, nodes and contexts. It asks the cluster that the unfinished command line names.
+//! Dynamic shell completion for minictl. clap_complete handles commands, flags and files. This module adds kinds,
+//! objects, containers, nodes and contexts, by querying the cluster that the partial command line selects.
 
 use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::{local, pod_choice, targets};
 /// How long a completion waits for the cluster before it gives up. It is short because the user is waiting.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The values that an argument takes.
+/// Where the completion candidates of an argument come from.
 #[derive(Debug, Clone, Copy)]
 enum CompletionSource {
     Kinds,
@@ -30,7 +30,7 @@ enum CompletionSource {
     /// As `Targets`, with the kinds that `rollout` takes.
     Rollouts,
     Names(Kind),
-    /// The destinations of backups. A team may not list them as objects.
+    /// Backup destinations. A namespace-scoped user may not list them as objects, so they need their own request.
     Destinations,
     BackupPlans,
     Containers,
@@ -121,7 +121,7 @@ fn with_completers(command: Command, top: &str, typed: &Arc<PartialCommandLine>)
 #[derive(Debug, Default)]
 struct PartialCommandLine {
     connection: ConnectionArgs,
-    /// The kinds and names of a command such as `get`.
+    /// The kinds and names of a command like `get`.
     targets: Vec<String>,
     pod: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Adds to the help what clap cannot take from the definitions: groups of commands, examples and exit codes.
+//! Adds the parts of `--help` that clap cannot derive from the definitions: command groups, examples and exit codes.
 
 use clap::Command;
 
@@ -6,26 +6,26 @@ const EXAMPLES: &str = include_str!("examples.txt");
 
 /// The title of each group in the list of commands, and its commands.
 const GROUPS: [(&str, &str); 10] = [
-    ("Try minipod on this machine", "up down demo"),
-    ("Create and change objects", "apply run create edit patch label annotate replace resize delete"),
-    ("Run workloads", "compose rollout scale autoscale expose wake"),
-    ("Look at objects", "ui get describe events top wait api-resources explain"),
-    ("Find a fault", "problems alarms why timeline fit check"),
-    ("Work in containers", "logs exec attach cp port-forward debug"),
-    ("Keep data safe", "volume backup"),
-    ("Manage nodes", "node cordon uncordon taint drain evict image"),
-    ("Manage the cluster", "init token join network address uninstall auth secrets gateway store"),
-    ("Set up minictl", "config kubeconfig completion version"),
+    ("Local cluster commands", "up down demo"),
+    ("Basic commands", "apply run create edit patch label annotate replace resize delete"),
+    ("Deploy commands", "compose rollout scale autoscale expose wake"),
+    ("Inspection commands", "ui get describe events top wait api-resources explain"),
+    ("Troubleshooting and alerting commands", "problems alarms why timeline fit check"),
+    ("Container commands", "logs exec attach cp port-forward debug"),
+    ("Storage and backup commands", "volume backup"),
+    ("Node management commands", "node cordon uncordon taint drain evict image"),
+    ("Cluster management commands", "init token join network address uninstall auth secrets gateway store"),
+    ("Settings commands", "config kubeconfig completion version"),
 ];
 
 const EXIT_CODES: &str = "\
 Exit codes:
   0  Success.
-  1  The command has failed. The error says why.
-  2  The command line is wrong.
-  exec, attach, run and debug end with the exit code of the container's program.
+  1  The command failed. See the error message.
+  2  Invalid usage.
+  exec, attach, run and debug exit with the exit code of the container process.
 
-`minictl COMMAND --help` shows the options of a command, and examples.";
+Use `minictl COMMAND --help` for a command's options and examples.";
 
 /// The examples of a command and of its subcommands: the purpose of each, and its command line. `path` is the command's
 /// name, such as `top pods`.
@@ -58,7 +58,7 @@ pub(super) fn with_groups(root: Command) -> Command {
         lists += &format!("{title_style}{title}:{title_style:#}\n{}\n", group.render_help().ansi());
     }
 
-    let options = format!("{title_style}Options of all commands:{title_style:#}\n{{options}}");
+    let options = format!("{title_style}Global options:{title_style:#}\n{{options}}");
     root.help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{lists}{options}{{after-help}}"))
 }
 

@@ -1,6 +1,6 @@
-//! The list of all commands. [`main`] parses the command line and calls the command.
+//! The minictl command line. [`main`] parses it and dispatches to the command.
 //!
-//! A new command needs a variant of [`Command`], whose comment is the help text, a line in [`run`], and a file in
+//! A new command needs a variant of [`Command`], whose doc comment is its help text, a line in [`run`], and a file in
 //! `commands`. It also needs a group in `help.rs` and an example in `examples.txt`.
 
 mod bool_flags;
@@ -31,7 +31,7 @@ use crate::local;
 use crate::services::Service;
 use crate::targets::TargetArgs;
 
-/// minictl: pods on a cluster of Linux machines.
+/// minictl controls minipod, a Kubernetes-compatible pod orchestrator for Linux machines.
 #[derive(Debug, Parser)]
 #[command(name = "minictl", version = minipod_component_base::version::full(), propagate_version = true)]
 struct Cli {
@@ -43,165 +43,170 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create or update objects from files.
+    /// Create or update resources from manifests.
     Apply(apply::ApplyArgs),
-    /// Create objects from manifests, or without one a Deployment, namespace, ConfigMap, Secret, role or login.
+    /// Create resources from manifests, or a Deployment, namespace, ConfigMap, Secret, role or token from flags.
     Create(create::CreateArgs),
-    /// Show objects.
+    /// Display one or many resources.
     Get(get::GetArgs),
-    /// Overwrite objects from files; fields that are not in the file are removed.
+    /// Replace resources from manifests, removing the fields that they omit.
     Replace(replace::ReplaceArgs),
-    /// Make a pod of one container, without a manifest.
+    /// Run an image in a new pod.
     Run(run_pod::RunArgs),
-    /// Set labels of objects, or remove them.
+    /// Update the labels on a resource.
     Label(label::LabelArgs),
-    /// Set annotations of objects, or remove them.
+    /// Update the annotations on a resource.
     Annotate(label::LabelArgs),
-    /// Change a part of an object.
+    /// Update fields of a resource.
     Patch(patch::PatchArgs),
-    /// Change an object in your editor (EDITOR, else vi).
+    /// Edit a resource in your editor (EDITOR, or vi by default).
     Edit(edit::EditArgs),
-    /// Wait until objects reach a state.
+    /// Wait for a condition on one or many resources.
     Wait(wait::WaitArgs),
-    /// Show what has happened, the newest last.
+    /// List events, newest last.
     Events(events::EventsArgs),
-    /// Show an object in detail, with its events.
+    /// Show details of a resource, including its events.
     Describe(TargetArgs),
-    /// List the kinds of objects.
+    /// List the API resources that the cluster supports.
     ApiResources(api_resources::ApiResourcesArgs),
-    /// Describe the fields of a kind.
+    /// Show the documentation of a resource and its fields.
     Explain(explain::ExplainArgs),
-    /// Give your login to kubectl, helm and other tools.
+    /// Export your credentials as a kubeconfig for kubectl, Helm and other tools.
     Kubeconfig(kubeconfig::KubeconfigArgs),
-    /// Run the services of a compose file.
+    /// Run an application from a Compose file.
     Compose(compose::ComposeArgs),
-    /// Follow, undo, restart or pause the update of a Deployment, a StatefulSet, a DaemonSet or a Sidecar.
+    /// Manage the rollout of a Deployment, StatefulSet, DaemonSet or Sidecar.
     #[command(subcommand)]
     Rollout(rollout::RolloutCommand),
-    /// Set the number of pods of a Deployment, a StatefulSet or a ReplicaSet.
+    /// Set the replica count of a Deployment, StatefulSet or ReplicaSet.
     Scale(scale::ScaleArgs),
-    /// Let the use of CPU set the number of pods.
+    /// Autoscale a workload based on CPU usage.
     Autoscale(autoscale::AutoscaleArgs),
-    /// Make a Service for the pods of a workload, or for one pod. With --host, also give it a host name with HTTPS.
+    /// Expose a workload or pod as a Service, and with --host through an HTTPS Ingress.
     Expose(expose::ExposeArgs),
-    /// Wake a Deployment or a StatefulSet that sleeps, or those of a Service.
+    /// Wake a sleeping (paused or scaled-to-zero) Deployment or StatefulSet, or those behind a Service.
     Wake(wake::WakeArgs),
-    /// Manage the gateway, which serves Ingresses and Gateways: its settings, its host names and its CA.
+    /// Manage the built-in Ingress and Gateway API proxy: settings, hostnames and CA.
     #[command(subcommand)]
     Gateway(gateway::GatewayCommand),
-    /// Show what is wrong in the cluster: since when, why, and the command that helps.
+    /// List current cluster problems, with their age, cause and suggested fix.
     Problems(problems::ProblemsArgs),
-    /// Send a message to a webhook, Slack or ntfy when a problem begins and when it ends, or call a heartbeat.
+    /// Send alerts about problems to a webhook, Slack or ntfy, or ping a heartbeat URL.
     #[command(subcommand, visible_alias = "alerts")]
     Alarms(alarms::AlarmsCommand),
-    /// Say why a pod, a workload, a Service, a Sidecar or a URL does not work, and where the data of a claim is.
+    /// Diagnose a pod, workload, Service, Sidecar or URL, or locate the data of a volume.
     Why(why::WhyArgs),
-    /// Serve a page for your browser that shows the cluster, its apps and its problems. It only reads.
+    /// Serve a read-only web dashboard of the cluster, its workloads and its problems.
     #[command(visible_alias = "dashboard")]
     Ui(ui::UiArgs),
-    /// Show how long each stage of a pod's start took, in milliseconds.
+    /// Show how long each stage of a pod's startup took, in milliseconds.
     Timeline(timeline::TimelineArgs),
-    /// Show how much CPU and memory pods or nodes use now.
+    /// Display the CPU and memory usage of pods or nodes.
     #[command(subcommand)]
     Top(top::TopCommand),
-    /// Show on which nodes pods would run, without creating them.
+    /// Simulate scheduling: show where pods would run, without creating them.
     Fit(fit::FitArgs),
-    /// Change CPU and memory of a running pod or its container, without a restart unless a resizePolicy asks for one.
+    /// Resize the CPU and memory of a running pod in place (a resizePolicy may require a restart).
     Resize(resize::ResizeArgs),
-    /// Delete objects.
+    /// Delete resources by name, selector or manifest.
     #[command(visible_alias = "rm", alias = "remove")]
     Delete(delete::DeleteArgs),
-    /// Print the logs of a container, or the requests for an Ingress or a route.
+    /// Print the logs of a container, or the access log of an Ingress or route.
     Logs(logs::LogsArgs),
-    /// Run a command in a container; its exit code becomes that of minictl.
+    /// Execute a command in a container.
     Exec(exec::ExecArgs),
-    /// Connect to a container's main process: its output from now on, with -i its input.
+    /// Attach to the main process of a running container.
     Attach(attach::AttachArgs),
-    /// Copy files into a container, or out of it: minictl cp POD:PATH FILE. The image needs no tar for it.
+    /// Copy files to and from containers (the image does not need tar).
     Cp(cp::CopyArgs),
-    /// Debug a running pod with an extra container, a copy of a pod, or a node.
+    /// Debug a pod with an ephemeral container or a copy of the pod, or debug a node.
     Debug(debug::DebugArgs),
-    /// Forward a local port to a pod, or to one pod of a workload or a Service.
+    /// Forward local ports to a pod, or to one pod of a workload or Service.
     PortForward(port_forward::ForwardArgs),
-    /// Images in the nodes' stores.
+    /// Manage container images.
     #[command(subcommand)]
     Image(image::ImageCommand),
-    /// List, cordon or remove nodes, or accept one that was in another cluster.
+    /// List, cordon or remove nodes, or accept a node from another cluster.
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// Take nodes out of scheduling; their pods stay.
+    /// Mark nodes as unschedulable. Their pods keep running.
     Cordon(cordon::NodesArgs),
-    /// Give nodes back to scheduling.
+    /// Mark nodes as schedulable.
     Uncordon(cordon::NodesArgs),
-    /// Set taints of nodes, or remove them. A taint keeps away the pods that do not tolerate it.
+    /// Update the taints on one or more nodes.
     Taint(taint::TaintArgs),
-    /// End pods, if their disruption budgets allow that now. Only pods with a controller are created again.
+    /// Evict pods, respecting their PodDisruptionBudgets.
+    ///
+    /// Only pods that are managed by a controller are recreated.
     Evict(evict::EvictArgs),
-    /// Take nodes out of scheduling and evict their pods as the disruption budgets allow it; wait until they are gone.
-    /// Their volume claims move too. Other pods are created again only by a controller. Pods of DaemonSets stay.
+    /// Drain nodes in preparation for maintenance.
+    ///
+    /// Cordons the nodes, evicts their pods as PodDisruptionBudgets allow, and waits until the pods are deleted. Their
+    /// PersistentVolumeClaims move with them. Other pods are recreated only by a controller. DaemonSet pods keep
+    /// running.
     Drain(drain::DrainArgs),
-    /// Encrypt the network between the nodes, and show how the nodes reach each other.
+    /// Manage pod network encryption and show the connectivity between nodes.
     #[command(subcommand)]
     Network(network::NetworkCommand),
-    /// Name addresses that move between the nodes, for LoadBalancers, the gateway and the API.
+    /// Manage virtual IPs (VIPs) for LoadBalancer Services, the gateway and the API server.
     #[command(subcommand)]
     Address(address::AddressCommand),
-    /// List the data of volume claims, move it to another node, or promote its standby copy.
+    /// Manage the data of PersistentVolumeClaims (PVCs): list it, move it, or fail over to a standby copy.
     #[command(subcommand)]
     Volume(volume::VolumeCommand),
-    /// Back up claims and objects to a directory or to S3, check the backups, and restore them.
+    /// Back up volumes and resources to a directory or S3, and verify and restore backups.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Say who you are for the cluster, and what you may do.
+    /// Inspect your identity and permissions, and reconcile RBAC resources.
     #[command(subcommand)]
     Auth(auth::AuthCommand),
-    /// Make, list and delete the tokens with which machines join the cluster.
+    /// Manage the join tokens that add machines to the cluster.
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Begin a cluster: start API server, scheduler and node as services of this machine (needs root).
+    /// Create a cluster: run an API server, scheduler and node agent as services on this machine (requires root).
     Init(init::InitArgs),
-    /// Make this machine a node or a further API server of a cluster, with a join token (needs root).
+    /// Join this machine to a cluster as a node or an additional API server (requires root).
     Join(join::JoinArgs),
-    /// Remove minipod from this machine, with its pods and its data (needs root).
+    /// Remove minipod from this machine, including its pods and data (requires root).
     Uninstall(uninstall::UninstallArgs),
-    /// The configuration file with its contexts.
+    /// Manage the contexts in minictl's configuration file.
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Manage the encryption of Secrets in the store.
+    /// Manage the encryption of Secrets at rest.
     #[command(subcommand)]
     Secrets(secrets::SecretsCommand),
-    /// Manage the store: status, members, snapshots, checks, restore.
+    /// Manage the datastore: status, members, snapshots, verification and restore.
     #[command(subcommand)]
     Store(store::StoreCommand),
-    /// Check that the API, the store and the nodes' kernels agree. It changes nothing
+    /// Check that the API, the datastore and the nodes' kernel state are consistent (read-only)
     ///
-    /// It prints a line for each rule that a healthy cluster keeps. A rule holds, is broken, or is unchecked because a
-    /// part did not answer. The exit code is 1 if a rule is broken. A letter names each rule:
+    /// Prints one line for each invariant of a healthy cluster. An invariant holds, is broken, or is unchecked because
+    /// a component did not respond. Exits with 1 if any is broken. Each invariant has a letter:
     ///
-    ///   S  single     no pod that may move to another node has processes on two nodes
-    ///   D  durable    all members of the store and all API servers have the same data
-    ///   C  converged  all nodes and members answer, and they have taken up each pod and each deletion
-    ///   O  orphans    nothing is left on a node of a pod that is gone
-    ///   I  init       no container has started before its init containers had succeeded
-    ///   A  alive      each container that is shown as running has a process
-    ///   B  bounded    no node is short of memory or disk, no agent leaks, and the store is not full
-    ///   R  resources  the CPU and memory recorded for a node are the sum of its pods, and no port or address is shared
-    ///   N  network    the nodes reach each other's pods, and each Service has its ports
-    ///   V  volumes    no volume claim has lost its data
-    ///   E  equal      all API servers run with the cluster's settings
+    ///   S  single     no pod that can be rescheduled has processes on two nodes
+    ///   D  durable    all datastore members and all API servers have the same data
+    ///   C  converged  all nodes and members respond, and have processed every pod and every deletion
+    ///   O  orphans    deleted pods have left nothing behind on their nodes
+    ///   I  init       no container started before its init containers succeeded
+    ///   A  alive      every container that is reported as running has a process
+    ///   B  bounded    no node is low on memory or disk, no node agent leaks, and the datastore is not full
+    ///   R  resources  each node's allocated CPU and memory match its pods, and no port or IP is allocated twice
+    ///   N  network    the nodes can reach each other's pods, and every Service has its ports
+    ///   V  volumes    no PersistentVolumeClaim has lost its data
+    ///   E  equal      all API servers run with the cluster-wide settings
     ///
-    /// The warnings are the list of `minictl problems`, and then advice. They do not change the exit code.
+    /// Warnings list the output of `minictl problems`, followed by recommendations. They do not affect the exit code.
     #[command(verbatim_doc_comment)]
     Check(check::CheckArgs),
-    /// Start a cluster on this machine and leave it running (needs root, except with --no-nodes).
+    /// Start a local cluster in the background (requires root, except with --no-nodes).
     Up(up::UpArgs),
-    /// End clusters that `up` or `demo --keep` has left running on this machine.
+    /// Stop local clusters started by `up` or `demo --keep`.
     Down(down::DownArgs),
-    /// Start a cluster on this machine, show with examples what pods can do, and remove everything (needs root).
+    /// Run a guided tour of pod features on a temporary local cluster (requires root).
     Demo(demo::DemoArgs),
-    /// Print the versions of minictl, of the API server and of the nodes.
+    /// Print the client, API server and node versions.
     Version(version::VersionArgs),
-    /// Print a completion script: source <(minictl completion bash).
+    /// Print a shell completion script: source <(minictl completion bash).
     Completion(completion::CompletionArgs),
 }
 
@@ -217,10 +222,10 @@ pub fn main() -> ExitCode {
     main_with(std::env::args_os().collect())
 }
 
-/// As [`main`], for this command line.
+/// Like [`main`], but with the given command line.
 #[must_use]
 pub fn main_with(words: Vec<OsString>) -> ExitCode {
-    // `up` and `demo` start this process. It is no command for users, so clap does not know it.
+    // `up` and `demo` spawn minictl as a port forwarder. That command is internal, so it is hidden from clap.
     if words.get(1).is_some_and(|word| word == local::FORWARDER) {
         return local::forward(&words[2..]);
     }
@@ -298,7 +303,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Autoscale(options) => autoscale::run(&connect()?, options).await,
         Command::Expose(options) => expose::run(&connect()?, options).await,
         Command::Wake(options) => wake::run(&connect()?, options).await,
-        // Before a move, `KUBECONFIG` often names the old cluster.
+        // Before a migration, `KUBECONFIG` often still points at the old cluster.
         Command::Gateway(command @ gateway::GatewayCommand::Check(_)) => {
             gateway::run(&connection::open_for_namespace(args)?, command).await
         }

@@ -122,7 +122,10 @@ fn the_help_has_each_command_in_one_group() {
     for name in Cli::command().get_subcommands().map(clap::Command::get_name) {
         assert_eq!(help.lines().filter(|line| line.starts_with(&format!("  {name}  "))).count(), 1, "{name}: {help}");
     }
-    assert!(help.contains("Find a fault:") && help.contains("Exit codes:") && help.contains("--kubeconfig"), "{help}");
+    assert!(
+        help.contains("Deploy commands:") && help.contains("Exit codes:") && help.contains("--kubeconfig"),
+        "{help}"
+    );
 }
 
 #[test]

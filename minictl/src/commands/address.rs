@@ -1,4 +1,5 @@
-//! `address`: names the addresses that move between the nodes, and shows which node holds each.
+//! `minictl address`: configures the cluster's virtual IPs (VIPs), which fail over between nodes, and shows which node
+//! owns each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -23,30 +24,30 @@ const NONE: &str = "none";
 
 #[derive(Debug, Subcommand)]
 pub enum AddressCommand {
-    /// List the moving addresses, and the node that holds each.
+    /// List the virtual IPs and the node that owns each.
     #[command(visible_alias = "ls")]
     List,
-    /// Name free addresses of the nodes' network. The value none removes a setting.
+    /// Configure virtual IPs from unused addresses on the node network. The value 'none' removes a setting.
     Set(SetArgs),
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct SetArgs {
-    /// The addresses for LoadBalancers: single ones and ranges, with commas between them.
+    /// Address pool for LoadBalancer Services: comma-separated addresses and ranges.
     #[arg(long, value_name = "ADDRESSES")]
     pool: Option<String>,
-    /// The address for Ingresses.
+    /// Virtual IP of the gateway, which serves Ingresses.
     #[arg(long, value_name = "ADDRESS")]
     gateway: Option<String>,
-    /// The address for the API.
+    /// Virtual IP of the API servers.
     #[arg(long, value_name = "ADDRESS")]
     api: Option<String>,
-    /// Further addresses of the gateway, for IngressClasses that name them in the annotation minipod.dev/addresses.
+    /// Additional gateway IPs, for IngressClasses that list them in the minipod.dev/addresses annotation.
     #[arg(long, value_name = "ADDRESSES")]
     classes: Option<String>,
-    /// The namespaces whose LoadBalancers may share an address with each other and with the gateway. Name all pairs,
-    /// with commas between them.
+    /// Namespaces whose LoadBalancer Services may share an IP with each other and with the gateway. Specify all pairs,
+    /// comma-separated.
     #[arg(long, value_name = "ADDRESS=NAMESPACE")]
     share: Option<String>,
 }
@@ -61,7 +62,7 @@ pub async fn run(connection: &Connection, command: &AddressCommand) -> Result<()
     }
 }
 
-/// The cluster's moving addresses.
+/// Reads the cluster's VIP configuration.
 pub async fn read_pool(client: &Client) -> Result<Pool, ClientError> {
     Ok(stored(client).await?.map(|stored| Pool::read(&stored.data)).unwrap_or_default())
 }
@@ -103,7 +104,7 @@ fn list(pool: &Pool, nodes: &[Node]) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The node that holds an address, or why none does. `need` says what a holder must have.
+/// The node that owns a VIP, or why none does. `need` describes what a node requires to own it.
 fn holder(address: Ipv4Addr, need: &str, nodes: &[Node]) -> String {
     let address = address.to_string();
     let states = nodes.iter().filter_map(|node| Some((node, node.status().moving_addresses.as_deref()?)));

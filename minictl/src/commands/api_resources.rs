@@ -10,16 +10,16 @@ use crate::view::table::Table;
 
 #[derive(Debug, Args)]
 pub struct ApiResourcesArgs {
-    /// Only the kinds of this API group; '' is the core group.
+    /// Limit to resources in this API group; '' is the core group.
     #[arg(long, value_name = "GROUP")]
     pub api_group: Option<String>,
-    /// Only the kinds whose objects belong to a namespace, or only the others.
+    /// Limit to namespaced resources (true) or cluster-scoped resources (false).
     #[arg(long, value_name = "BOOL")]
     pub namespaced: Option<bool>,
-    /// wide adds the verbs; name prints only the names.
+    /// Output format: wide adds the verbs, name prints only names.
     #[arg(short, long, value_name = "FORMAT", value_parser = ["wide", "name"])]
     pub output: Option<String>,
-    /// Leave out the header line.
+    /// Don't print headers.
     #[arg(long)]
     pub no_headers: bool,
 }

@@ -11,14 +11,14 @@ use crate::waking::WakeOptions;
 
 #[derive(Debug, Args)]
 pub struct AttachArgs {
-    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web.
+    /// Pod name, or a workload or Service to pick a pod from, such as deploy/web.
     pub pod: String,
     #[command(flatten)]
     pub choice: ContainerArgs,
-    /// Pass standard input on; the container's manifest needs stdin: true.
+    /// Pass stdin to the container. Requires stdin: true in its spec.
     #[arg(short = 'i', long)]
     pub stdin: bool,
-    /// Expect a terminal. If the container's manifest has tty: true, its terminal is used even without this option.
+    /// Stdin is a TTY. Implied if the container's spec has tty: true.
     #[arg(short = 't', long)]
     pub tty: bool,
 }

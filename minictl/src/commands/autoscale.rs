@@ -15,13 +15,13 @@ use crate::targets::OneObjectArgs;
 pub struct AutoscaleArgs {
     #[command(flatten)]
     pub workload: OneObjectArgs,
-    /// The fewest pods.
+    /// Minimum number of replicas.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub min: u32,
-    /// The most pods.
+    /// Maximum number of replicas.
     #[arg(long, value_name = "N")]
     pub max: u32,
-    /// The use of CPU that the pods shall have on average, as a percentage of their requests.
+    /// Target average CPU utilization, as a percentage of the pods' requests.
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(i32).range(1..))]
     pub cpu_percent: i32,
 }

@@ -8,7 +8,7 @@ use crate::error::CliError;
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// How to print the result [default: a line for each rule].
+    /// Output format [default: one line per invariant].
     #[arg(short, long, value_enum)]
     output: Option<CheckFormat>,
 }

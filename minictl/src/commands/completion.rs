@@ -10,12 +10,12 @@ use clap_complete::env::Shells;
 use crate::console::print_bytes;
 use crate::error::CliError;
 
-/// The script sets this variable to the shell's name when it asks for completions.
+/// The script sets this environment variable to the shell's name when it asks for completions.
 pub const COMPLETE_ENV_VAR: &str = "MINICTL_COMPLETE";
 
 #[derive(Debug, Args)]
 pub struct CompletionArgs {
-    /// The shell.
+    /// Shell to generate the script for.
     pub shell: clap_complete::Shell,
 }
 

@@ -1,4 +1,4 @@
-//! `cordon` takes nodes out of scheduling, and `uncordon` gives them back. `drain` cordons nodes in the same way.
+//! `minictl cordon` and `uncordon`: mark nodes as unschedulable or schedulable. `drain` uses the same code.
 
 use clap::Args;
 use minipod_client::Query;
@@ -13,10 +13,10 @@ use crate::view::text;
 
 #[derive(Debug, Default, Args)]
 pub struct NodesArgs {
-    /// The nodes.
+    /// Node names.
     #[arg(required_unless_present = "selector")]
     pub nodes: Vec<String>,
-    /// The nodes with these labels instead, such as pool=old.
+    /// Select nodes by label instead, such as pool=old.
     #[arg(short = 'l', long, value_name = "SELECTOR", conflicts_with = "nodes")]
     pub selector: Option<String>,
 }
@@ -33,7 +33,7 @@ pub async fn chosen_nodes(connection: &Connection, options: &NodesArgs) -> Resul
         return options.nodes.iter().map(name).collect();
     };
 
-    // An empty selector would select all nodes. It is probably a variable without a value, as in `-l "$POOL"`.
+    // An empty selector would select all nodes. It is probably an unset shell variable, as in `-l "$POOL"`.
     if selector.trim().is_empty() {
         return Err(CliError::usage("the selector of nodes is empty", "such as -l pool=old; or name the nodes"));
     }

@@ -1,4 +1,4 @@
-//! `cp`: copies files into a container, or out of it. The image does not need to contain tar or any other program.
+//! `cp`: copies files into a container, or out of it. The image does not need to contain tar or any other binary.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -21,41 +21,40 @@ use crate::view::text;
 use crate::waking::WakeOptions;
 use crate::{pod_choice, waiting};
 
-/// Number of frames (pieces of the copy) in the queue between the connection and the thread that writes files. With a
+/// Number of frames (chunks of the copy) in the queue between the connection and the thread that writes files. With a
 /// queue the thread can write one frame while the next arrives.
 const FRAMES: usize = 4;
 
-/// Pause before a broken copy starts again.
+/// Delay before an interrupted copy is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct CopyArgs {
-    /// [NAMESPACE/]POD:PATH, KIND/NAME:PATH for the best pod of a workload or Service, or a file or directory here.
-    /// PATH begins at the container's working directory unless it begins with a slash. A file here whose name has a
-    /// colon is written ./FILE.
+    /// Source: a local path, [NAMESPACE/]POD:PATH, or KIND/NAME:PATH to pick a pod of a workload or Service. A relative
+    /// PATH starts at the container's working directory. Write a local name that contains a colon as ./FILE.
     #[arg(value_name = "FROM", value_parser = CopyLocation::parse)]
     pub from: CopyLocation,
-    /// The target. A directory that exists gets the copy under its own name. If FROM ends in /. only the content of the
-    /// directory is copied.
+    /// Destination. If it is an existing directory, the source is copied into it. If FROM ends in /. only the
+    /// directory's contents are copied.
     #[arg(value_name = "TO", value_parser = CopyLocation::parse)]
     pub to: CopyLocation,
-    /// The container [default: as with logs].
+    /// Container name [default: the pod's default container, or else the first].
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub container: String,
-    /// How often to start a copy again after its connection broke; -1: without limit.
+    /// Number of retries after a lost connection; -1 retries forever.
     #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_hyphen_values = true)]
     pub retries: i64,
-    /// Do not keep owners and permissions: the copies belong to you, or in a container to its user, and nobody else may
-    /// write to them.
+    /// Don't preserve ownership and permissions. The copies are owned and writable only by you, or by the container's
+    /// user.
     #[arg(long)]
     pub no_preserve: bool,
-    /// Send the first content of a volume to a pod that waits with AwaitingUpload. FROM is a directory here, and TO is
-    /// [NAMESPACE/]POD:VOLUME. A volume that has content keeps it.
+    /// Upload the initial contents of a volume to a pod in AwaitingUpload. FROM is a local directory, and TO is
+    /// [NAMESPACE/]POD:VOLUME. A volume that is already populated is left unchanged.
     #[arg(long, conflicts_with_all = ["container", "no_preserve"])]
     pub volume: bool,
 }
 
-/// One side of a copy.
+/// The source or the destination of a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CopyLocation {
     /// A path on this machine.
@@ -177,7 +176,7 @@ async fn start(
     })
 }
 
-/// Whether `FIRST/NAME` means `KIND/NAME`. A namespace may be called `deploy`, and then its pod comes first.
+/// Whether `FIRST/NAME` means `KIND/NAME`. A namespace may be called `deploy`, and then its pod takes precedence.
 async fn names_workload(connection: &Connection, first: &str, name: &str) -> bool {
     let Some(kind) = Kind::parse(first).filter(|kind| pod_choice::KINDS.contains(kind)) else { return false };
     let as_pod = connection.client.get_object(Kind::Pod, first, name).await;
@@ -185,7 +184,7 @@ async fn names_workload(connection: &Connection, first: &str, name: &str) -> boo
         && connection.client.get_object(kind, &connection.namespace, name).await.is_ok()
 }
 
-/// Sends a directory's content to a pod that waits for the first content of this volume, all or nothing. Returns
+/// Sends a directory's content to a pod that waits for the initial content of this volume, all or nothing. Returns
 /// `false` and changes nothing if the volume has content already.
 pub async fn upload_to_volume(
     client: &Client,
@@ -200,9 +199,9 @@ pub async fn upload_to_volume(
     upload(client, dir.join("."), CopyStart { namespace, pod, volume, upload: true, ..CopyStart::default() }).await
 }
 
-/// Returns whether the other side has taken the files.
+/// Returns whether the other side has accepted the files.
 async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool, CliError> {
-    // A volume is filled only once, so it must not get a part of the files.
+    // A volume is populated only once, so a partial upload must be prevented.
     let must_be_whole = !start.volume.is_empty();
     let mut is_whole = true;
     let mut copy = client.copy(start).await?;
@@ -221,7 +220,7 @@ async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool
     });
 
     let mut left_out = SkippedEntries::default();
-    // Sends the files and reads the answers at the same time, because the container's side may end the copy early.
+    // Sends the files and reads the responses at the same time, because the container's side may abort the copy early.
     let (read, done) = tokio::join!(reading, async {
         loop {
             match copy.next().await {
@@ -246,7 +245,7 @@ async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool
                 left_out.0
             )))
         }
-        // `Gone` only means that the container's side accepts no more files. The error from that side says why.
+        // `Disconnected` only means that the container's side accepts no more files. The error from that side says why.
         (Err(TransferError::Disconnected) | Ok(()), Err(error)) => Err(error.into()),
         (Err(error), _) => Err(error.into()),
         (Ok(()), Ok(Some(_))) => left_out.result().map(|()| true),

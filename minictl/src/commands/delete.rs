@@ -18,50 +18,50 @@ use crate::targets::{self, ChosenObject, SelectArgs};
 use crate::view::text;
 use crate::{manifests, waiting};
 
-/// Pause between two reads of a deleted custom resource that still has finalizers.
+/// Polling interval for a deleted custom resource that still has finalizers.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// KIND NAME…, KIND/NAME…, or KIND with -l or --all.
+    /// Resources to delete: KIND NAME…, KIND/NAME…, or KIND with -l or --all.
     #[arg(value_name = "KIND [NAME]", required_unless_present = "files")]
     pub targets: Vec<String>,
     #[command(flatten)]
     pub select: SelectArgs,
-    /// The objects of a manifest, a directory of manifests or - (standard input). -l selects among them.
+    /// Delete the resources in a manifest file, a directory, or - for stdin. -l filters them.
     #[arg(short, long = "filename", value_name = "FILE", conflicts_with = "targets")]
     pub files: Vec<String>,
-    /// Directories in directories too.
+    /// Process the directories given with -f recursively.
     #[arg(short = 'R', long)]
     pub recursive: bool,
-    /// All objects of the kind in the namespace.
+    /// Delete all resources of the given kind in the namespace.
     #[arg(long)]
     pub all: bool,
-    /// Seconds between TERM and KILL [default: the pod's own]. 0 counts as 1, unless --force is given too.
+    /// Seconds between SIGTERM and SIGKILL [default: the pod's grace period]. 0 is treated as 1 without --force.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(i64).range(0..))]
     pub grace_period: Option<i64>,
-    /// The same as --grace-period=1.
+    /// Same as --grace-period=1.
     #[arg(long, conflicts_with_all = ["grace_period", "force"])]
     pub now: bool,
-    /// Remove the objects at once, even if their nodes do not answer.
+    /// Remove the resources immediately, even if their nodes are unreachable.
     #[arg(long)]
     pub force: bool,
-    /// The fate of the objects that these objects own, such as the pods of a Deployment.
-    #[arg(long, value_enum, value_name = "HOW", num_args = 0..=1, require_equals = true,
+    /// Cascading deletion strategy for dependents, such as the pods of a Deployment.
+    #[arg(long, value_enum, value_name = "STRATEGY", num_args = 0..=1, require_equals = true,
         default_value = "background", default_missing_value = "background")]
     pub cascade: Cascade,
-    /// Wait until they are gone.
+    /// Wait until the resources are gone.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
         default_missing_value = "true", value_name = "BOOL")]
     pub wait: bool,
-    /// How long to wait at most, such as 30s or 2m; 0: without end.
+    /// Maximum time to wait, such as 30s or 2m; 0 waits forever.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     pub timeout: Duration,
-    /// No error if an object does not exist.
+    /// Treat a missing resource as success.
     #[arg(long)]
     pub ignore_not_found: bool,
-    /// Say what would be deleted, and delete nothing.
-    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    /// Only print what would be deleted.
+    #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
 }
@@ -80,12 +80,12 @@ impl DeleteArgs {
 /// Kubernetes' `propagationPolicy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Cascade {
-    /// They are deleted after their owner.
+    /// Delete dependents after their owner.
     #[value(alias = "true")]
     Background,
-    /// They are deleted first, and the owner stays until they are gone.
+    /// Delete dependents first, and then their owner.
     Foreground,
-    /// They stay, without an owner.
+    /// Keep dependents, without an owner.
     #[value(alias = "false")]
     Orphan,
 }
@@ -143,8 +143,8 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
     console::report_all(errors, all)
 }
 
-/// The grace period for the request, in seconds; `None` for the object's own. 0 removes an object even if its node does
-/// not answer, so only `--force` sends 0.
+/// The grace period for the request, in seconds; `None` for the object's own. 0 removes an object even if its node is
+/// unreachable, so only `--force` sends 0.
 fn grace_seconds(options: &DeleteArgs) -> Result<Option<i64>, CliError> {
     match (options.force, options.grace_period) {
         (true, None | Some(0)) => Ok(Some(0)),
@@ -243,7 +243,8 @@ async fn delete_custom(
     object: &Object,
     options: &DeleteArgs,
 ) -> Result<(), CliError> {
-    let ((resource, namespace), name) = (catalog.place(connection, object).await?, &object.meta().name);
+    let (resource, namespace) = catalog.place(connection, object).await?;
+    let name = &object.meta().name;
     if name.is_empty() {
         return Err(CliError::usage(format!("a {} has no name", resource.kind), "give it one in metadata.name"));
     }
@@ -287,7 +288,7 @@ async fn wait(connection: &Connection, options: &DeleteArgs, terminating: Vec<(K
     Ok(())
 }
 
-/// Warns about nodes that have to end pods but do not answer, because the wait may then never end.
+/// Warns about unreachable nodes that have pods to terminate, because the wait may then never finish.
 async fn warn_of_unreachable_nodes(connection: &Connection, terminating: &[(Kind, Object)]) {
     let nodes: BTreeSet<&str> = terminating.iter().filter_map(|(_, object)| object.as_pod()?.node_name()).collect();
     for name in nodes {

@@ -14,7 +14,7 @@ use crate::view::describe;
 use crate::view::network::NetworkReports;
 use crate::{resources, sleep_workloads};
 
-/// Prints a page for each object.
+/// Prints the description of each object.
 pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), CliError> {
     let (mut objects, targets) = match resources::custom(connection, &options.targets).await {
         Some((resource, names)) => (resource.objects(connection, &names, &options.select).await?, Vec::new()),
@@ -68,7 +68,7 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
     Ok(())
 }
 
-/// The pods of a node or a claim.
+/// The pods of a node or a PVC.
 async fn readable_pods(connection: &Connection, query: &Query) -> Result<Vec<Pod>, CliError> {
     targets::list_if_allowed(connection, query, "the pods and their requests").await
 }

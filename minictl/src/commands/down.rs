@@ -1,4 +1,4 @@
-//! `down`: ends clusters that `up` or `demo --keep` has left running on this machine.
+//! `minictl down`: stops local clusters started by `up` or `demo --keep`.
 
 use std::io::IsTerminal;
 
@@ -10,20 +10,20 @@ use crate::local::{self, KnownCluster};
 
 #[derive(Debug, Args)]
 pub struct DownArgs {
-    /// End only these clusters, by name or number [default: all, and the remains of crashed ones; on a terminal it asks
-    /// first if there are several].
+    /// Clusters to stop, by name or number [default: all, including leftovers of crashed ones; prompts on a terminal if
+    /// there are several].
     #[arg(value_name = "NAME")]
     pub clusters: Vec<String>,
-    /// End all clusters without asking.
+    /// Stop all clusters without prompting.
     #[arg(long, conflicts_with = "clusters")]
     pub all: bool,
-    /// Also delete the data of named clusters that `up --keep-data` has started.
+    /// Also delete the data of the named clusters, if they were started with `up --keep-data`.
     #[arg(long, requires = "clusters")]
     pub delete_data: bool,
 }
 
-/// Ends the named clusters. Without a name it ends every cluster that no running process owns, and removes the remains
-/// of crashed ones.
+/// Stops the named clusters. Without a name it stops every cluster that no running process owns, and removes the
+/// remains of crashed ones.
 pub fn run(options: &DownArgs) -> Result<(), CliError> {
     let known = local::clusters();
     if known.is_empty() && local::has_clusters_of_root() {
@@ -32,7 +32,7 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
     }
 
     if !options.clusters.is_empty() {
-        // Finds all clusters first: if one name is wrong, no cluster ends.
+        // Resolves all names first, so that nothing is stopped if one is unknown.
         let mut named: Vec<&KnownCluster> =
             options.clusters.iter().map(|name| find(&known, name)).collect::<Result<_, _>>()?;
         named.sort_by_key(|cluster| cluster.number);
@@ -75,8 +75,7 @@ fn note_data(cluster: &KnownCluster) {
     }
 }
 
-/// Whether `down` without a name asks for confirmation before it ends this many clusters. It asks only on a terminal
-/// (`is_interactive`), not in a script.
+/// Whether `down` without a name prompts before stopping this many clusters. It prompts only on a terminal.
 fn asks_first(options: &DownArgs, clusters: usize, is_interactive: bool) -> bool {
     is_interactive && !options.all && clusters > 1
 }
@@ -96,7 +95,7 @@ fn label(cluster: &KnownCluster) -> String {
     if cluster.name.is_empty() { cluster.number.to_string() } else { format!("{} ({})", cluster.number, cluster.name) }
 }
 
-/// Asks the user whether to end all of these clusters.
+/// Asks the user whether to stop all of these clusters.
 fn confirm(kept: &[&KnownCluster]) -> bool {
     print_stderr!("this machine has {} clusters:", kept.len());
     for cluster in kept {

@@ -1,6 +1,6 @@
-//! `drain`: cordons nodes (takes them out of scheduling), and evicts their pods as their disruption budgets allow it.
-//! It works in *rounds*: each round lists the remaining pods and tries to evict them. A pod with a volume claim
-//! leaves with the move of that claim.
+//! `minictl drain`: cordons nodes and evicts their pods as PodDisruptionBudgets allow. It works in *rounds*: each round
+//! lists the remaining pods and tries to evict them. A pod with a PersistentVolumeClaim (PVC) is evicted by the
+//! VolumeMove that migrates its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,37 +23,37 @@ use crate::error::CliError;
 use crate::view::text;
 use crate::{loaded_images, waiting};
 
-/// Pause before `drain` lists the pods again and retries the evictions that a budget has refused.
+/// Delay before `drain` lists the pods again and retries the evictions that a budget has refused.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default, Args)]
 pub struct DrainArgs {
     #[command(flatten)]
     pub nodes: NodesArgs,
-    /// Only the pods with these labels, such as app=web.
+    /// Evict only pods that match this label selector, such as app=web.
     #[arg(long, value_name = "SELECTOR", default_value = "", hide_default_value = true)]
     pub pod_selector: String,
-    /// Seconds between TERM and KILL [default: each pod's own]; 0: remove the pods at once, even if their node does not
-    /// answer.
+    /// Seconds between SIGTERM and SIGKILL [default: each pod's grace period]. 0 removes the pods immediately, even if
+    /// their node is unreachable.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(i64).range(0..))]
     pub grace_period: Option<i64>,
-    /// Also pods with emptyDir volumes: what is in them is lost.
+    /// Also evict pods with emptyDir volumes, whose data is deleted.
     #[arg(long)]
     pub delete_emptydir_data: bool,
-    /// Do not move the volume claims of the pods. The pods then wait for their node.
+    /// Don't move the pods' PVCs to other nodes. Those pods then stay pending until their node is back.
     #[arg(long)]
     pub leave_claims: bool,
-    /// How long to wait at most, such as 30s or 2m; 0: without end.
+    /// Maximum time to wait, such as 30s or 2m; 0 waits forever.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     pub timeout: Duration,
-    /// Accepted for users of kubectl. `drain` always leaves the pods of DaemonSets.
+    /// Accepted for kubectl compatibility: DaemonSet pods are always ignored.
     #[arg(long, hide = true)]
     pub ignore_daemonsets: bool,
-    /// Accepted for users of kubectl. `drain` always evicts pods that nothing creates again.
+    /// Accepted for kubectl compatibility: pods without a controller are always evicted.
     #[arg(long, hide = true)]
     pub force: bool,
-    /// Say which pods would be evicted and which claims would move, and change nothing.
-    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    /// Only print which pods would be evicted and which PVCs would move.
+    #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
 }
@@ -86,7 +86,7 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
     }
 
     if options.leave_claims {
-        // Without this, the API server would move the claims of a class with moveOnDrain.
+        // Without this, the API server would move the PVCs of a StorageClass with moveOnDrain.
         let patch = serde_json::json!({"metadata": {"annotations": {LEAVE_CLAIMS: "true"}}}).to_string();
         for name in &drain.nodes {
             connection.client.patch::<Node>("", name, &patch).await?;
@@ -115,8 +115,8 @@ fn check_data(pods: &[Pod], options: &DrainArgs, state: &str) -> Result<(), CliE
     Err(CliError::usage(message, format!("say --delete-emptydir-data to lose it; {state}")))
 }
 
-/// Whether a pod has data in an emptyDir volume. A helper's own volumes do not count. Otherwise one ClusterSidecar
-/// would make every drain need `--delete-emptydir-data`, and the check would no longer protect the apps.
+/// Whether a pod has data in an emptyDir volume. An injected sidecar's own volumes do not count. Otherwise one
+/// ClusterSidecar would make every drain need `--delete-emptydir-data`, and the check would no longer protect the apps.
 fn has_data(pod: &Pod) -> bool {
     let spec = pod.spec();
     let is_of_helper = |name: &str| spec.current_helpers().flat_map(|it| &it.volumes).any(|it| it.name == name);
@@ -138,7 +138,7 @@ struct Drain<'a> {
 }
 
 impl Drain<'_> {
-    /// Repeats rounds until no pod is left, or the time is over.
+    /// Repeats rounds until no pod is left, or the timeout expires.
     async fn run(&mut self) -> Result<(), CliError> {
         let deadline = waiting::deadline(self.options.timeout);
         loop {
@@ -160,9 +160,9 @@ impl Drain<'_> {
         }
     }
 
-    /// Tries to evict every pod, so that a pod that a budget protects does not delay the others. Then waits for the end
-    /// of one evicted pod, at most for [`ROUND_INTERVAL`]. Returns why pods are left, or `None` if the nodes had no more pods to
-    /// evict.
+    /// Tries to evict every pod, so that a pod that a budget protects does not delay the others. Then waits for the
+    /// termination of one evicted pod, at most for [`ROUND_INTERVAL`]. Returns why pods are left, or `None` if the
+    /// nodes had no more pods to evict.
     async fn round(&mut self, deadline: Instant) -> Result<Option<String>, CliError> {
         // Lists the pods again in each round: a pod that was bound just before the node was cordoned may appear late.
         let mut pods = self.pods().await?;

@@ -1,5 +1,6 @@
-//! Takes the claims of drained pods along. A VolumeMove evicts the pods of its claims, so `drain` must not. If no move
-//! is possible, `drain` evicts the pods itself, and their successors wait for the node.
+//! Moves the PersistentVolumeClaims (PVCs) of drained pods to other nodes, for `minictl drain`. A VolumeMove evicts the
+//! pods of its PVCs itself, so `drain` must not. If no move is possible, `drain` evicts the pods, and their
+//! replacements wait for the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use crate::error::{CliError, if_found};
 use crate::operations::{self, ProgressMeter};
 use crate::waiting;
 
-/// The beginning of the message of a move that has failed for lack of a target.
+/// Message prefix of a move that failed because there is no target node.
 const NO_NODE_FITS: &str = "no node fits";
 
 /// Claims that move together, because pods share them.
@@ -45,8 +46,8 @@ impl ClaimGroup {
     }
 }
 
-/// Groups the claims that have their data on the node of one of these pods. A pod without a node waits for that of its
-/// claims. The claim of an ephemeral volume ends with its pod, so it does not move.
+/// Groups the PVCs whose data is on the node of one of these pods. An unscheduled pod waits for the node of its PVCs.
+/// The PVC of an ephemeral volume is deleted with its pod, so it does not move.
 fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<ClaimGroup> {
     let by_name: BTreeMap<_, _> = all.iter().map(|claim| ((claim.namespace(), claim.name()), claim)).collect();
     let mut groups: Vec<ClaimGroup> = Vec::new();
@@ -71,7 +72,8 @@ fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<ClaimGroup> {
     groups
 }
 
-/// The API server refuses such a move too, but one of release 0.1.2 does not, and a dry run does not ask it.
+/// Why host paths prevent the move. The API server checks this too, but not in version 0.1.2, and a dry run does not
+/// reach it.
 fn host_path_obstacle(group: &ClaimGroup, pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Option<String> {
     let members = all.iter().filter(|claim| group.contains(claim));
     let users: Vec<Pod> = pods.iter().copied().filter(|pod| group.is_used_by(pod)).cloned().collect();
@@ -80,13 +82,13 @@ fn host_path_obstacle(group: &ClaimGroup, pods: &[&Pod], all: &[PersistentVolume
     anchor.copied_to().is_none().then(|| anchor.explanation())
 }
 
-/// The claims on a node that belong to services with its host paths. Deleting the node would make them `Lost`.
+/// The PVCs on a node that belong to services using its host paths. Deleting the node would make them `Lost`.
 pub struct AnchoredClaims {
     groups: Vec<ClaimGroup>,
 }
 
 impl AnchoredClaims {
-    /// Finds them before a drain, which ends their pods. Fails if the drain would not try to move them.
+    /// Finds them before a drain, which evicts their pods. Fails if the drain would not try to move them.
     pub async fn check_movable(connection: &Connection, node: &str) -> Result<AnchoredClaims, CliError> {
         let all = claims_on(connection, node).await?;
         let mut anchored = Vec::new();
@@ -172,8 +174,8 @@ impl<'a> VolumeMoves<'a> {
         self.running.first().map(|running| format!("the move of {} is {}", running.group.names(), running.meter.state))
     }
 
-    /// Names the claims that have their data on the nodes and get no move. With `is_dry_run` it names the moves too.
-    /// Also finds the claims of the pods with these labels that have no node.
+    /// Lists the PVCs on the nodes that will not move, and with `is_dry_run` also those that would. Also finds the PVCs
+    /// of unscheduled pods with these labels.
     pub async fn announce(
         &mut self,
         nodes: &[String],
@@ -311,7 +313,7 @@ impl<'a> VolumeMoves<'a> {
 
         match why_staying {
             Some(why) => {
-                // A move that waits for a dead node would be in the way of a promotion or a restore.
+                // A move that waits for a dead node would block a promotion or a restore.
                 if status.phase == Phase::Waiting {
                     operations::delete(self.connection, Kind::VolumeMove, meta).await?;
                 }

@@ -1,5 +1,5 @@
-//! Wakes the stopped workloads that have data on the nodes of a drain, because `drain` moves the claims of the pods
-//! that it evicts.
+//! Before `minictl drain`, wakes the sleeping (scaled-to-zero) workloads that have data on the drained nodes, because
+//! `drain` moves the PVCs of the pods that it evicts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::error::CliError;
 use crate::sleep_workloads::{self, SleepWorkload};
 use crate::waking::{self, AwaitedPods};
 
-/// The time for the pods of all woken workloads to become ready. The drain then goes on without them. The first
-/// workload must stay awake for as long.
+/// How long the pods of all woken workloads may take to become ready before the drain continues without them. The first
+/// workload must stay awake for this long.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(60);
 const PURPOSE: &str = "a drain";
 
@@ -83,7 +83,7 @@ async fn wake(connection: &Connection, owner: &SleepWorkload) -> Result<bool, Cl
     }
 }
 
-/// For a role that may patch only the status, and for an API server without the call `Wake`.
+/// Fallback for a role that may only patch the status, and for an API server without the `Wake` RPC.
 async fn wake_by_status(
     connection: &Connection,
     SleepWorkload { kind, object, .. }: &SleepWorkload,

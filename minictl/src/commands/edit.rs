@@ -22,7 +22,7 @@ use crate::view::injected_sidecars;
 
 #[derive(Debug, Args)]
 pub struct EditArgs {
-    /// KIND NAME… or KIND/NAME….
+    /// Resources to edit: KIND NAME… or KIND/NAME….
     #[arg(required = true, value_name = "KIND NAME")]
     pub targets: Vec<String>,
 }
@@ -37,7 +37,7 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         let path = draft(&live.meta().name, &text)?;
 
         // Some editors use Ctrl-C as a normal key. The terminal then sends an interrupt to minictl too, which must not
-        // end before the editor.
+        // exit before the editor.
         let _caught = [SignalKind::interrupt(), SignalKind::quit()].map(signal);
         run_editor(&path, &text)?;
         let text = encoding::read(&path)?;
@@ -78,7 +78,7 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
     Ok(())
 }
 
-/// The helpers whose containers the user has changed or removed. The API server ignores these changes.
+/// The injected sidecars whose containers the user has changed or removed. The API server ignores these changes.
 fn edited_sidecars<'a>(live: &'a Pod, edited: &'a Pod) -> impl Iterator<Item = &'a PodHelper> {
     let container = |pod: &Pod, name: &str| serde_json::to_value(pod.spec().container(name)).ok();
     live.spec().current_helpers().filter(move |it| container(live, it.name()) != container(edited, it.name()))
@@ -110,7 +110,7 @@ fn run_editor(path: &Path, draft: &str) -> Result<(), CliError> {
     let editor = ["KUBE_EDITOR", "VISUAL", "EDITOR"].into_iter().find_map(set).unwrap_or_else(|| "vi".to_owned());
 
     // A shell starts the editor, because the environment variable may include arguments. The trap keeps an interrupt
-    // from ending the shell, so the shell keeps waiting for the editor.
+    // from killing the shell, so the shell keeps waiting for the editor.
     let script = format!("trap : INT QUIT; {editor} \"$1\"");
     let status = Command::new("sh").arg("-c").arg(script).arg("sh").arg(path).status();
     let status = status.map_err(CliError::file("start a shell for", path))?;

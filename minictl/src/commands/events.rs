@@ -1,4 +1,4 @@
-//! `events`: shows what has happened. It is a short form of `get events`.
+//! `minictl events`: lists events. A shorthand for `get events`.
 
 use clap::Args;
 use minipod_client::Query;
@@ -13,22 +13,22 @@ use crate::targets::{self, SelectArgs, Target, TargetArgs};
 
 #[derive(Debug, Args)]
 pub struct EventsArgs {
-    /// Only those about this object, as KIND/NAME.
+    /// Show only the events of this resource.
     #[arg(long = "for", value_name = "KIND/NAME")]
     pub about: Option<String>,
-    /// Only of this type: Normal or Warning.
+    /// Show only events of this type: Normal or Warning.
     #[arg(long, value_name = "TYPE", value_delimiter = ',', value_parser = event_type)]
     pub types: Vec<String>,
-    /// In all namespaces.
+    /// List events across all namespaces.
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
-    /// How to print them, as with get [default: a table].
+    /// Output format, as for get [default: a table].
     #[arg(short, long, value_name = "FORMAT")]
     pub output: Option<Format>,
-    /// Continue with new events.
+    /// After listing, watch for new events.
     #[arg(short, long)]
     pub watch: bool,
-    /// Leave out the header line.
+    /// Don't print headers.
     #[arg(long)]
     pub no_headers: bool,
 }

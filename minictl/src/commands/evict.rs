@@ -1,4 +1,4 @@
-//! `evict`: ends pods, if their disruption budgets allow that now.
+//! `minictl evict`: evicts pods if their PodDisruptionBudgets currently allow it.
 
 use clap::{ArgAction, Args};
 use minipod_client::EvictOptions;
@@ -12,15 +12,15 @@ use crate::view::text;
 
 #[derive(Debug, Args)]
 pub struct EvictArgs {
-    /// The pods.
+    /// Pods to evict.
     #[arg(required = true)]
     pub pods: Vec<String>,
-    /// Seconds between TERM and KILL [default: the pod's own]; 0: remove the pod at once, even if its node does not
-    /// answer.
+    /// Seconds between SIGTERM and SIGKILL [default: the pod's grace period]. 0 removes the pod immediately, even if
+    /// its node is unreachable.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(i64).range(0..))]
     pub grace_period: Option<i64>,
-    /// Check the disruption budgets, and end no pod.
-    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    /// Check the PodDisruptionBudgets without evicting.
+    #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
 }

@@ -15,25 +15,25 @@ use crate::waking::WakeOptions;
 
 #[derive(Debug, Args)]
 pub struct ExecArgs {
-    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web.
+    /// Pod name, or a workload or Service to pick a pod from, such as deploy/web.
     #[arg(required_unless_present = "file")]
     pub pod: Option<String>,
-    /// The pod of this manifest instead; - for standard input.
+    /// Use the pod in this manifest instead; - for stdin.
     #[arg(short, long = "filename", value_name = "FILE", conflicts_with = "pod")]
     pub file: Option<String>,
     #[command(flatten)]
     pub choice: ContainerArgs,
-    /// Pass standard input on.
+    /// Pass stdin to the container.
     #[arg(short = 'i', long)]
     pub stdin: bool,
-    /// Give the command a terminal; needs -i, and standard input must be a terminal.
+    /// Allocate a TTY. Requires -i, and stdin must be a terminal.
     #[arg(short = 't', long)]
     pub tty: bool,
-    /// The command without --, as docker, podman and nomad accept it. Everything after its first word belongs to it,
-    /// also -c of `sh -c`.
+    /// Command without --, as in docker, podman and nomad. Everything after its first word is passed to it, including
+    /// the -c of `sh -c`.
     #[arg(hide = true, value_name = "WORD", allow_hyphen_values = true)]
     pub plain: Vec<String>,
-    /// The command and its arguments, after --.
+    /// Command and arguments, after --.
     #[arg(last = true, required_unless_present = "plain", value_name = "COMMAND")]
     pub command: Vec<String>,
 }

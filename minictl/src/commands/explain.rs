@@ -16,10 +16,10 @@ const WIDTH: usize = 100;
 
 #[derive(Debug, Args)]
 pub struct ExplainArgs {
-    /// A kind, and perhaps the path of a field in it, such as pods.spec.containers.
+    /// Resource type with an optional field path, such as pods.spec.containers.
     #[arg(value_name = "KIND[.FIELD…]")]
     pub path: String,
-    /// The group and version of the kind, such as example.com/v1 [default: the preferred one].
+    /// API group and version, such as example.com/v1 [default: the preferred version].
     #[arg(long, value_name = "VERSION")]
     pub api_version: Option<String>,
 }

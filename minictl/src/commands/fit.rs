@@ -13,21 +13,20 @@ use crate::view::explanation;
 
 #[derive(Debug, Args)]
 pub struct FitArgs {
-    /// A manifest with pods, a directory of manifests or - for standard input; may be given several times.
+    /// Manifest file with pods, directory of manifests, or - for stdin. Can be repeated.
     #[arg(short, long = "filename", required = true, value_name = "FILE")]
     pub files: Vec<String>,
-    /// Directories in directories too.
+    /// Process the directories given with -f recursively.
     #[arg(short = 'R', long)]
     pub recursive: bool,
-    /// How many copies of all these pods.
+    /// Number of copies of each pod to simulate.
     #[arg(short = 'n', long, default_value_t = 1, value_name = "NUMBER",
         value_parser = clap::value_parser!(i32).range(1..=10_000))]
     pub copies: i32,
-    /// Namespace [default: that of the context, else default]. There is no short form here, because -n is the number of
-    /// copies.
+    /// Namespace [default: the context's namespace, or default]. In this command, -n sets the number of copies.
     #[arg(long, value_name = "NAME", help_heading = "Connection")]
     pub namespace: Option<String>,
-    /// wide: for the first pod that does not fit, the reason of every node; json: everything.
+    /// Output format: wide shows every node's reason for the first pod that does not fit; json shows everything.
     #[arg(short, long, value_enum)]
     pub output: Option<ExplanationFormat>,
 }

@@ -36,15 +36,15 @@ minictl node remove NAME               # for a machine that is gone for good
 pub struct InitArgs {
     #[command(flatten)]
     machine: MachineArgs,
-    /// Start only the API server and the scheduler, and run no pods on this machine.
+    /// Start only the control plane (API server and scheduler), and run no pods on this machine.
     #[arg(long, conflicts_with = "kubelet_port")]
     no_node: bool,
-    /// Leave the packets between the nodes of a new cluster plain. `minictl network encrypt` changes that later.
+    /// Don't encrypt traffic between the nodes of a new cluster. `minictl network encrypt` enables it later.
     #[arg(long, conflicts_with = "restore")]
     no_encryption: bool,
-    /// Begin with this snapshot of the store, a file of `store snapshot` or `backup fetch`. A snapshot has the
-    /// cluster's objects, but no data of claims. If that data is lost too, you need a backup and `backup recover`.
-    /// Stop all other API servers of the cluster first. A store that this machine has is set aside.
+    /// Restore the datastore from a snapshot written by `store snapshot` or `backup fetch`. A snapshot contains the
+    /// cluster's resources but no volume data; if that is lost too, use `backup recover`. Stop all other API servers
+    /// first. An existing datastore on this machine is moved aside.
     #[arg(long, value_name = "FILE")]
     restore: Option<PathBuf>,
 }
@@ -67,7 +67,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     address::open_ipv6_if_new(&mut server_options);
     if let Some(snapshot) = &options.restore {
         restore(snapshot, &mut server_options)?;
-        // The journal of an earlier recovery does not describe this store. Most machines have none.
+        // The journal of an earlier recovery does not describe this datastore. Most machines have none.
         let _ = std::fs::remove_dir_all(StoreDir::of(&server_options).recovery());
     } else if node_kubeconfig(&OptionsFile::read(Service::Agent)?).exists() && !kubeconfig_path.exists() {
         return Err(CliError::usage(
@@ -128,14 +128,14 @@ async fn encrypt_new_cluster(client: &Client) -> Result<(), CliError> {
     new_cluster::finish()
 }
 
-/// Call it when `init` fails. The services may recover by themselves, and the cluster would then stay plain.
+/// Call it when `init` fails. The services may recover by themselves, and the cluster would then stay unencrypted.
 fn remind_of_encryption() {
     if new_cluster::is_unfinished() {
         print_stderr!("run `minictl init` again to encrypt the new cluster's network, or add --no-encryption");
     }
 }
 
-/// Starts the API server, and waits until it answers.
+/// Starts the API server, and waits until it responds.
 pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArgs) -> Result<Client, CliError> {
     let kubeconfig_path = StoreDir::of(server_options).admin_kubeconfig();
     if let Some(name) = &machine.name {
@@ -152,7 +152,7 @@ pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArg
     let connect = async || {
         let client = own_server(&kubeconfig_path).map_err(|error| error.sentence())?;
         client.who_am_i().await.map_err(|error| error.to_string())?;
-        // A server with a new address may have rewritten the file just before its answer.
+        // A server with a new address may have rewritten the file just before responding.
         own_server(&kubeconfig_path).map_err(|error| error.sentence())
     };
     Service::ApiServer.wait(connect).await
@@ -168,7 +168,7 @@ pub async fn join_own_node(client: &Client, machine: &MachineArgs) -> Result<Str
     Ok(name)
 }
 
-/// Stops the API server, and gives it the store of a snapshot.
+/// Stops the API server and restores its datastore from a snapshot.
 pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), CliError> {
     if !server_options.has_embedded_store() || server_options.get("MINIPOD_PEERS").is_some() {
         return Err(CliError::usage(

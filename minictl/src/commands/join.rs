@@ -1,5 +1,5 @@
-//! `join`: makes this machine a part of a cluster. The token says which part: a node, an API server, both, or a
-//! scheduler. [`super::join_server`] has the steps for an API server.
+//! `join`: adds this machine to a cluster. The token determines its role: a node, an API server, both, or a scheduler.
+//! [`super::join_server`] has the steps for an API server.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -26,11 +26,11 @@ const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
 #[derive(Debug, Args)]
 pub struct JoinArgs {
-    /// The token that `minictl token create` has printed.
+    /// Join token from `minictl token create`.
     token: JoinToken,
     #[command(flatten)]
     machine: MachineArgs,
-    /// Only write a node's login into this --data-dir of its agent, and start no service.
+    /// Only write the node's credentials to this node agent data directory, and start no service.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
@@ -38,14 +38,14 @@ pub struct JoinArgs {
 /// The options that `join` and `init` have in common.
 #[derive(Debug, Clone, Args)]
 pub struct MachineArgs {
-    /// The name of the node or of the store's member [default: the host name].
+    /// Name of the node or datastore member [default: the hostname].
     #[arg(long, value_name = "NAME", value_parser = machine_name)]
     pub name: Option<String>,
-    /// The IPv4 or IPv6 address at which other machines reach this one. Behind a cloud's NAT, it is the public address.
-    /// Later runs keep it [default: an address of this machine].
+    /// IPv4 or IPv6 address to advertise to other machines. Behind cloud NAT, use the public address. It is remembered
+    /// for later runs [default: an address of this machine].
     #[arg(long, value_name = "IP", value_parser = address::parse)]
     pub address: Option<IpAddr>,
-    /// Let the node's service serve the kubelet's metrics at port 10250, for monitoring that asks nodes directly.
+    /// Serve kubelet metrics on port 10250, for monitoring systems that scrape nodes directly.
     #[arg(long)]
     pub kubelet_port: bool,
 }
@@ -139,19 +139,19 @@ pub fn node_name(machine: &MachineArgs) -> Result<String, CliError> {
     valid_name_or_host(machine.name.clone().or_else(|| saved_node_name(&options)))
 }
 
-/// The file with the login of this machine's agent.
+/// The path of the node agent's kubeconfig on this machine.
 pub fn node_kubeconfig(options: &OptionsFile) -> PathBuf {
     options.flag("--kubeconfig").map_or_else(|| options.agent_data_dir().join("node.conf"), PathBuf::from)
 }
 
-/// A client of this machine's API server alone. `login` is its `admin.conf`, which names that server first.
+/// A client for this machine's API server only. `kubeconfig_path` is its `admin.conf`, which lists that server first.
 pub fn own_server(kubeconfig_path: &Path) -> Result<Client, CliError> {
     let all = client_at(kubeconfig_path, &[])?;
     let first = all.each().next();
     Ok(first.unwrap_or(all))
 }
 
-/// A client with the kubeconfig `login`. If there are `addresses`, `HOST:PORT` each, they replace its API servers.
+/// A client with the given kubeconfig. Any `addresses` (`HOST:PORT`) override its API servers.
 pub fn client_at(kubeconfig_path: &Path, addresses: &[String]) -> Result<Client, CliError> {
     let urls: Vec<String> = addresses.iter().map(|address| format!("https://{address}")).collect();
     let args = ConnectionArgs {
@@ -162,7 +162,7 @@ pub fn client_at(kubeconfig_path: &Path, addresses: &[String]) -> Result<Client,
     Ok(connection::open(&args)?.client)
 }
 
-/// The facts by which the cluster recognises this machine's own node and member.
+/// The details by which the cluster recognizes this machine's node and datastore member.
 pub fn describe_machine(machine: &MachineArgs) -> Result<JoiningMachine, CliError> {
     let server = OptionsFile::read(Service::ApiServer)?;
     let agent = OptionsFile::read(Service::Agent)?;
@@ -179,7 +179,7 @@ pub fn describe_machine(machine: &MachineArgs) -> Result<JoiningMachine, CliErro
     Ok(joining)
 }
 
-/// Gets the node's login, starts the agent, and waits until the node is ready. Returns the node's name.
+/// Gets the node's credentials, starts the agent, and waits until the node is ready. Returns the node's name.
 pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<String, CliError> {
     Service::Agent.require()?;
     let mut options = OptionsFile::read(Service::Agent)?;

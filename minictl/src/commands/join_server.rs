@@ -23,7 +23,7 @@ use crate::services::options::OptionsFile;
 use crate::services::store_dir::{MemberRecord, StoreDir};
 use crate::services::{Service, new_cluster};
 
-/// With one of these variables, the operator has chosen the address of the API server.
+/// If one of these environment variables is set, the administrator has chosen the API server's address.
 const ADDRESS_VARIABLES: [&str; 4] = [ADVERTISE, "MINIPOD_SECURE_LISTEN", "MINIPOD_PEER_LISTEN", "MINIPOD_PEERS"];
 
 /// Joins as API server, and then as a node of that server. Returns the node's name.
@@ -41,14 +41,14 @@ pub async fn join_as_machine(
     let name = machine.name.clone().or(of_server).or_else(|| Some(node_name.clone()));
     let client = join_as_server(token, &MachineArgs { name, ..machine.clone() }, examined, Some(node_name)).await?;
 
-    // After a restart of its member, the store may need a moment for a new leader.
+    // After its member restarts, the datastore may need a moment to elect a leader.
     Service::ApiServer.wait(async || client.join_tokens().await.map_err(|error| error.to_string())).await?;
     join_own_node(&client, &node).await
 }
 
-/// Starts an API server and a scheduler, and waits until the server's member of the store is a voting member. Returns a
-/// client of that server. `examined` is the cluster's answer about the token. `node_name` names the node that will join
-/// afterwards. If another machine has one of the names, nothing is changed.
+/// Starts an API server and a scheduler, and waits until the server's datastore member is a voting member. Returns a
+/// client of that server. `examined` is the cluster's response about the token. `node_name` names the node that will
+/// join afterwards. If another machine has one of the names, nothing is changed.
 pub async fn join_as_server(
     token: &JoinToken,
     machine: &MachineArgs,
@@ -137,14 +137,14 @@ fn own_member<'a>(voters: &'a [StoreMember], record: Option<MemberRecord>, name:
     }
 }
 
-/// The address that the new API server must name to others. `None` if its options or its default route give one.
+/// The address that the new API server must advertise. `None` if its options or its default route give one.
 fn server_address(
     token: &JoinToken,
     machine: &MachineArgs,
     examined: &JoinResponse,
     options: &OptionsFile,
 ) -> Result<Option<IpAddr>, CliError> {
-    // The first address of a token is the one by which the API servers know the token's maker.
+    // A token's first address is the one by which the API servers know its issuer.
     let first = token.servers.first().map_or("", String::as_str);
     let targets: Vec<IpAddr> = first.to_socket_addrs().into_iter().flatten().map(|target| target.ip()).collect();
     let sources: Vec<IpAddr> = targets.iter().copied().filter_map(ip::address_towards).collect();
@@ -170,7 +170,7 @@ fn server_address(
             return Err(CliError::usage(message, hint));
         }
 
-        // Earlier releases have accepted this, and a network may translate in one direction only.
+        // Older versions accepted this, and a network may apply NAT in one direction only.
         print_warning!("{message}; {hint}");
     }
 
@@ -184,7 +184,7 @@ fn in_place_of_default(default: Option<IpAddr>, sources: &[IpAddr]) -> Option<Ip
     sources.iter().copied().find(|source| !fits && !source.is_loopback())
 }
 
-/// Makes room for a new member if this machine's store no longer works with the token's cluster: the address has
+/// Retires the old member if this machine's datastore no longer works with the token's cluster: the address has
 /// changed, the data is damaged, the member was removed, or the cluster was restored elsewhere.
 async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), CliError> {
     let kubeconfig_path = dir.admin_kubeconfig();
@@ -209,7 +209,7 @@ async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), C
     }
 
     Service::ApiServer.stop()?;
-    // If the token's server was this machine's under another address, its store must stay.
+    // If the token's server was this machine's under another address, its datastore must stay.
     if let Err(error) = daemon::examine(token).await {
         Service::ApiServer.start()?;
         return Err(error.into());
@@ -218,8 +218,8 @@ async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), C
     dir.set_aside(true)
 }
 
-/// Takes back an earlier attempt that waits at another address than `advertised`. The store takes only one new member
-/// at a time, so that attempt would hold up all others.
+/// Cancels an earlier join that is pending at an address other than `advertised`. The datastore adds only one member at
+/// a time, so it would block all others.
 async fn give_up_join_at_other_address(token: &JoinToken, dir: &StoreDir, advertised: &str) -> Result<(), CliError> {
     let Some(record) = dir.member().filter(|record| !record.join_at.is_empty()) else { return Ok(()) };
     let wanted = format!("https://{advertised}");
@@ -228,7 +228,7 @@ async fn give_up_join_at_other_address(token: &JoinToken, dir: &StoreDir, advert
         return Ok(());
     }
 
-    // A server that has never had the store has written no administrator's login.
+    // A server that never joined the datastore has not written an admin kubeconfig.
     DaemonLogin::join(&dir.join_kubeconfig(), token, "").await?;
     let cluster = client_at(&dir.join_kubeconfig(), &[])?;
     let all = cluster.store_status().await?.members;

@@ -1,4 +1,4 @@
-//! `kubeconfig`: writes minictl's own login into a file for kubectl, helm and other tools.
+//! `minictl kubeconfig`: exports minictl's credentials as a kubeconfig for kubectl, Helm and other tools.
 
 use std::fs::{OpenOptions, Permissions};
 use std::io::Write;
@@ -14,10 +14,10 @@ use crate::error::CliError;
 
 #[derive(Debug, Args)]
 pub struct KubeconfigArgs {
-    /// The file to write, such as ~/.kube/config. Only you can read it [default: print it].
+    /// File to write, such as ~/.kube/config. It is readable only by you [default: stdout].
     #[arg(value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Replace the file if it exists.
+    /// Overwrite the file if it exists.
     #[arg(long, requires = "file")]
     pub force: bool,
 }
@@ -29,7 +29,7 @@ pub async fn run(connection: &Connection, options: &KubeconfigArgs) -> Result<()
         .context()
         .ok_or_else(|| CliError::usage(missing(), "name the administrator's admin.conf with --kubeconfig"))?;
 
-    // The command also works while no server answers. The file then has the servers that minictl knows.
+    // The command also works while no server is reachable. The file then has the servers that minictl knows.
     context.add_servers(connection.client.cluster_servers().await.unwrap_or_default());
     let text = Kubeconfig::of_context(&context).to_yaml();
     let Some(path) = &options.file else { return print(&text) };

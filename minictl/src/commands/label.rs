@@ -24,17 +24,17 @@ pub struct LabelArgs {
     pub words: Vec<String>,
     #[command(flatten)]
     pub select: SelectArgs,
-    /// All objects of the kind in the namespace.
+    /// Select all resources of the given kind in the namespace.
     #[arg(long)]
     pub all: bool,
-    /// A key that has another value gets the new one.
+    /// Allow existing values to be overwritten.
     #[arg(long)]
     pub overwrite: bool,
     /// Print the labels or annotations.
     #[arg(long)]
     pub list: bool,
-    /// Say what would change, and change nothing.
-    #[arg(long, value_enum, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    /// Only print what would change.
+    #[arg(long, value_enum, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: DryRun,
 }
@@ -111,7 +111,7 @@ pub async fn run(connection: &Connection, options: &LabelArgs, field: MetadataMa
     Ok(())
 }
 
-/// Lets the server check a patch. Only Kubernetes' API has a dry run that needs no other verb than `patch`.
+/// Validates a patch on the server. Only the Kubernetes HTTP API has a dry run that needs just the `patch` verb.
 async fn try_patch(connection: &Connection, kind: Kind, object: &Object, patch: &Value) -> Result<(), CliError> {
     let resource = HttpResource::of(kind);
     let meta = object.meta();

@@ -1,6 +1,5 @@
-//! The commands of minictl. The file of a command has the command's name, and holds its options and its function `run`.
-//! A large command, or one with large subcommands, has a folder instead. `annotate` is in `label.rs`, and `uncordon` is
-//! in `cordon.rs`.
+//! The minictl commands. Each has a file of the same name with its arguments and its `run` function; large commands
+//! have a directory. `annotate` is in `label.rs`, and `uncordon` is in `cordon.rs`.
 
 pub mod address;
 pub mod alarms;

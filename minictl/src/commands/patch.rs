@@ -19,23 +19,23 @@ use crate::{objects, waiting};
 
 #[derive(Debug, Args)]
 pub struct PatchArgs {
-    /// KIND NAME or KIND/NAME.
+    /// Resource to patch: KIND NAME or KIND/NAME.
     #[arg(required = true, value_name = "KIND NAME")]
     pub targets: Vec<String>,
-    /// The change, as JSON or YAML, such as {"metadata":{"labels":{"tier":"web"}}}.
+    /// Patch to apply, as JSON or YAML, such as {"metadata":{"labels":{"tier":"web"}}}.
     #[arg(short, long, value_name = "PATCH", required_unless_present = "patch_file")]
     pub patch: Option<String>,
-    /// The same in a file; - for standard input.
+    /// Read the patch from a file; - for stdin.
     #[arg(long, value_name = "FILE", conflicts_with = "patch")]
     pub patch_file: Option<String>,
-    /// How lists change.
+    /// Patch type.
     #[arg(long = "type", value_enum, default_value_t = PatchType::Strategic)]
     pub kind: PatchType,
-    /// How to print the object [default: one line].
+    /// Output format [default: one line].
     #[arg(short, long, value_name = "FORMAT")]
     pub output: Option<Format>,
-    /// Let the server check everything, and store nothing.
-    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    /// Validate the request on the server without persisting it.
+    #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
 }
@@ -43,12 +43,11 @@ pub struct PatchArgs {
 /// The kind of a patch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum PatchType {
-    /// The patch changes elements of lists by their names, such as containers, volumes and variables. Other elements
-    /// stay.
+    /// Strategic merge patch: lists such as containers, volumes and env are merged by name.
     Strategic,
-    /// A list in the patch replaces the whole list (RFC 7386).
+    /// JSON merge patch (RFC 7386): lists are replaced entirely.
     Merge,
-    /// The patch is a list of operations: add, remove, replace, move, copy, test (RFC 6902).
+    /// JSON patch (RFC 6902): a list of add, remove, replace, move, copy and test operations.
     Json,
 }
 

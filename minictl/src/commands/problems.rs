@@ -1,4 +1,4 @@
-//! `problems`: shows the lasting faults of the cluster.
+//! `minictl problems`: lists the cluster's problems, which are persistent failures with a cause and a suggested fix.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -14,21 +14,22 @@ use crate::console::{print, print_escaped, print_note, print_warning};
 use crate::error::CliError;
 use crate::view::problems::{PrintedList, is_all_clear, render};
 
-/// The pause between two requests of `--watch`.
+/// The polling interval with `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub struct ProblemsArgs {
-    /// In all namespaces that your login may see. This is the default; -n shows one namespace.
+    /// List problems in all namespaces that you can access. This is the default; -n selects one namespace.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Print the list as data.
+    /// Output format.
     #[arg(short, long, value_name = "FORMAT")]
     output: Option<ProblemsFormat>,
     /// Print the list again whenever it changes.
     #[arg(short, long)]
     watch: bool,
-    /// For cron: print no text if there is no problem. Exit with 1 if there is one, or if the list may be incomplete.
+    /// For cron jobs: print nothing if there are no problems. Exit with 1 if there are any, or if the list may be
+    /// incomplete.
     #[arg(long, conflicts_with = "watch")]
     check: bool,
 }
@@ -81,7 +82,7 @@ fn print_list(list: &ProblemList, namespace: &str, format: Option<ProblemsFormat
     }
 }
 
-/// Goes on while no API server answers, and shows that as a doubt about the last list.
+/// Keeps polling while no API server is reachable, and marks the last list as possibly stale.
 async fn watch(
     connection: &Connection,
     namespace: &str,

@@ -13,21 +13,20 @@ use crate::{manifests, objects, waiting};
 
 #[derive(Debug, Args)]
 pub struct ReplaceArgs {
-    /// A manifest, a directory of manifests or - for standard input; may be given several times.
+    /// Manifest file, directory of manifests, or - for stdin. Can be repeated.
     #[arg(short, long = "filename", required = true, value_name = "FILE")]
     pub files: Vec<String>,
-    /// Directories in directories too.
+    /// Process the directories given with -f recursively.
     #[arg(short = 'R', long)]
     pub recursive: bool,
-    /// Delete the objects and create them again. Needed for parts of a pod's spec that cannot change. The data of a
-    /// volume claim is deleted with it.
+    /// Delete and recreate the resources, as required to change immutable pod fields. Deleting a PVC deletes its data.
     #[arg(long)]
     pub force: bool,
-    /// Seconds between TERM and KILL with --force [default: the pod's own].
+    /// With --force, seconds between SIGTERM and SIGKILL [default: the pod's grace period].
     #[arg(long, value_name = "SECONDS", requires = "force", value_parser = clap::value_parser!(i64).range(0..))]
     pub grace_period: Option<i64>,
-    /// Let the server check everything, and store nothing.
-    #[arg(long, conflicts_with = "force", value_parser = dry_run, value_name = "WHERE", num_args = 0..=1,
+    /// Validate the request on the server without persisting it.
+    #[arg(long, conflicts_with = "force", value_parser = dry_run, value_name = "MODE", num_args = 0..=1,
         require_equals = true, default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
 }
@@ -51,8 +50,8 @@ pub async fn run(connection: &Connection, options: &ReplaceArgs) -> Result<(), C
 }
 
 /// Deletes the objects that exist, waits until their names are free, and creates all of them. It deletes all objects
-/// before it waits for the first one: a volume claim stays until the pods that use it are gone, and these pods may come
-/// after it in the manifest.
+/// before it waits for the first one: a PVC stays until the pods that use it are gone, and these pods may come after it
+/// in the manifest.
 async fn recreate(connection: &Connection, objects: Vec<Object>, grace_seconds: Option<i64>) -> Result<(), CliError> {
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     objects.iter().for_each(manifests::warn);

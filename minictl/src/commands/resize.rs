@@ -17,22 +17,22 @@ use crate::view::text;
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("amounts").required(true).multiple(true)))]
 pub struct ResizeArgs {
-    /// The pod.
+    /// Pod name.
     pub pod: String,
-    /// The container [default: as with logs].
+    /// Container name [default: the pod's default container, or else the first].
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub container: String,
-    /// Change the resources that the pod's containers share (spec.resources), not those of one container.
+    /// Resize the pod-level resources (spec.resources) instead of a container's.
     #[arg(long, conflicts_with = "container")]
     pub whole_pod: bool,
-    /// REQUEST, REQUEST:LIMIT or :LIMIT, such as 500m or 500m:2. A limit that was equal to the request changes with it.
+    /// CPU as REQUEST, REQUEST:LIMIT or :LIMIT, such as 500m or 500m:2. A limit that equaled the request follows it.
     #[arg(long, value_name = "CPU", group = "amounts")]
     pub cpu: Option<Amounts>,
-    /// REQUEST, REQUEST:LIMIT or :LIMIT, such as 256Mi or 256Mi:1Gi.
+    /// Memory as REQUEST, REQUEST:LIMIT or :LIMIT, such as 256Mi or 256Mi:1Gi.
     #[arg(long, value_name = "MEMORY", group = "amounts")]
     pub memory: Option<Amounts>,
-    /// Let the server check everything except the free resources of the node, and store nothing.
-    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    /// Validate the request on the server without persisting it. Node capacity is not checked.
+    #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
 }

@@ -1,4 +1,4 @@
-//! `run`: makes a pod of one container, without a manifest.
+//! `minictl run`: creates a single-container pod without a manifest.
 
 use std::time::Duration;
 
@@ -18,58 +18,58 @@ use crate::{objects, operations, waiting};
 
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// The pod's name, and its container's.
+    /// Name of the pod and its container.
     pub name: String,
-    /// The image.
+    /// Container image to run.
     #[arg(long, value_name = "IMAGE")]
     pub image: String,
-    /// Whether the node asks a registry [default: by the image's tag].
+    /// Image pull policy [default: based on the image tag].
     #[arg(long, value_name = "POLICY", value_parser = ["IfNotPresent", "Always", "Never"])]
     pub image_pull_policy: Option<String>,
-    /// Whether the container restarts when it ends.
+    /// Restart policy of the pod.
     #[arg(long, value_name = "POLICY", default_value = "Always", value_parser = ["Always", "OnFailure", "Never"])]
     pub restart: String,
-    /// A variable of its environment, NAME=VALUE; may be given several times.
+    /// Environment variable to set in the container. Can be repeated.
     #[arg(long = "env", value_name = "NAME=VALUE")]
     pub env: Vec<String>,
-    /// Labels, such as app=web,tier=front [default: run=NAME].
+    /// Pod labels, such as app=web,tier=front [default: run=NAME].
     #[arg(short = 'l', long, value_name = "KEY=VALUE", value_delimiter = ',')]
     pub labels: Vec<String>,
-    /// A port that it listens on, for the manifest.
+    /// Port that the container listens on (containerPort).
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
-    /// Attach, with standard input.
+    /// Attach and pass stdin to the container.
     #[arg(short = 'i', long)]
     pub stdin: bool,
-    /// Give the container a terminal.
+    /// Allocate a TTY for the container.
     #[arg(short = 't', long)]
     pub tty: bool,
-    /// Print its output until it ends [default: with -i].
+    /// Stream the container's output until it exits [default: true with -i].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub attach: Option<bool>,
-    /// Delete the pod when it ends or you disconnect.
+    /// Delete the pod when it exits or you disconnect.
     #[arg(long)]
     pub rm: bool,
-    /// Print only the container's output, and no messages of minictl.
+    /// Print only the container's output.
     #[arg(short, long)]
     pub quiet: bool,
-    /// How long to wait until the container runs, with -i or --attach.
+    /// With -i or --attach, how long to wait for the container to be running.
     #[arg(long, value_parser = duration, value_name = "DURATION", default_value = "1m")]
     pub pod_running_timeout: Duration,
-    /// client: print the manifest and send nothing; server: let the server check it, and store nothing.
-    #[arg(long, value_enum, value_name = "WHERE", num_args = 0..=1, require_equals = true, 
+    /// With client, only print the pod without sending it. With server, validate it without persisting it.
+    #[arg(long, value_enum, value_name = "MODE", num_args = 0..=1, require_equals = true, 
         default_value = "none", default_missing_value = "client", hide_default_value = true)]
     pub dry_run: DryRun,
-    /// How to print the pod [default: one line].
+    /// Output format [default: one line].
     #[arg(short, long, value_enum)]
     pub output: Option<SimpleFormat>,
-    /// The words after -- are the command, not arguments for the image's own command.
+    /// Use the arguments after -- as the container's command instead of its args.
     #[arg(long)]
     pub command: bool,
-    /// Arguments without --. An argument that begins with a dash needs the --.
+    /// Container arguments. Those that start with a dash must follow --.
     #[arg(hide = true, value_name = "WORD")]
     pub plain: Vec<String>,
-    /// Arguments, after --.
+    /// Container arguments, after --.
     #[arg(last = true, value_name = "ARGUMENT")]
     pub words: Vec<String>,
 }
@@ -99,7 +99,7 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
         return Ok(());
     }
 
-    // minictl catches signals only with `--rm`, because it then has to delete the pod before it ends.
+    // minictl catches signals only with `--rm`, because it then has to delete the pod before it exits.
     let mut signals = if options.rm { TerminationSignals::listen()? } else { TerminationSignals::default() };
 
     // It is safe to cancel `show_output` at any point, because nothing resumes it after a signal.
@@ -119,7 +119,7 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
     outcome
 }
 
-/// Shows the container's output until the container ends. With `-i` this function attaches to the container, otherwise
+/// Shows the container's output until the container exits. With `-i` this function attaches to the container, otherwise
 /// it prints the log from the start. It fails with the container's exit code unless that is 0.
 async fn show_output(connection: &Connection, options: &RunArgs) -> Result<(), CliError> {
     let namespace_and_name = (connection.namespace.as_str(), options.name.as_str());
@@ -128,7 +128,7 @@ async fn show_output(connection: &Connection, options: &RunArgs) -> Result<(), C
     if options.stdin {
         let how = AttachOptions { stdin: true, tty: options.tty, from_start: true, is_quiet: options.quiet };
         match streams::attach(connection, &pod, &options.name, how).await {
-            // The container has ended already, so the log has its output.
+            // The container has already exited, so the log has its output.
             Err(CliError::Client(ClientError::Refused { .. })) => {}
             attached => return attached,
         }

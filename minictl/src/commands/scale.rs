@@ -19,7 +19,7 @@ pub const SCALABLE: [Kind; 4] = [Kind::Deployment, Kind::StatefulSet, Kind::Repl
 pub struct ScaleArgs {
     #[command(flatten)]
     pub workload: OneObjectArgs,
-    /// The number of pods.
+    /// Desired number of replicas.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     pub replicas: i32,
 }

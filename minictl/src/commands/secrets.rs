@@ -1,4 +1,4 @@
-//! `secrets`: the encryption of Secrets in the store.
+//! `minictl secrets`: manages the encryption of Secrets at rest in the datastore.
 
 use clap::Subcommand;
 use minipod_proto::v1::RotateKeyRequest;
@@ -10,12 +10,12 @@ use crate::view::text;
 
 #[derive(Debug, Subcommand)]
 pub enum SecretsCommand {
-    /// Encrypt all Secrets with a new key, and remove their former values from the store.
+    /// Re-encrypt all Secrets with a new key, and purge their old values from the datastore.
     ///
-    /// A cluster of version 0.1.0 begins to encrypt with this command. Upgrade all API servers first.
+    /// On a cluster created with version 0.1.0, this enables encryption. Upgrade all API servers first.
     RotateKey {
-        /// Go on after keys were lost for good: delete the Secrets that no API server can decrypt, and make a new
-        /// certificate authority if its key is lost too.
+        /// Recover from permanently lost keys: delete the Secrets that no API server can decrypt, and generate a new CA
+        /// if its key is lost too.
         #[arg(long)]
         discard_lost: bool,
     },

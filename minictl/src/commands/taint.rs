@@ -19,25 +19,25 @@ const FORMS: &str = "KEY=VALUE:EFFECT or KEY:EFFECT sets a taint, KEY:EFFECT- or
 #[derive(Debug, Args)]
 pub struct TaintArgs {
     /// node NAME… or node/NAME…, then KEY=VALUE:EFFECT or KEY:EFFECT to set, KEY:EFFECT- or KEY- to remove. EFFECT is
-    /// NoSchedule, PreferNoSchedule or NoExecute, which also ends the pods that do not tolerate it.
+    /// NoSchedule, PreferNoSchedule or NoExecute, which also evicts the pods that do not tolerate it.
     #[arg(required = true, value_name = "node [NAME] TAINT")]
     pub words: Vec<String>,
-    /// The nodes with these labels, such as pool=gpu.
+    /// Select nodes by label, such as pool=gpu.
     #[arg(short = 'l', long, value_name = "SELECTOR", default_value = "", hide_default_value = true)]
     pub selector: String,
-    /// All nodes.
+    /// Select all nodes.
     #[arg(long)]
     pub all: bool,
-    /// A taint with the same key and effect gets the new value.
+    /// Allow overwriting the value of a taint with the same key and effect.
     #[arg(long)]
     pub overwrite: bool,
-    /// Say what would change, and change nothing.
-    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    /// Only print what would change.
+    #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
 }
 
-/// One word of the command line. A removal without an effect means all effects.
+/// One taint argument. A removal without an effect means all effects.
 #[derive(Debug)]
 struct Change {
     taint: Taint,

@@ -14,14 +14,14 @@ use crate::view::timeline;
 
 #[derive(Debug, Args)]
 pub struct TimelineArgs {
-    /// The pod.
+    /// Pod name.
     pub pod: String,
-    /// json: the stages for scripts, with their full times.
+    /// Output format: json prints the stages with full timestamps.
     #[arg(short, long, value_enum)]
     pub output: Option<JsonFormat>,
 }
 
-/// Prints the stages. If the pod's node does not answer, prints only the stages that the pod's status shows.
+/// Prints the stages. If the pod's node is unreachable, prints only the stages that the pod's status shows.
 pub async fn run(connection: &Connection, options: &TimelineArgs) -> Result<(), CliError> {
     let name = targets::pod_name(&options.pod)?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;

@@ -14,32 +14,32 @@ use crate::error::CliError;
 use crate::targets;
 use crate::view::usage::{self, Layout, Order};
 
-/// The pause between two measurements of `--watch`. A measurement itself takes half a second.
+/// The delay between two measurements of `--watch`. A measurement itself takes half a second.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(1_500);
 /// Moves a terminal's cursor to the top left corner, and erases the screen from there.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 #[derive(Debug, Subcommand)]
 pub enum TopCommand {
-    /// Show the use of running pods: CPU over half a second, and the memory that the kernel cannot free at once.
+    /// Display pod usage: CPU over half a second, and working set memory.
     #[command(visible_aliases = ["pod", "po"])]
     Pods {
-        /// Only this pod.
+        /// Show only this pod.
         #[arg(conflicts_with_all = ["selector", "all_namespaces"])]
         pod: Option<String>,
-        /// In all namespaces.
+        /// List pods across all namespaces.
         #[arg(short = 'A', long)]
         all_namespaces: bool,
-        /// Show a line for each container.
+        /// Show the usage of each container.
         #[arg(long)]
         containers: bool,
         #[command(flatten)]
         options: TopArgs,
     },
-    /// Show the use of whole machines, with programs outside of pods, and its share of what the machine has.
+    /// Display node usage, including processes outside pods, and as a percentage of the machine's capacity.
     #[command(visible_aliases = ["node", "no"])]
     Nodes {
-        /// Only this node.
+        /// Show only this node.
         #[arg(conflicts_with = "selector")]
         node: Option<String>,
         #[command(flatten)]
@@ -52,19 +52,19 @@ pub struct TopArgs {
     /// Label selector, such as app=web.
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// The order of the lines. cpu and memory put the largest first.
+    /// Sort order. cpu and memory list the highest usage first.
     #[arg(long, value_enum, default_value = "name")]
     sort_by: Order,
-    /// Measure again every two seconds, until Ctrl-C.
+    /// Refresh every two seconds, until Ctrl-C.
     #[arg(short, long)]
     watch: bool,
-    /// Leave out the line with the titles.
+    /// Don't print headers.
     #[arg(long)]
     no_headers: bool,
 }
 
-/// A text that replaces the content of the terminal. It is cut to the terminal's height, because more lines would push
-/// the first ones, which matter most, off the screen.
+/// Output that replaces the content of the terminal. It is truncated to the terminal's height, because more lines would
+/// push the first ones, which matter most, off the screen.
 pub(super) fn one_screen(text: &str) -> String {
     let height = usize::try_from(terminal::size().rows).ok().filter(|rows| *rows > 2).unwrap_or(usize::MAX);
     std::iter::once(CLEAR_SCREEN).chain(text.split_inclusive('\n').take(height - 2)).collect()

@@ -1,4 +1,4 @@
-//! `up`: starts a cluster on this machine that keeps running. `demo` starts its cluster with the same functions.
+//! `minictl up`: starts a local cluster in the background. `demo` starts its cluster with the same functions.
 
 use std::path::{Path, PathBuf};
 
@@ -14,52 +14,52 @@ use crate::console::{print, print_note, print_stderr};
 use crate::error::{CliError, KUBECTL_VARIABLE};
 use crate::local::{self, LocalCluster, NodeOptions, Options, SitePorts, Store};
 
-/// The resources of a node if the user names none.
+/// The default resources of a node.
 const RESOURCES: &str = "cpu=4,memory=2Gi";
-/// The options that keep the nodes of one machine apart, and by which `minictl down` finds what a node has made.
+/// The agent flags that isolate nodes on one machine from each other, and let `minictl down` find what a node created.
 const OWN_AGENT_OPTIONS: [&str; 9] =
     ["server", "kubeconfig", "name", "run-dir", "data-dir", "cgroup-root", "bridge", "node-ip", "pod-user-ids"];
 
 #[derive(Debug, Args)]
 pub struct UpArgs {
-    /// Name the cluster, for `minictl down NAME` [default: it has only a number].
+    /// Cluster name, for `minictl down NAME` [default: only a number].
     #[arg(long, value_name = "NAME", value_parser = cluster_name)]
     pub name: Option<String>,
-    /// The directory with minipod's programs [default: that of minictl].
+    /// Directory with the minipod binaries [default: minictl's directory].
     #[arg(long, value_name = "DIR")]
     pub bin_dir: Option<PathBuf>,
-    /// A node as NAME or NAME=RESOURCES, such as node-a=cpu=2,memory=2Gi; may be given several times [default: node-a,
+    /// Node to start, as NAME or NAME=RESOURCES, such as node-a=cpu=2,memory=2Gi. Can be repeated [default: node-a,
     /// node-b].
     #[arg(long = "node", value_name = "NODE")]
     pub nodes: Vec<String>,
-    /// Start only the API and its controllers, on 127.0.0.1, for tests of operators and manifests. It needs no root,
-    /// and runs no pod. The output is for the shell's eval.
+    /// Start only the API server and its controllers on 127.0.0.1, to test operators and manifests. Needs no root and
+    /// runs no pods. Pass the output to your shell's eval.
     #[arg(long, conflicts_with_all = ["nodes", "images", "keep_data", "kubelet_port", "agent_options"])]
     pub no_nodes: bool,
-    /// Number of API servers. With three or more, any one may fail.
+    /// Number of API servers. Three or more give high availability: any one may fail.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub apiservers: u8,
     /// Number of schedulers.
     #[arg(long, default_value_t = 1)]
     pub schedulers: usize,
-    /// The store for the cluster's objects.
+    /// Datastore backend.
     #[arg(long, value_enum, default_value = "embedded")]
     pub store: Store,
-    /// A directory of image archives (*.tar) to load [default: the built-in images busybox and toolbox].
+    /// Directory of image archives (*.tar) to load [default: the built-in busybox and toolbox images].
     #[arg(long, value_name = "DIR")]
     pub images: Option<PathBuf>,
-    /// Keep objects, images and volumes when the cluster ends or the machine reboots. `up` with the same --name goes on
-    /// with them. Without --name, the name is default.
+    /// Keep resources, images and volumes across `down` and reboots. `up` with the same --name reuses them. Without
+    /// --name, the cluster is named default.
     #[arg(long)]
     pub keep_data: bool,
-    /// Let the nodes reach only this machine, and leave its packet rules and its forwarding alone.
+    /// Let the nodes reach only this machine, and leave its firewall rules and IP forwarding unchanged.
     #[arg(long)]
     pub isolated: bool,
-    /// Let each node serve the kubelet's metrics at port 10250, for monitoring that asks nodes directly.
+    /// Serve kubelet metrics on port 10250 of each node, for monitoring systems that scrape nodes directly.
     #[arg(long)]
     pub kubelet_port: bool,
-    /// An option for the agent of every node, such as --agent-option=--label=disk=ssd; may be given several times. It
-    /// replaces the value that this command would give the option.
+    /// Flag to pass to every node agent, such as --agent-option=--label=disk=ssd. Overrides the value that `up` would
+    /// set. Can be repeated.
     #[arg(long = "agent-option", value_name = "--NAME=VALUE", allow_hyphen_values = true, value_parser = agent_option)]
     pub agent_options: Vec<String>,
 }
@@ -133,7 +133,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     };
     let images = until_interrupted(load_images(cluster.client(), &archives)).await??;
 
-    // A minictl in --bin-dir may be of another release.
+    // A minictl in --bin-dir may be a different version.
     let ports = cluster.open_site_ports(&bin_dir(None)?).map_err(CliError::from);
     let ports =
         ports.inspect_err(|error| print_stderr!("warning: no port leads to the gateways: {}", error.sentence()));
@@ -159,13 +159,13 @@ fn keep_without_nodes(cluster: LocalCluster) -> Result<(), CliError> {
     print(&lines)
 }
 
-/// The word by which `minictl down` finds the cluster.
+/// The name or number by which `minictl down` finds the cluster.
 fn handle(cluster: &LocalCluster) -> String {
     let name = &cluster.options().name;
     if name.is_empty() { cluster.names().number().to_string() } else { name.clone() }
 }
 
-/// The commands with which the user can use the running cluster and end it. They work even if minictl is not in PATH.
+/// The commands with which the user can use the running cluster and stop it. They work even if minictl is not in PATH.
 /// `images` are the names of the images that the nodes have.
 pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>) -> Result<String, CliError> {
     let Options { has_uplink, bin_dir: programs, .. } = cluster.options();
@@ -200,7 +200,7 @@ pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>
     Ok(lines.join("\n"))
 }
 
-/// The directory with minipod's programs: the value of `--bin-dir`, or else the directory of this program.
+/// The directory with minipod's binaries: the value of `--bin-dir`, or else the directory of this executable.
 pub fn bin_dir(flag: Option<&Path>) -> Result<PathBuf, CliError> {
     if let Some(dir) = flag {
         return Ok(dir.to_owned());

@@ -13,13 +13,13 @@ use crate::view::{columns, text};
 
 #[derive(Debug, Args)]
 pub struct VersionArgs {
-    /// Print only minictl's version, without asking a server.
+    /// Print only the client version, without contacting a server.
     #[arg(long)]
     pub client: bool,
 }
 
 /// Prints the version of minictl. Without `--client` it also prints the addresses of the API servers, the version of
-/// the one that answers, and the versions of the nodes.
+/// the one that responds, and the versions of the nodes.
 pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), CliError> {
     print(&format!("minictl: {}\n", minipod_component_base::version::full()))?;
     if options.client {
@@ -35,7 +35,7 @@ pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), Cli
     print(&format!("apiserver: {}\n", text::line(&of_server)))?;
 
     let nodes = match connection.client.list::<Node>(&Query::all()).await {
-        // A denial is not an error here, because most users have rights only in their namespaces and may not list
+        // A denial is not an error here, because most users have permissions only in their namespaces and may not list
         // nodes.
         Err(ClientError::Denied { .. }) => Vec::new(),
         answer => answer?.items,

@@ -17,18 +17,19 @@ use minipod_columns::jsonpath::{Path, join};
 
 #[derive(Debug, Args)]
 pub struct WaitArgs {
-    /// KIND NAME…, KIND/NAME…, or KIND with -l or --all.
+    /// Resources to wait for: KIND NAME…, KIND/NAME…, or KIND with -l or --all.
     #[arg(required = true, value_name = "KIND [NAME]")]
     pub targets: Vec<String>,
     #[command(flatten)]
     pub select: SelectArgs,
-    /// All objects of the kind in the namespace.
+    /// Select all resources of the given kind in the namespace.
     #[arg(long)]
     pub all: bool,
-    /// condition=NAME[=VALUE], delete, create, or jsonpath=PATH[=VALUE], such as jsonpath={.status.phase}=Running.
-    #[arg(long = "for", value_name = "WHAT")]
+    /// What to wait for: condition=NAME[=VALUE], delete, create, or jsonpath=PATH[=VALUE], such as
+    /// jsonpath={.status.phase}=Running.
+    #[arg(long = "for", value_name = "CONDITION")]
     pub goal: Goal,
-    /// How long to wait at most for all of them; 0: look once; below 0: a week.
+    /// Maximum total time to wait; 0 checks once, and a negative value waits for a week.
     #[arg(long, value_parser = duration_or_week, value_name = "DURATION", default_value = "30s",
         allow_hyphen_values = true)]
     pub timeout: Duration,
@@ -43,7 +44,7 @@ pub enum Goal {
     Create,
     /// The condition with this name (first field) has this status (second field), such as `Ready` and `True`.
     Condition(String, String),
-    /// There is a value at this path. If a text is given, the value must be equal to it.
+    /// There is a value at this path. If a string is given, the value must be equal to it.
     Value(Path, Option<String>),
 }
 

@@ -1,4 +1,4 @@
-//! `wake`: wakes workloads that sleep, and keeps them awake for a while.
+//! `minictl wake`: wakes sleeping workloads (paused or scaled to zero while idle), and keeps them awake for a while.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,24 +18,24 @@ use crate::targets::{self, TargetArgs};
 use crate::view::text;
 use crate::waking::{self, AwaitedPods};
 
-/// The number of workloads that wake side by side. Each asks the API server several times a second.
+/// The number of workloads that are woken concurrently. Each polls the API server several times a second.
 const MAX_CONCURRENT_WAKES: usize = 8;
 
 #[derive(Debug, Args)]
 pub struct WakeArgs {
     #[command(flatten)]
     pub objects: TargetArgs,
-    /// All objects of the kind.
+    /// Select all resources of the given kind.
     #[arg(long)]
     pub all: bool,
-    /// How long it stays awake even without use, from its first ready pod. Up to 24h.
+    /// How long to keep the workload awake even if idle, counted from its first ready pod. At most 24h.
     #[arg(long = "for", value_name = "DURATION", default_value = "1m", value_parser = hold)]
     pub hold: Duration,
-    /// Wait until all its pods are ready.
+    /// Wait until all pods are ready.
     #[arg(long, action = ArgAction::Set, default_value_t = true, num_args = 0..=1, require_equals = true,
         default_missing_value = "true", value_name = "BOOL")]
     pub wait: bool,
-    /// How long to wait [default: its minipod.dev/wake-timeout; for a StatefulSet, that for each pod].
+    /// Maximum time to wait [default: the workload's minipod.dev/wake-timeout, per pod for a StatefulSet].
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub timeout: Option<Duration>,
 }
@@ -46,7 +46,7 @@ fn hold(text: &str) -> Result<Duration, String> {
     time.ok_or_else(|| "want a duration from 1s to 24h, such as 10m".to_owned())
 }
 
-/// Wakes each workload, also if another one fails.
+/// Wakes each workload, even if another one fails.
 pub async fn run(connection: &Connection, options: &WakeArgs) -> Result<(), CliError> {
     let chosen = choose(connection, options).await?;
     if let [only] = &chosen[..] {
@@ -66,7 +66,7 @@ pub async fn run(connection: &Connection, options: &WakeArgs) -> Result<(), CliE
     if failed == 0 { Ok(()) } else { Err(CliError::PartlyFailed { failed, all: chosen.len() }) }
 }
 
-/// Each workload once, even if several Services lead to it.
+/// The workloads to wake, each once even if several Services select it.
 async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<SleepWorkload>, CliError> {
     let TargetArgs { targets: words, select } = &options.objects;
     let can_sleep = |kind: &Kind| *kind == Kind::Service || templates::SLEEPING_KINDS.contains(kind);

@@ -1,5 +1,5 @@
-//! `why`: explains why a pod, a workload, a Service or a Sidecar is not ready, where the data of a claim is, and why a
-//! URL does not work.
+//! `why`: explains why a pod, a workload, a Service or a Sidecar is not ready, where the data of a
+//! PersistentVolumeClaim (PVC) is, and why a URL does not work.
 
 use std::collections::BTreeSet;
 
@@ -25,10 +25,11 @@ const NODES: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    /// A pod, a URL, or KIND/NAME, such as deployment/web, service/web, ingress/web, httproute/web, pvc/data or node/a.
+    /// Pod name, URL, or KIND/NAME, such as deployment/web, service/web, ingress/web, httproute/web, pvc/data or
+    /// node/a.
     #[arg(value_name = "OBJECT")]
     pub pod: String,
-    /// wide: every node, however many there are; json: what the scheduler answers.
+    /// Output format: wide lists every node; json prints the scheduler's response.
     #[arg(short, long, value_enum)]
     pub output: Option<ExplanationFormat>,
 }
@@ -60,7 +61,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         return Ok(());
     }
 
-    // The user can read the first part while a slow node answers for the second.
+    // The user can read the first part while a slow node delays the second.
     print(&pod_context(connection, &pod).await)
 }
 
@@ -88,7 +89,7 @@ pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<Explanati
             let lacks = super::why_nodes::not_ready_reasons(connection, answer.as_ref()).await;
             answer.map(|answer| explanation::text(&answer, is_wide) + &lacks)
         }
-        // The pod has ended, so the state of its node does not matter.
+        // The pod has terminated, so the state of its node does not matter.
         Some(_) if pod.is_terminal() => None,
         Some(node) => Some(node_problems(connection, pod, node).await?),
     };
@@ -96,7 +97,7 @@ pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<Explanati
     Ok(why::why(pod, reasons.as_deref(), &events, minipod_clock::now().into()))
 }
 
-/// The rest of a pod's explanation: the clients that keep it awake, the images that it waits for, and its claims.
+/// The rest of a pod's explanation: the clients that keep it awake, the images that it waits for, and its PVCs.
 pub async fn pod_context(connection: &Connection, pod: &Pod) -> String {
     let (clients, images, claims) = tokio::join!(
         super::why_sleep::clients(connection, std::slice::from_ref(pod)),
@@ -127,7 +128,7 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
         let stopped = sleep_workloads::placeholder_pods(connection, &connection.namespace, &[]).await;
         lines.extend(claim_data::users(claim, &stopped).iter().map(|user| format!("  used by {user}")));
         if object.meta().deletion_timestamp.is_some() {
-            // A user who may not list the pods still gets the other facts.
+            // A user who may not list the pods still gets the rest of the output.
             let pods = connection.client.list::<Pod>(&Query::namespace(&connection.namespace)).await;
             lines.extend(why_blocked::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
         }
@@ -166,7 +167,7 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
     Ok(joined(&lines))
 }
 
-/// The refusals that the ReplicaSets of a Deployment get. Empty if the user may not read events.
+/// Why the pods of a Deployment's ReplicaSets are rejected. Empty if the user may not read events.
 async fn replica_set_rejections(connection: &Connection, deployment: &str) -> Vec<String> {
     let query = Query::namespace(&connection.namespace).with_fields("involvedObject.kind=ReplicaSet");
     let events = connection.client.list::<Event>(&query).await.map(|list| list.items).unwrap_or_default();
@@ -193,7 +194,7 @@ async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
     lines
 }
 
-/// A line for each remark on the paths of a node that has at least the weight `least`.
+/// A line for each finding about a node's network paths with at least the severity `least`.
 async fn unusual_paths(connection: &Connection, node: &Node, least: Severity) -> String {
     let all = super::network::nodes_around(&connection.client, &[node]).await;
     let mut remarks = NetworkReports::new(&all).remarks_on(node);
@@ -223,8 +224,8 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
 
     let mut all = Vec::new();
     if (is_movable || node_loss::replacer(pod).is_some()) && node_loss::unreachable(&node).is_some() {
-        // The pod moves to another node only while enough nodes are reachable, so the answer needs all nodes. A user
-        // who may not list them still gets the rest of the answer.
+        // The pod moves to another node only while enough nodes are reachable, so the explanation needs all nodes. A
+        // user who may not list them still gets the rest of the explanation.
         all = connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
     }
 

@@ -1,5 +1,5 @@
-//! Reads the facts about the data of claims for `why` and `describe`. A fact that the user may not read, or that no
-//! node tells, is left out.
+//! Collects details about the data of PersistentVolumeClaims (PVCs) for `minictl why` and `describe`. Anything that the
+//! user may not read, or that no node reports, is omitted.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::connection::Connection;
 use crate::view::claim_data::{self, NodeState};
 use crate::view::why_operations;
 
-/// How long the user waits for the size, which is only one detail of the answer.
+/// How long the user waits for the size, which is only one detail of the output.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn node_state(connection: &Connection, claim: &PersistentVolumeClaim) -> NodeState {
@@ -49,7 +49,7 @@ async fn operations(connection: &Connection, claim: &PersistentVolumeClaim) -> V
     why_operations::lines(claim.name(), &all)
 }
 
-/// The lines about the directories that outlive a pod.
+/// The lines about a pod's persistent volumes.
 pub async fn of_pod(connection: &Connection, pod: &Pod) -> Vec<String> {
     let each = claims::of_pod(pod).into_iter().map(|name| async move {
         match connection.client.get::<PersistentVolumeClaim>(pod.namespace(), name).await {

@@ -1,4 +1,4 @@
-//! The lines of `minictl why` about nodes that are not ready: what they lack, and which workloads suffer.
+//! The part of `minictl why` about nodes that are not ready: the reasons, and the affected workloads.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use crate::view::{why, why_placement};
 
 /// The scheduler's reason for such a node.
 const NOT_READY: &str = "not ready";
-/// The most nodes that are read and described.
+/// The maximum number of nodes that are read and described.
 const MAX_NODES: usize = 5;
-/// The most workloads of a node that are named.
+/// The maximum number of workloads listed per node.
 const MAX_WORKLOADS: usize = 10;
 
 /// A line for each node that says why it is not ready. A user who may not read nodes gets none.

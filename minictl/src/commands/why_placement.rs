@@ -1,5 +1,5 @@
-//! Reads the claims and nodes for the lines of `minictl why` about the places of pods and their data. A user who may
-//! not read them still gets the rest of the answer.
+//! Reads PVCs and nodes for the part of `minictl why` about the placement of pods and their data. A user who may not
+//! read them still gets the rest of the output.
 
 use minipod_client::Query;
 use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};

@@ -1,6 +1,6 @@
-//! `why` for a URL, an Ingress, a Gateway or a route: shows the way of a request through the gateway. The API server
-//! knows all steps but the first: where the URL's name leads on this machine. minictl resolves the name, and does not
-//! connect to it.
+//! `minictl why` for a URL, Ingress, Gateway or route: traces the request path through the gateway. The API server
+//! knows every step but the first, the DNS lookup on this machine. minictl resolves the hostname but does not connect
+//! to it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -59,10 +59,10 @@ pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
         return Err(CliError::usage(format!("{url:?} is not a URL of HTTP or HTTPS"), hint));
     };
 
-    // The query, the fragment and a password choose no route, and may be secret.
+    // The query, the fragment and a password do not affect routing, and may be secret.
     let path = url.parse::<Uri>().map(|uri| uri.path().to_owned()).unwrap_or_default();
 
-    // The port of a name below `localhost` is one of this machine.
+    // For a `*.localhost` name, the port is a local one rather than the gateway's.
     let port = destination.port.filter(|_| !sites::is_localhost(&destination.host));
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
     let url = format!("{}://{}{port}{path}", if destination.is_https { "https" } else { "http" }, destination.host);
@@ -103,7 +103,7 @@ async fn resolve(host: &str) -> BTreeSet<IpAddr> {
     }
 }
 
-/// The addresses of all nodes, and the gateway's moving addresses; `None` if the user may not list the nodes.
+/// The addresses of all nodes, and the gateway's virtual IPs; `None` if the user may not list the nodes.
 async fn node_addresses(connection: &Connection, nodes: Option<&[Node]>) -> Option<BTreeSet<IpAddr>> {
     let own = nodes?.iter().flat_map(|node| &node.status().addresses).filter_map(|it| it.address.parse().ok());
     let pool = super::address::read_pool(&connection.client).await.unwrap_or_default();
@@ -111,7 +111,8 @@ async fn node_addresses(connection: &Connection, nodes: Option<&[Node]>) -> Opti
     Some(own.chain(moving.map(IpAddr::V4)).collect())
 }
 
-/// A step for each fault of the network between the nodes. These are warnings, because a request may take another path.
+/// A step for each failure of the network between the nodes. These are warnings, because a request may take another
+/// path.
 fn network_steps(nodes: &[Node]) -> Vec<Step> {
     let mut faults = NetworkReports::new(nodes).remarks();
     faults.retain(|remark| remark.weight == Severity::Fault);
@@ -131,7 +132,7 @@ fn wrong(text: String) -> Step {
     Step { is_wrong: true, ..passes(text) }
 }
 
-/// The step for a name below `localhost`. `ports` are those of a cluster on this machine.
+/// The step for a `*.localhost` name. `ports` are those of a local cluster.
 fn localhost_step(destination: &Destination, ports: Option<SitePorts>) -> Step {
     let Destination { host, is_https, port } = destination;
     let Some(ports) = ports else {

@@ -1,4 +1,5 @@
-//! Adds the sleep of a workload, or of the workloads behind a Service, to the answer of `why`.
+//! The part of `minictl why` about sleep (pausing or scaling to zero while idle), for a workload or those behind a
+//! Service.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::view::why_sleep;
 
 /// `why` asks the nodes for the clients of at most this many pods.
 const PODS: usize = 5;
-/// How long the user waits for the clients, which are only one part of the answer.
+/// How long the user waits for the clients, which are only one part of the output.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `lines` begins with the object and its state. That line counts ready pods, so it is replaced while there are none
@@ -42,7 +43,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, object: &O
     lines.splice(second..second, added.iter().map(|line| format!("  {line}")));
 }
 
-/// Asks the nodes which clients keep these pods awake. Leaves out the pods for which no answer comes.
+/// Asks the nodes which clients keep these pods awake. Skips pods whose node does not respond.
 pub async fn clients(connection: &Connection, pods: &[Pod]) -> Vec<String> {
     let rests = |pod: &Pod| Depth::Freeze.is_reached_by(pod) || Depth::Stop.is_reached_by(pod);
     let is_awake = |pod: &&Pod| pod.condition_true("Ready") && !pod.is_terminating() && !rests(pod);

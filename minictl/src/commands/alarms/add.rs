@@ -1,4 +1,4 @@
-//! `alarms add`: tests a URL, and then writes an AlarmTarget with its Secret.
+//! `minictl alarms add`: tests a receiver's URL, and then writes an alert target (`AlarmTarget`) with its Secret.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -18,63 +18,63 @@ use crate::console::{print, print_note};
 use crate::error::CliError;
 use crate::operations::{find_system_secret, named};
 
-/// The largest file with a URL, a token or certificates.
+/// Size limit for a URL, token or certificate file.
 const MAX_FILE_BYTES: u64 = 512 << 10;
 /// The longest name of a cluster that the API server accepts.
 const CLUSTER_NAME_CHARS: usize = 63;
 
 #[derive(Debug, Args)]
 pub struct AddAlarmArgs {
-    /// A name for the target, such as phone.
+    /// Name of the alert target, such as phone.
     name: String,
-    /// The receiver's URL, which is a password. With -, minictl reads it from standard input.
+    /// Receiver URL, or - to read it from stdin. Treat it like a password.
     #[arg(required_unless_present = "url_file")]
     url: Option<String>,
-    /// A file with the URL.
+    /// Read the URL from a file.
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     url_file: Option<PathBuf>,
-    /// The format that the receiver takes. The URLs of Slack, ntfy.sh, healthchecks.io and Uptime Kuma need none.
+    /// Payload format. Detected automatically for Slack, ntfy.sh, healthchecks.io and Uptime Kuma URLs.
     #[arg(long, value_enum)]
     format: Option<FormatName>,
-    /// A file with a token, which each request has in the header `Authorization: Bearer`.
+    /// File with a token to send in the `Authorization: Bearer` header.
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// A file with the certificate of the receiver's private CA.
+    /// File with the certificate of the receiver's private CA.
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// Send only the problems of these namespaces, with commas between them [default: all problems].
+    /// Alert only on problems in these namespaces, comma-separated [default: all problems].
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     namespaces: Vec<String>,
-    /// With critical, send no warnings.
+    /// Minimum severity to alert on; critical suppresses warnings.
     #[arg(long, value_name = "SEVERITY", value_parser = ["warning", "critical"], default_value = "warning")]
     min_severity: String,
-    /// Add the last lines of a crashing container. Logs can have passwords and personal data.
+    /// Include the last log lines of a crashing container. Logs may contain passwords and personal data.
     #[arg(long)]
     with_logs: bool,
-    /// The name of the cluster in the messages [default: that of another target, or the name of the oldest node].
+    /// Cluster name to show in alerts [default: the name that another target uses, or the oldest node's name].
     #[arg(long, value_name = "NAME")]
     cluster_name: Option<String>,
-    /// How long a message waits for further problems, from 1s to 1m. The other waits grow with it [default: 10s].
+    /// How long to wait to group problems into one alert, from 1s to 1m. Other delays scale with it [default: 10s].
     #[arg(long, value_name = "TIME", value_parser = whole_seconds)]
     group_wait: Option<u32>,
-    /// For a heartbeat: the time between two calls [default: 1m].
+    /// Interval between heartbeat pings [default: 1m].
     #[arg(long, value_name = "TIME", value_parser = whole_seconds)]
     every: Option<u32>,
-    /// Send no test message, for a receiver that does not run yet.
+    /// Skip the test alert, for example if the receiver is not running yet.
     #[arg(long)]
     no_test: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum FormatName {
-    /// The JSON that Alertmanager posts to a webhook.
+    /// Alertmanager webhook JSON.
     #[value(alias = "webhook")]
     Alertmanager,
-    /// Slack's incoming webhook.
+    /// Slack incoming webhook.
     Slack,
-    /// A topic of ntfy.
+    /// ntfy topic.
     Ntfy,
-    /// No messages, but regular calls while the cluster works.
+    /// Periodic pings while the cluster is working, instead of alerts (a dead man's switch).
     Heartbeat,
 }
 
@@ -84,7 +84,7 @@ fn whole_seconds(text: &str) -> Result<u32, String> {
     seconds.ok_or_else(|| "want whole seconds, such as 30s or 1m".to_owned())
 }
 
-/// Refuses a name without showing it if the user has mixed up name and URL.
+/// Validates the name. If the user has swapped name and URL, the error does not echo the secret URL.
 pub(super) fn check_name(name: &str) -> Result<(), CliError> {
     if name.contains("://") {
         return Err(CliError::usage("the name of the target is a URL", format!("the name comes first: {HOW_TO_ADD}")));
@@ -93,7 +93,7 @@ pub(super) fn check_name(name: &str) -> Result<(), CliError> {
     names::dns_subdomain(name).map_err(invalid)
 }
 
-/// The text of a file, or of standard input for `-`, without the blanks around it.
+/// The text of a file, or of standard input for `-`, with surrounding whitespace trimmed.
 fn read_text(path: &Path) -> Result<String, CliError> {
     let source: Box<dyn std::io::Read> = match path == Path::new("-") {
         true => Box::new(std::io::stdin()),
@@ -113,7 +113,7 @@ fn read_text(path: &Path) -> Result<String, CliError> {
     Ok(text.to_owned())
 }
 
-/// The format of a URL that can have only one. The error does not show the URL.
+/// The requested format, or the one that the URL unambiguously implies. The error does not include the URL.
 fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlarmFormat, CliError> {
     let parsed = url.parse::<http::Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
     let hint = "want one URL that begins with https:// or http://, such as https://ntfy.sh/TOPIC";
@@ -124,7 +124,7 @@ fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlarmFormat, CliEr
         (Some(FormatName::Slack), _) => AlarmFormat::Slack,
         (Some(FormatName::Ntfy), _) | (None, "ntfy.sh") => AlarmFormat::Ntfy,
         (Some(FormatName::Heartbeat), _) | (None, "hc-ping.com") => AlarmFormat::Heartbeat,
-        // Slack's other URLs start workflows, which take another JSON.
+        // Slack's other URLs start workflows, which expect a different payload.
         (None, "hooks.slack.com") if uri.path().starts_with("/services/") => AlarmFormat::Slack,
         (None, _) if uri.path().contains("/api/push/") => AlarmFormat::Heartbeat,
         (None, _) => {
@@ -177,7 +177,7 @@ impl AddAlarmArgs {
     }
 }
 
-/// A cluster has no name of its own. Its first machine is the thing by which its owner knows it.
+/// Clusters have no name, so the fallback is the oldest node's name, which the administrator will recognize.
 async fn default_cluster_name(connection: &Connection, known: Option<&AlarmTarget>) -> Result<String, CliError> {
     if let Some(target) = known {
         return Ok(target.spec.cluster_name.clone());
@@ -195,7 +195,7 @@ async fn write(connection: &Connection, object: Object, exists: bool, is_dry_run
     Ok(())
 }
 
-/// Changes nothing unless the target is valid and has taken the test.
+/// Adds or replaces the target. Changes nothing unless it is valid and the receiver has accepted the test alert.
 pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Result<(), CliError> {
     let name = &options.name;
     check_name(name)?;
@@ -229,7 +229,8 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let has_same_url =
         stored.as_ref().and_then(|stored| stored.data.get(URL_KEY)).is_some_and(|old| *old == url.as_bytes());
     if before.is_some_and(|old| !has_same_url || old.spec.format != spec.format) {
-        // Another receiver has heard of nothing. The target stays, so that a failure below cannot silence the alarms.
+        // A new receiver has not been notified of anything, so reset the status. The target is not deleted, so that a
+        // failure below cannot silence alerts.
         connection.client.patch_status(Kind::AlarmTarget, "", name, r#"{"status":null}"#).await?;
     }
     let has_secret = stored.is_some();

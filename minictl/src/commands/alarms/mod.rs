@@ -1,4 +1,5 @@
-//! `alarms`: the targets that hear of the cluster's problems. No command prints a target's URL.
+//! `minictl alarms`: manages alert targets (`AlarmTarget`), the receivers that are notified of cluster problems. A
+//! target's URL is a secret, so no command prints it.
 
 mod add;
 
@@ -18,25 +19,25 @@ use crate::operations::{self, find_system_secret};
 use crate::view::{age, table::Table, text};
 
 const HOW_TO_ADD: &str = "minictl alarms add NAME URL";
-/// The time of a failing target's last good test. A new value ends the API server's pause after the failure.
+/// Annotation with the time of a failing target's last successful test. Changing it resets the API server's back-off.
 const TESTED_AT: &str = "minipod.dev/tested-at";
 
 #[derive(Debug, Subcommand)]
 pub enum AlarmsCommand {
-    /// Send a test message to a URL, and make it a target if it takes the message. This replaces a target of that name.
+    /// Add or replace an alert target, after verifying that its URL accepts a test alert.
     Add(add::AddAlarmArgs),
-    /// List the targets, with their last delivery and their failures.
+    /// List alert targets with their last delivery and failures.
     #[command(visible_alias = "ls")]
     List,
-    /// Make the API server send a test message, and show the receiver's answer.
+    /// Send a test alert from the API server and show the receiver's response.
     Test {
-        /// The name of the target.
+        /// Name of the alert target.
         target: String,
     },
-    /// Delete a target and its URL. The receiver gets no message about the end of open problems.
+    /// Delete an alert target and its URL. The receiver is not notified when open problems resolve.
     #[command(visible_aliases = ["rm", "delete"])]
     Remove {
-        /// The name of the target.
+        /// Name of the alert target.
         target: String,
     },
 }
@@ -66,7 +67,7 @@ fn has_unmanaged_keys(secret: &Secret) -> bool {
 }
 
 fn explain_old_server(error: ClientError) -> CliError {
-    // An older API server refuses the list of a kind that it does not know as invalid.
+    // An older API server rejects a list request for an unknown kind as invalid.
     match error {
         ClientError::Unsupported { .. } | ClientError::Invalid { .. } => {
             CliError::failed("this API server is too old for alarms", "upgrade all API servers")
@@ -80,7 +81,7 @@ async fn targets(connection: &Connection) -> Result<Vec<AlarmTarget>, CliError> 
     Ok(listed.items.iter().filter_map(AlarmTarget::read).collect())
 }
 
-/// Names the targets of a recovered cluster, because the cluster may be a copy for practice.
+/// Warns about the alert targets of a recovered cluster, because the recovery may only be a drill.
 pub(super) async fn warn_of_recovered_targets(connection: &Connection) {
     for AlarmTarget { metadata, .. } in targets(connection).await.unwrap_or_default() {
         let name = &metadata.name;
@@ -96,7 +97,7 @@ fn find<'a>(all: &'a [AlarmTarget], name: &str) -> Result<&'a AlarmTarget, CliEr
     })
 }
 
-/// The annotation for a target that has taken a test. `None` unless the target fails.
+/// The annotation to set after a successful test. `None` unless the target is currently failing.
 fn backoff_reset_annotation(target: &AlarmTarget) -> Option<(String, String)> {
     target.status.failing_since.map(|_| (TESTED_AT.to_owned(), Time::from(minipod_clock::now()).to_string()))
 }
@@ -115,7 +116,7 @@ async fn test_stored(connection: &Connection, target: &AlarmTarget) -> Result<()
     Ok(())
 }
 
-/// Returns the status and the start of the receiver's answer.
+/// Returns the status and the start of the receiver's response.
 async fn test(connection: &Connection, request: &AlarmTestRequest) -> Result<String, CliError> {
     let result = connection.client.test_alarm_target(request).await.map_err(|error| match error {
         ClientError::Unsupported { .. } => explain_old_server(error),
@@ -150,7 +151,7 @@ fn list(all: &[AlarmTarget]) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The things that a target gets, such as `critical problems of shop, with logs`.
+/// Describes which alerts a target receives, such as `critical problems of shop, with logs`.
 fn scope(target: &AlarmTarget) -> String {
     let spec = &target.spec;
     if spec.format == AlarmFormat::Heartbeat {

@@ -31,33 +31,32 @@ use crate::{manifests, objects};
 use prepared::PreparedManifest;
 use transport::{Api, Transport};
 
-/// Maximum number of times that `apply` tries again because other clients change the object at the same time.
+/// How often `apply` retries after a conflict with another client's concurrent write.
 const CONFLICT_RETRIES: usize = 3;
 const FIELD_MANAGER: &str = "minictl";
 
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
-    /// A manifest, a directory of manifests (*.yaml, *.yml, *.json) or - for standard input; may be given several
-    /// times.
+    /// Manifest file, directory of manifests (*.yaml, *.yml, *.json), or - for stdin. Can be repeated.
     #[arg(short, long = "filename", required = true, value_name = "FILE")]
     pub files: Vec<String>,
-    /// Directories in directories too.
+    /// Process the directories given with -f recursively.
     #[arg(short = 'R', long)]
     pub recursive: bool,
-    /// Let the server check everything, and store nothing.
-    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    /// Validate the request on the server without persisting it.
+    #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
-    /// Let the server merge, and refuse to change fields that another client has set.
+    /// Use server-side apply, which rejects changes to fields owned by another field manager.
     #[arg(long)]
     pub server_side: bool,
-    /// With --server-side: change such fields anyway.
+    /// With --server-side, force the changes despite conflicts.
     #[arg(long, requires = "server_side")]
     pub force_conflicts: bool,
-    /// The name under which the server records who has set the fields.
+    /// Name of the manager used to track field ownership.
     #[arg(long, value_name = "NAME", default_value = FIELD_MANAGER)]
     pub field_manager: String,
-    /// Print the objects as they are afterwards: json, yaml, name or jsonpath=TEMPLATE [default: one line each].
+    /// Output format for the resulting objects: json, yaml, name or jsonpath=TEMPLATE [default: one line each].
     #[arg(short, long, value_name = "FORMAT", value_parser = parse_output_format)]
     pub output: Option<Format>,
 }
@@ -123,7 +122,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
             // Open kinds (those without a Rust type) and custom resources go through the Kubernetes HTTP API.
             let is_http = options.server_side || object.kind_of().is_none_or(Kind::is_open);
 
-            // A very large CustomResourceDefinition does not fit into the annotation.
+            // A very large CustomResourceDefinition does not fit into the last-applied annotation.
             let is_server_side = options.server_side || (is_http && last_applied::exceeds_size_limit(&object));
 
             let result = if was_created {
@@ -182,8 +181,8 @@ fn can_create_in_batch(group: &[Object], options: &ApplyArgs) -> bool {
     group.len() > 1 && !options.dry_run && options.output.is_none() && !options.server_side
 }
 
-/// Removes the helpers from an exported pod. Otherwise `apply` would merge an old version of a helper with the present
-/// one, and the result may be invalid.
+/// Removes the injected sidecars (`helpers` in the API) from an exported pod. Otherwise `apply` would merge an old
+/// version of a sidecar with the current one, and the result might be invalid.
 fn without_injected_sidecars(mut object: Object) -> Object {
     if let Some(pod) = object.as_pod_mut() {
         helpers::hide(pod);
@@ -214,7 +213,7 @@ async fn create_missing(connection: &Connection, pods: &[Object]) -> Vec<bool> {
     results.iter().map(Result::is_ok).collect()
 }
 
-/// Applies one object.
+/// Applies one object with a client-side three-way merge.
 async fn apply_client_side(
     connection: &Connection,
     catalog: &mut ResourceCatalog,
@@ -248,7 +247,7 @@ async fn apply_client_side(
     create_or_patch(&transport, &object, keeps_replicas).await
 }
 
-/// Applies a complete object of a built-in kind that another command has made.
+/// Applies a complete object of a built-in kind on behalf of another command, such as `compose up`.
 pub async fn apply_built_in(
     connection: &Connection,
     object: &Object,
@@ -308,8 +307,8 @@ async fn create_or_patch(
     }
 }
 
-/// The word for the result of a patch. A patch has no effect if it only repeats values in another spelling, or leaves
-/// out defaults.
+/// Returns `configured` or `unchanged`. A patch has no effect if it only restates values in a different notation or
+/// omits defaults.
 fn outcome(mut before: Value, mut after: Value) -> &'static str {
     // These fields can change without an apply.
     for path in [&["status"][..], &["metadata", "resourceVersion"], &["metadata", "managedFields"]] {
@@ -328,9 +327,8 @@ fn check_name(object: &Object) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Adds advice to an error of the server. The advice to delete the object and apply again is right only if the server
-/// accepts the manifest as a new object. Otherwise the manifest itself is wrong, and the user would lose the object for
-/// nothing.
+/// Adds a hint to a server error. It suggests deleting and reapplying only if the server would accept the manifest as a
+/// new object. Otherwise the manifest itself is invalid, and the user would lose the object for nothing.
 async fn with_hint(connection: &Connection, object: &Object, error: CliError) -> CliError {
     let name = objects::name(object);
     match error {
@@ -360,7 +358,7 @@ async fn with_hint(connection: &Connection, object: &Object, error: CliError) ->
 }
 
 /// Whether the server accepts the manifest as a new object. This is a dry run, in which the server may or may not
-/// report that the name is taken. Both answers mean yes.
+/// report that the name is taken. Both responses mean yes.
 async fn is_valid_as_new_object(connection: &Connection, object: &Object) -> bool {
     match connection.client.create_object(object.clone(), true).await {
         Ok(_) => true,

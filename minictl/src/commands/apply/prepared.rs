@@ -1,4 +1,5 @@
-//! A manifest that is ready for `apply`, and the patch that it gives for an object on the server. No I/O.
+//! Computes the three-way patch of a client-side `minictl apply` from the manifest, the live object and the
+//! last-applied annotation. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ const SERVER_METADATA_FIELDS: [&str; 7] = [
 /// A manifest, prepared for the comparison with the object on the server.
 pub struct PreparedManifest {
     object: Object,
-    /// The type of the object; `None` for a custom resource.
+    /// The schema of the object's kind; `None` for a custom resource.
     pub message: Option<&'static Message>,
     /// The manifest as JSON, see [`user_fields`].
     user_json: Value,
@@ -47,7 +48,7 @@ impl PreparedManifest {
         object
     }
 
-    /// As [`PreparedManifest::annotated`], as JSON and without the fields that only a server sets.
+    /// Like [`PreparedManifest::annotated`], but as JSON and without the fields that only a server sets.
     pub fn annotated_json(&self) -> Value {
         self.with_annotation(last_applied::value(&self.user_json, &self.object.meta().annotations))
     }
@@ -74,7 +75,7 @@ impl PreparedManifest {
         };
         let mut manifest = self.with_annotation(new_annotation);
 
-        // No patch changes the namespace, and a manifest may name one for a kind that has none.
+        // A patch never changes the namespace, and a manifest may specify one for a cluster-scoped kind.
         for json in [&mut last, &mut manifest] {
             remove_field(json, &["metadata", "namespace"]);
         }

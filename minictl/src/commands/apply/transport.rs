@@ -12,7 +12,7 @@ use crate::error::CliError;
 use crate::objects;
 use crate::resources::{self, HttpResource};
 
-/// An object as the server has it.
+/// An object as it currently exists on the server.
 #[derive(Clone)]
 pub struct LiveObject {
     pub object: Object,
@@ -35,7 +35,7 @@ pub enum Api {
     Http(HttpResource),
 }
 
-/// The requests for one object.
+/// Sends the API requests for one object.
 pub struct Transport<'a> {
     pub connection: &'a Connection,
     pub field_manager: &'a str,
@@ -107,7 +107,7 @@ impl Transport<'_> {
         self.send(resource, "patch", &request).await
     }
 
-    /// gRPC takes only JSON merge patches. So minictl applies the strategic patch itself, and sends the difference.
+    /// gRPC accepts only JSON merge patches. So minictl applies the strategic patch itself, and sends the difference.
     async fn patch_by_grpc(&self, kind: Kind, live: &LiveObject, patch: Value) -> Result<LiveObject, ClientError> {
         let patched = objects::strategic_patch(kind, live.json.clone(), patch)
             .map_err(|problem| invalid_patch(live, vec![problem]))?;

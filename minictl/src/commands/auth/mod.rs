@@ -13,27 +13,27 @@ use crate::view::text;
 
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
-    /// Print the user that you are for the cluster, and the user's groups.
+    /// Print your username and groups.
     Whoami,
-    /// Say whether you may do something: minictl auth can-i create pods. The exit code is 1 for no.
+    /// Check whether an action is allowed. Exits with 1 if it is not.
     CanI(CanIArgs),
-    /// Create the roles and bindings of manifests, or add what they lack.
+    /// Create RBAC roles and bindings from manifests, or add their missing rules and subjects.
     Reconcile(reconcile::ReconcileArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct CanIArgs {
-    /// The verb: get, list, watch, create, update, patch or delete.
+    /// API verb: get, list, watch, create, update, patch or delete.
     verb: String,
-    /// The kind or resource, and a name if it is about one object: pods, pods/web, roles.rbac.authorization.k8s.io.
+    /// Resource type, optionally with a name, such as pods, pods/web or roles.rbac.authorization.k8s.io.
     resource: String,
-    /// A part of the objects, such as log, exec or status.
+    /// Subresource, such as log, exec or status.
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
-    /// In all namespaces.
+    /// Check the action in all namespaces.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Print nothing.
+    /// Suppress output and only set the exit code.
     #[arg(short, long)]
     quiet: bool,
 }

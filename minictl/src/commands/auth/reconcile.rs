@@ -20,20 +20,20 @@ const KINDS: [Kind; 4] = [Kind::ClusterRole, Kind::Role, Kind::ClusterRoleBindin
 
 #[derive(Debug, Args)]
 pub struct ReconcileArgs {
-    /// A manifest, a directory of manifests or - for standard input; may be given several times.
+    /// Manifest file, directory of manifests, or - for stdin. Can be repeated.
     #[arg(short, long = "filename", required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// Directories in directories too.
+    /// Process the directories given with -f recursively.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Remove the rules of a role that its manifest does not have.
+    /// Remove rules that are not in the role's manifest.
     #[arg(long)]
     remove_extra_permissions: bool,
-    /// Remove the subjects of a binding that its manifest does not have.
+    /// Remove subjects that are not in the binding's manifest.
     #[arg(long)]
     remove_extra_subjects: bool,
-    /// Let the server check everything, and store nothing.
-    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    /// Validate the request on the server without persisting it.
+    #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     dry_run: bool,
 }

@@ -1,4 +1,4 @@
-//! Recognizes errors by their text, because released API servers have no status code for them.
+//! Recognizes backup password errors by their message, because released API servers have no status code for them.
 
 use crate::error::CliError;
 

@@ -1,4 +1,5 @@
-//! Finds out which backups the cluster can read in a destination that was just saved, and tells the next commands.
+//! After `minictl backup destination` has saved a destination: finds out which existing backups the cluster can read
+//! there, and suggests the next commands.
 
 use minipod_proto::v1::BackupName;
 
@@ -9,7 +10,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_note, print_warning};
 use crate::error::CliError;
 
-/// The backups that a destination's passwords open.
+/// The backups that a destination's passwords decrypt.
 pub struct DestinationContents {
     /// The number of cluster backups; `None` without the cluster's password.
     cluster_backups: Option<usize>,
@@ -17,7 +18,7 @@ pub struct DestinationContents {
     namespaces: Vec<String>,
 }
 
-/// Fails if the place cannot be read, or if the password does not fit its backups.
+/// Fails if the storage cannot be read, or if the password does not decrypt its backups.
 pub async fn read(
     connection: &Connection,
     destination: &str,
@@ -47,7 +48,7 @@ async fn with_namespace_passwords(
 
     let mut namespaces = Vec::new();
     for usage in stored.into_iter().filter(|usage| !usage.namespace.is_empty()) {
-        // The API server answers only with a password that has opened the repository.
+        // The API server only returns a password that has successfully opened the repository.
         let repository = BackupName { namespace: usage.namespace, ..of_cluster.clone() };
         if let Ok(password) = connection.client.backup_password(&repository).await
             && added.is_none_or(|added| added == password)

@@ -1,4 +1,5 @@
-//! `backup create`: makes a plan with a schedule, or one that runs once and is then removed.
+//! `minictl backup create`: creates a scheduled backup plan (`BackupPlan` or `ClusterBackupPlan`), or a one-off plan
+//! that is deleted after it has run.
 
 use std::time::Duration;
 
@@ -18,45 +19,45 @@ use crate::view::{backups, text};
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// The name of the plan, with which the names of its backups begin [default: manual, or scheduled].
+    /// Name of the backup plan, used as the prefix of backup names [default: manual, or scheduled with --schedule].
     plan: Option<String>,
-    /// The BackupDestination [default: the only one, else the one named default].
+    /// Backup destination [default: the only one, or the one named default].
     #[arg(long = "to", value_name = "DESTINATION")]
     destination: Option<String>,
-    /// Only this claim and the other claims of its pods, and no other objects; may be given several times.
+    /// Back up only this PVC and the other PVCs of its pods, and no other resources. Can be repeated.
     #[arg(long = "claim", value_name = "CLAIM", conflicts_with = "cluster")]
     claims: Vec<String>,
-    /// All namespaces, and the cluster's store and keys.
+    /// Back up all namespaces, the datastore and the cluster's keys.
     #[arg(long)]
     cluster: bool,
-    /// Make the backups at these times, such as "0 3 * * *", instead of one now.
+    /// Back up on a cron schedule, such as "0 3 * * *", instead of once now.
     #[arg(long, value_name = "CRON", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     schedule: Option<String>,
-    /// The number of the newest backups that the schedule keeps [default: 7, or 1 beside the next three options].
+    /// Number of most recent scheduled backups to keep [default: 7, or 1 with --keep-daily, -weekly or -monthly].
     #[arg(long, value_name = "N", requires = "schedule", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Also keep the last backup of each of so many days; 0: of none.
+    /// Also keep the last backup of each day, for this many days; 0 disables.
     #[arg(long, value_name = "N", requires = "schedule")]
     keep_daily: Option<u32>,
-    /// Also keep the last backup of each of so many weeks; 0: of none.
+    /// Also keep the last backup of each week, for this many weeks; 0 disables.
     #[arg(long, value_name = "N", requires = "schedule")]
     keep_weekly: Option<u32>,
-    /// Also keep the last backup of each of so many months; 0: of none.
+    /// Also keep the last backup of each month, for this many months; 0 disables.
     #[arg(long, value_name = "N", requires = "schedule")]
     keep_monthly: Option<u32>,
-    /// Leave out a namespace. Each --exclude option may be repeated, and together they replace those of a stored plan.
+    /// Exclude a namespace. All --exclude flags can be repeated, and together replace an existing plan's exclusions.
     #[arg(long, value_name = "NAMESPACE", requires = "cluster")]
     exclude_namespace: Vec<String>,
-    /// Leave out the data of a claim. With --cluster: NAMESPACE/CLAIM, or CLAIM for that name in all namespaces.
+    /// Exclude the data of a PVC. With --cluster, use NAMESPACE/CLAIM, or CLAIM to match in all namespaces.
     #[arg(long, value_name = "CLAIM", value_parser = excluded_claim)]
     exclude_claim: Vec<Exclusion>,
-    /// Leave out files of all claims: /cache begins at a claim's top directory, and *.tmp matches at any depth.
+    /// Exclude files from all PVCs: /cache is anchored at the volume root, and *.tmp matches at any depth.
     #[arg(long, value_name = "PATTERN")]
     exclude_path: Vec<String>,
-    /// How long to wait at most, such as 30s or 2m; 0: without end. The backup goes on after that, and after Ctrl-C.
+    /// Maximum time to wait, such as 30s or 2m; 0 waits forever. The backup continues after a timeout or Ctrl-C.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     timeout: Duration,
-    /// name: print only the name of the backup, or with --schedule that of the plan.
+    /// Output format: name prints only the backup's name, or the plan's name with --schedule.
     #[arg(short, long, value_enum)]
     output: Option<Output>,
 }
@@ -68,7 +69,7 @@ enum Output {
 
 fn excluded_claim(text: &str) -> Result<Exclusion, &'static str> {
     let (namespace, claim) = text.split_once('/').unwrap_or(("", text));
-    // An empty part would leave out more than the user has named.
+    // An empty part would exclude more than the user intended.
     if claim.is_empty() || text.starts_with('/') {
         return Err("want CLAIM or NAMESPACE/CLAIM");
     }
@@ -76,7 +77,7 @@ fn excluded_claim(text: &str) -> Result<Exclusion, &'static str> {
 }
 
 impl CreateArgs {
-    /// A spec with the retention and the exclusions of the options. It keeps all other fields, such as its hooks.
+    /// Applies the retention and exclusion flags to a spec. All other fields, such as hooks, are preserved.
     fn applied_to(&self, spec: PlanSpec) -> PlanSpec {
         let of_namespace = |name: &String| Exclusion { namespace: name.clone(), ..Exclusion::default() };
         let of_path = |path: &String| Exclusion { path: path.clone(), ..Exclusion::default() };
@@ -101,7 +102,7 @@ struct RequestedPlan {
     spec: PlanSpec,
 }
 
-/// Makes the plan. Without a schedule, it waits for the backup.
+/// Creates the plan. Without a schedule, it waits for the backup.
 pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), CliError> {
     let name = options.plan.as_deref().unwrap_or(if options.schedule.is_some() { "scheduled" } else { "manual" });
     if let Err(why) = names::dns_label(name) {
@@ -156,7 +157,7 @@ async fn save_schedule(
     let (saved, verb) = match existing {
         Some(plan) => {
             let mut spec = options.applied_to(PlanSpec { destination, claims, schedule, ..plan.spec.clone() });
-            // A retention by age lowers the default of `keep`. A request to keep more must delete no backup.
+            // Time-based retention lowers the default of `keep`. Asking to keep more must never delete a backup.
             let is_by_age = |spec: &PlanSpec| spec.keep_daily.or(spec.keep_weekly).or(spec.keep_monthly).is_some();
             if is_by_age(&spec) && !is_by_age(&plan.spec) {
                 spec.keep.get_or_insert(DEFAULT_KEEP);
@@ -174,7 +175,7 @@ async fn save_schedule(
     Ok(format!("{} {verb}, with the schedule {:?}", objects::name(&saved), wanted.spec.schedule))
 }
 
-/// Returns the name of the backup, and a sentence about it.
+/// Runs a one-off backup. Returns its name and a summary for the user.
 async fn run_once(
     connection: &Connection,
     wanted: &RequestedPlan,
@@ -184,7 +185,7 @@ async fn run_once(
     let RequestedPlan { kind, meta, spec } = wanted;
     let limit = TimeLimit::from_now(timeout);
 
-    // A backup that runs already would lack the writes since its start, so this one gets a plan of its own.
+    // A backup that is already running would miss the writes since it started, so this one gets its own plan.
     let mut meta = meta.clone();
     let name = meta.name.clone();
     let mut number = 1;
@@ -223,7 +224,7 @@ async fn run_once(
         print_warning!("{error}");
     }
 
-    // A plan also succeeds without the claims that are Lost, and then it has warnings.
+    // A plan skips PVCs that are `Lost` and still succeeds, with warnings.
     let sentence = if warnings.is_empty() {
         format!("backup {name} complete: {location}")
     } else if let Some(backup) = summary(connection, repository, &name).await {

@@ -1,4 +1,5 @@
-//! `backup destination`: writes a BackupDestination with its Secrets, and checks that the cluster can read the place.
+//! `minictl backup destination`: writes a BackupDestination (a node directory or an S3 bucket) with its Secrets, and
+//! checks that the cluster can read it.
 
 use std::path::PathBuf;
 
@@ -23,41 +24,42 @@ use crate::operations::{self, find_system_secret, named};
 
 #[derive(Debug, Default, Args)]
 pub struct DestinationArgs {
-    /// The name of the destination. Teams that name none use the one named default.
+    /// Name of the destination. The one named default is used when a command specifies none.
     name: String,
-    /// An existing directory of a node, at best on another disk or a mount of another machine.
+    /// Existing directory on a node, ideally on a separate disk or a network mount.
     #[arg(long, group = "place", value_name = "NODE:/PATH", value_parser = location::node_directory)]
     directory: Option<DirectorySpec>,
-    /// An existing bucket, as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX. The keys come from AWS_ACCESS_KEY_ID,
-    /// AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and a file with a private CA from AWS_CA_BUNDLE.
+    /// Existing S3 bucket, as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX. Credentials are read from
+    /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and a private CA file from AWS_CA_BUNDLE.
     #[arg(long, group = "place", value_name = "URL", value_parser = location::bucket)]
     s3: Option<S3Spec>,
-    /// The region of the bucket [default: us-east-1].
+    /// Region of the bucket [default: us-east-1].
     #[arg(long, conflicts_with = "directory")]
     region: Option<String>,
-    /// Send the requests to BUCKET.HOST, as some services require. --s3 still has the bucket in its path.
+    /// Use virtual-hosted-style requests (BUCKET.HOST), as some providers require. --s3 still takes a path-style URL.
     #[arg(long, conflicts_with = "directory")]
     #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     host_style: Option<bool>,
-    /// The namespaces whose plans may write here, with commas between them; '': all [default: all].
+    /// Namespaces allowed to back up here, comma-separated; '' allows all [default: all].
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     namespaces: Option<Vec<String>>,
-    /// The space that the backups of each namespace may take, such as 50Gi; 0: no limit [default: 0].
+    /// Storage quota per namespace, such as 50Gi; 0 is unlimited [default: 0].
     #[arg(long, value_name = "SIZE", value_parser = limit)]
     namespace_limit: Option<String>,
-    /// The average bytes a second of backups and checks, such as 10Mi; 0: no limit [default: 0].
+    /// Average bandwidth limit for backups and verification in bytes per second, such as 10Mi; 0 is unlimited [default:
+    /// 0].
     #[arg(long, value_name = "SIZE", value_parser = limit)]
     bandwidth: Option<String>,
-    /// Read a part of the stored bytes each day, and all within a month [default: true for a new destination].
+    /// Verify part of the stored data every day, covering all of it each month [default: true for a new destination].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     verify: Option<bool>,
-    /// A file with the password, for a place that has backups already. With a namespace's password instead of the
-    /// cluster's, the destination is read-only and restores that namespace [default: a new password].
+    /// File with the password of existing backups at this location. With a namespace password instead of the cluster
+    /// password, the destination is read-only and can restore that namespace [default: generate a password].
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
 
-/// Checks a number of bytes. The result for 0 is empty, which a spec has for no limit.
+/// Validates a byte quantity. 0 becomes the empty string, which means unlimited in a spec.
 fn limit(text: &str) -> Result<String, &'static str> {
     match text.parse::<Quantity>().map(Quantity::sign) {
         Ok(0) => Ok(String::new()),
@@ -142,7 +144,7 @@ struct SavedDestination {
     contents: DestinationContents,
 }
 
-/// If the place cannot be read, everything is as it was before.
+/// Saves the destination. If its storage cannot be read, all changes are rolled back.
 async fn save(
     connection: &Connection,
     options: &DestinationArgs,
@@ -163,7 +165,7 @@ async fn save(
 
     match (save_with(connection, options, &plan.first).await, plan.fallback) {
         (Err(error), Some(fallback @ PasswordChange::MoveToNamespaces(_))) => {
-            // A destination that is only out of reach must not be read-only even for a moment.
+            // A destination that is merely unreachable must not become read-only, even briefly.
             if !is_about_password(&error) {
                 return Err(error);
             }
@@ -175,7 +177,7 @@ async fn save(
     }
 }
 
-/// Writes the objects and reads the place. If that fails, it undoes the writes.
+/// Writes the objects and test-reads the storage. If that fails, undoes the writes.
 async fn save_with(
     connection: &Connection,
     options: &DestinationArgs,
@@ -222,7 +224,7 @@ async fn save_with(
                     print_warning!("a change stays: {error}");
                 }
             }
-            // The errors of a directory and of S3 have their own advice.
+            // Directory and S3 errors already carry their own hint.
             let hint = match is_about_password(&error) {
                 true => "a place with backups needs their password: --password-file FILE",
                 false => "correct that, and run the command again",
@@ -240,7 +242,7 @@ async fn keys_change(connection: &Connection, name: &str, credentials: S3Credent
     let values = S3_KEYS.into_iter().zip([credentials.access_key, credentials.secret_key, credentials.ca_pem]);
     let values = values.chain([(S3_TOKEN_KEY, credentials.session_token)]);
 
-    // The token of earlier keys would make the new ones fail.
+    // A stale session token would invalidate the new access keys.
     secret.data.remove(S3_TOKEN_KEY);
     secret
         .data

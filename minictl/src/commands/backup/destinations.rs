@@ -1,4 +1,5 @@
-//! `backup destinations`: an administrator sees each whole destination, and a team its own share.
+//! `minictl backup destinations`: lists backup destinations. Administrators see the total usage, and namespace-scoped
+//! users see their own.
 
 use clap::Args;
 use futures_util::future::join_all;
@@ -17,7 +18,7 @@ use crate::view::backups::{self, DestinationRow};
 
 #[derive(Debug, Args)]
 pub struct DestinationsArgs {
-    /// wide: for administrators, also the namespaces that may write, the bandwidth, and the space of each namespace.
+    /// Output format: for administrators, wide adds the allowed namespaces, the bandwidth and per-namespace usage.
     #[arg(short, long, value_enum)]
     output: Option<WideFormat>,
 }

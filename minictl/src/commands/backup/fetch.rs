@@ -1,4 +1,5 @@
-//! `backup fetch`: reads the store and the keys out of a backup of a cluster, without an API server.
+//! `minictl backup fetch`: extracts the datastore snapshot and the cluster's keys from a cluster backup, without an API
+//! server.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
@@ -19,43 +20,43 @@ use crate::error::CliError;
 use crate::output_file;
 
 const CREATE: &str = "minictl backup create --cluster";
-/// Earlier releases have only these words in `left_out` for a claim whose data was gone.
+/// Older versions mark a PVC whose data was missing only by these phrases in `left_out`.
 const MISSING_DATA_PHRASES: [&str; 2] = [" is Lost, ", " waits for its restore, "];
 
 #[derive(Debug, Args)]
 pub struct FetchArgs {
-    /// The file for the store. The keys go to FILE.keys.
+    /// Output file for the datastore snapshot. The keys are written to FILE.keys.
     file: PathBuf,
-    /// The name of the backup. latest is the newest complete one.
+    /// Name of the backup, or latest for the newest complete one.
     #[arg(long, value_name = "NAME", default_value = LATEST)]
     backup: String,
     #[command(flatten)]
     source: BackupSourceArgs,
 }
 
-/// The options with which minictl reads a destination itself.
+/// Flags for reading a backup destination directly, without an API server.
 #[derive(Debug, Clone, Args)]
 #[command(group(ArgGroup::new("place").required(true)))]
 pub struct BackupSourceArgs {
-    /// The destination's directory, or a copy of it, on this machine.
+    /// Local path of the destination's directory, or of a copy.
     #[arg(long, group = "place", value_name = "PATH")]
     pub directory: Option<PathBuf>,
-    /// The destination's bucket, as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX. The keys come from
-    /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and a file with a private CA from AWS_CA_BUNDLE.
+    /// S3 bucket of the destination, as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX. Credentials are read from
+    /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and a private CA file from AWS_CA_BUNDLE.
     #[arg(long, group = "place", value_name = "URL", value_parser = location::bucket)]
     s3: Option<S3Spec>,
-    /// The region of the bucket.
+    /// Region of the bucket.
     #[arg(long, conflicts_with = "directory", default_value = DEFAULT_REGION)]
     region: String,
-    /// Put the bucket into the host name of requests, and not into their path.
+    /// Use virtual-hosted-style requests (BUCKET.HOST) instead of path-style.
     #[arg(long, conflicts_with = "directory")]
     host_style: bool,
-    /// A file with the password that `minictl backup password --cluster` has printed.
+    /// File with the password from `minictl backup password --cluster`.
     #[arg(long, value_name = "FILE")]
     pub password_file: PathBuf,
 }
 
-/// The backup whose store is wanted.
+/// Selects the backup to take the datastore snapshot from.
 #[derive(Debug, PartialEq, Eq)]
 pub enum BackupSelector {
     Named(String),
@@ -64,7 +65,7 @@ pub enum BackupSelector {
 }
 
 impl BackupSelector {
-    /// `latest` is the meaning of that word.
+    /// Parses a backup name. The keyword "latest" resolves to the `latest` argument.
     pub fn of(word: &str, latest: BackupSelector) -> BackupSelector {
         if word == LATEST { latest } else { BackupSelector::Named(word.to_owned()) }
     }
@@ -125,7 +126,7 @@ impl BackupSourceArgs {
         NamespaceBackups::find(&minipod_backup::read_only(self.storage().ok()?), &password)
     }
 
-    /// The options of `backup destination` for the same place and password file.
+    /// The options of `backup destination` for the same location and password file.
     fn destination_options(&self) -> String {
         let place = if let Some(bucket) = self.bucket() {
             let url = format!("{}/{}/{}", bucket.endpoint, bucket.bucket, bucket.prefix);
@@ -139,11 +140,11 @@ impl BackupSourceArgs {
         format!("{place} --password-file {}", shell_quote(&self.password_file.to_string_lossy()))
     }
 
-    /// Writes the store to `file`, and the keys beside it. Returns the backup from which they come.
+    /// Writes the datastore snapshot to `file`, and the keys beside it. Returns the backup from which they come.
     pub async fn fetch(&self, choice: BackupSelector, file: &Path) -> Result<Manifest, CliError> {
         let source = self.clone();
         let file = file.to_owned();
-        // The calls of a repository block, and those to S3 need the runtime meanwhile.
+        // Repository calls block, and S3 requests need the async runtime to keep running meanwhile.
         let fetched = tokio::task::spawn_blocking(move || fetch_first(&source.open()?, &choice, &file)).await;
         fetched.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
@@ -209,7 +210,7 @@ fn fetch_files(repository: &Repository, backup: &str, file: &Path) -> Result<(),
         .and_then(|()| fs::rename(&keys_draft, &keys).map_err(CliError::file("write", &keys)))
         .and_then(|()| fs::rename(&store_draft, file).map_err(CliError::file("write", file)));
     if written.is_err() {
-        // A draft may be missing.
+        // The temporary files may not exist.
         let _ = [store_draft, keys_draft].map(fs::remove_file);
     }
 

@@ -1,4 +1,5 @@
-//! Reads the place of backups and its secrets from the command line, the environment and files.
+//! Parses the storage location of a backup destination (directory or S3 bucket) and its credentials from flags,
+//! environment variables and files.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +11,7 @@ use crate::error::CliError;
 
 /// A shorter password could be guessed by somebody who has the backups.
 const MIN_PASSWORD_CHARS: usize = 32;
-/// The variable with which AWS's own tools get a file of trusted certificates.
+/// The environment variable from which the AWS tools read the path of a CA bundle.
 const CA_ENV_VAR: &str = "AWS_CA_BUNDLE";
 pub const DEFAULT_REGION: &str = "us-east-1";
 
@@ -40,13 +41,13 @@ pub fn bucket(url: &str) -> Result<S3Spec, String> {
     })
 }
 
-/// The login at an S3 server.
+/// Credentials for an S3 server.
 pub struct S3Credentials {
     pub access_key: String,
     pub secret_key: String,
     /// Empty unless the keys are temporary.
     pub session_token: String,
-    /// Further trusted certificates; empty if there are none.
+    /// Additional trusted certificates; empty if there are none.
     pub ca_pem: String,
 }
 
@@ -67,7 +68,7 @@ impl S3Credentials {
     }
 }
 
-/// A bucket with the keys of the environment. Its calls block, and need the present runtime meanwhile.
+/// Opens a bucket with credentials from the environment. Its calls block, and need the current runtime to keep running.
 pub fn open_bucket(spec: &S3Spec) -> Result<SharedStorage, CliError> {
     let S3Spec { endpoint, region, bucket, prefix, host_style, .. } = spec.clone();
     let S3Credentials { access_key, secret_key, session_token, ca_pem } = S3Credentials::from_environment()?;
@@ -85,7 +86,7 @@ pub fn read_password(path: &Path) -> Result<String, CliError> {
     })
 }
 
-/// Editors and shells add a byte order mark and line ends, and Windows PowerShell writes UTF-16.
+/// Decodes a password file. Editors and shells add byte order marks and newlines, and Windows PowerShell writes UTF-16.
 fn password_in(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()

@@ -1,4 +1,5 @@
-//! `backup verify` and `backup prune`. With `--cluster` they go through all repositories of a destination.
+//! `minictl backup verify` and `backup prune`. A backup destination has one repository per namespace and one for the
+//! cluster; `--cluster` covers all of them.
 
 use clap::Args;
 use minipod_proto::v1::BackupName;
@@ -13,12 +14,12 @@ use crate::view::{backups, text};
 pub struct VerifyArgs {
     #[command(flatten)]
     repository: RepositoryArgs,
-    /// The share of the stored bytes to read. 0 checks only that each block of each backup has its file.
+    /// Percentage of the stored data to read. 0 only checks that the file for every block exists.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=100))]
     percent: u32,
 }
 
-/// The repositories that the options mean. The cluster's comes last, because it reports the damage in the others.
+/// The repositories that the options select. The cluster's comes last, because it reports the damage in the others.
 async fn repositories(connection: &Connection, options: &RepositoryArgs) -> Result<Vec<BackupName>, CliError> {
     let named = options.resolve(connection).await?;
     let stored = if options.cluster { connection.client.backup_usage(&named).await? } else { Vec::new() };
@@ -26,7 +27,8 @@ async fn repositories(connection: &Connection, options: &RepositoryArgs) -> Resu
     Ok(namespaces.map(|namespace| BackupName { namespace, ..named.clone() }).chain([named.clone()]).collect())
 }
 
-/// A closed output, as after `| head`, must neither end the work nor hide damage from the exit code.
+/// Prints a result line. A closed stdout, as after `| head`, must neither abort the work nor hide corruption from the
+/// exit code.
 fn print_result(repository: &BackupName, sentence: &str) -> Result<(), CliError> {
     match print(&format!("{}\n", text::line(&format!("{}: {sentence}", repository::owner(repository))))) {
         Err(CliError::Closed) => Ok(()),

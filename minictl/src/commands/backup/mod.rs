@@ -1,4 +1,4 @@
-//! `backup`: defines the places for backups, and creates, lists, checks, restores and deletes backups.
+//! `minictl backup`: configures backup destinations, and creates, lists, verifies, restores and deletes backups.
 
 mod compat;
 mod contents;
@@ -27,34 +27,35 @@ use repository::RepositoryArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Define a place for backups: a directory of a node, or a bucket of S3. Only administrators may do this.
-    /// For an existing destination, it changes only the settings that you give.
+    /// Create or update a backup destination: a directory on a node or an S3 bucket (administrators only).
+    ///
+    /// For an existing destination, only the settings that you specify are changed.
     Destination(Box<destination::DestinationArgs>),
-    /// List the destinations that you may use, with their used space, their limit and their last check.
+    /// List the destinations available to you, with their usage, quota and last verification.
     Destinations(destinations::DestinationsArgs),
-    /// Back up the claims and objects of a namespace or of the whole cluster, now or by a schedule.
+    /// Back up the PVCs and resources of a namespace or the whole cluster, now or on a schedule.
     Create(create::CreateArgs),
-    /// Stop a plan, so that it makes no backups and deletes none.
+    /// Suspend a backup plan, so that it neither creates nor deletes backups.
     Suspend(suspend::PlanArgs),
-    /// Let a suspended plan go on. It then has your rights.
+    /// Resume a suspended backup plan. It then runs with your permissions.
     Resume(suspend::ResumeArgs),
-    /// List the backups, the oldest first.
+    /// List backups, oldest first.
     #[command(visible_alias = "ls")]
     List(ListArgs),
-    /// Bring back the claims and objects of a backup. Objects that exist stay as they are.
+    /// Restore PVCs and resources from a backup. Existing resources are left unchanged.
     Restore(restore::RestoreArgs),
-    /// Bring a lost cluster back on this machine, from a destination and its password. Run it again to continue.
+    /// Recover a lost cluster on this machine from its backups (disaster recovery). Rerun to resume.
     Recover(recover::RecoverArgs),
-    /// Read the backups, and name those that cannot be restored. The exit code is 1 if there are any.
+    /// Verify backups and list those that cannot be restored. Exits with 1 if there are any.
     Verify(maintenance::VerifyArgs),
-    /// Delete a backup, and free the space that no other backup needs.
+    /// Delete a backup and free the space that no other backup uses.
     #[command(visible_alias = "rm", alias = "remove")]
     Delete(DeleteArgs),
-    /// Free the space that no backup needs. It also works on a full disk.
+    /// Remove data that no backup references. Works even on a full disk.
     Prune(RepositoryArgs),
-    /// Print a password. That of --cluster opens all backups: keep it outside of the cluster.
+    /// Print the encryption password. The --cluster password decrypts all backups: store it outside the cluster.
     Password(RepositoryArgs),
-    /// Get the store and the keys out of a backup of a cluster, for `init --restore`. It needs no cluster.
+    /// Extract the datastore snapshot and keys from a cluster backup, for `init --restore`. Needs no running cluster.
     Fetch(fetch::FetchArgs),
 }
 
@@ -62,14 +63,14 @@ pub enum BackupCommand {
 pub struct ListArgs {
     #[command(flatten)]
     repository: RepositoryArgs,
-    /// wide: also the time, the plan, the author and the content.
+    /// Output format: wide adds the time, plan, author and contents.
     #[arg(short, long, value_enum)]
     output: Option<WideFormat>,
 }
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// The name of the backup.
+    /// Name of the backup.
     backup: String,
     #[command(flatten)]
     repository: RepositoryArgs,

@@ -1,5 +1,5 @@
-//! For `recover` and `fetch`: recognizes a place in which the password opens only backups of namespaces, and tells
-//! the commands that restore them in a new cluster.
+//! For `minictl backup recover` and `backup fetch`: detects that a password decrypts only namespace backups and no
+//! cluster backup, and suggests the commands that restore them into a new cluster.
 
 use minipod_backup::{
     CLUSTER_REPOSITORY, Repository, SharedStorage, namespace_password, namespace_repository, subdirectory,
@@ -8,7 +8,8 @@ use minipod_proto::Kind;
 
 use crate::error::CliError;
 
-/// The name of the destination in the advised commands. Restored schedules need its former name, which is unknown here.
+/// Placeholder for the destination in suggested commands. Restored schedules need its original name, which is unknown
+/// here.
 const DESTINATION: &str = "NAME";
 
 /// The backups that a password opens, if none of them is a cluster backup.
@@ -19,7 +20,7 @@ pub struct NamespaceBackups {
 }
 
 impl NamespaceBackups {
-    /// `None` if the password opens a cluster backup or no backup at all, or if the place cannot be read. It blocks.
+    /// `None` if the password opens a cluster backup or no backup at all, or if the storage cannot be read. Blocking.
     pub fn find(storage: &SharedStorage, password: &str) -> Option<NamespaceBackups> {
         match has_backups(storage, CLUSTER_REPOSITORY, password) {
             Ok(true) => return None,
@@ -43,7 +44,7 @@ impl NamespaceBackups {
         (!namespaces.is_empty()).then_some(NamespaceBackups { namespaces, has_cluster_password: true })
     }
 
-    /// `options` names the place and the password file for `backup destination`.
+    /// `options` are the location and password file flags for the suggested `backup destination` command.
     pub fn to_error(&self, options: &str) -> CliError {
         let names = self.namespaces.join(", ");
         let message = if self.has_cluster_password {

@@ -1,7 +1,7 @@
 //! Decides how `backup destination` changes the Secret with a destination's passwords. No I/O.
 //!
 //! A password file may have the cluster's password or that of one namespace. They look the same, so the command tries
-//! both meanings. No stored password is ever replaced, because its backups could never be read again.
+//! both interpretations. No stored password is ever replaced, because its backups could never be read again.
 
 use minipod_proto::data_kinds::{NAMESPACE_PASSWORDS_KEY, PASSWORD_KEY, SECRETS_NAMESPACE, password_secret};
 use minipod_proto::v1::Secret;
@@ -17,8 +17,8 @@ pub enum PasswordChange {
     KeepNamespaces,
     AddCluster(String),
     AddNamespace(String),
-    /// The stored password is a namespace's after all. At an empty place, such as a share that is not mounted yet, every
-    /// password counts as the cluster's.
+    /// The stored password turns out to be a namespace password. On empty storage, such as a share that is not mounted
+    /// yet, any password is taken for the cluster password.
     MoveToNamespaces(String),
 }
 
@@ -50,7 +50,7 @@ impl PasswordChange {
 #[derive(Debug, PartialEq, Eq)]
 pub struct PasswordPlan {
     pub first: PasswordChange,
-    /// For the case that the first change opens no backups.
+    /// Tried if the first change decrypts no backups.
     pub fallback: Option<PasswordChange>,
 }
 
@@ -75,7 +75,8 @@ pub fn plan(
             first: PasswordChange::KeepCluster,
             fallback: Some(PasswordChange::MoveToNamespaces(given)),
         }),
-        // The read-only meaning comes first, so that no schedule can write with a namespace's password meanwhile.
+        // The read-only interpretation comes first, so that no schedule can write with a namespace's password
+        // meanwhile.
         (None, Some(given)) => Ok(PasswordPlan {
             first: PasswordChange::AddNamespace(given.clone()),
             fallback: Some(PasswordChange::AddCluster(given)),

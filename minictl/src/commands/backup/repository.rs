@@ -1,5 +1,5 @@
-//! Finds the repository and the backup that a command line means. A destination has one *repository* for each
-//! namespace, and one for the cluster.
+//! Resolves the flags of `minictl backup` to a repository and a backup. A backup destination has one *repository* for
+//! each namespace, and one for the cluster.
 
 use clap::Args;
 use minipod_client::{ClientError, Query};
@@ -11,24 +11,24 @@ use crate::console::print_note;
 use crate::error::CliError;
 use crate::view::backups::scope_option;
 
-/// The destination of users who name none and cannot choose the only one.
+/// The destination to use if none is specified and there is not exactly one.
 const DEFAULT: &str = "default";
 pub const DEFINE: &str = "minictl backup destination default --directory NODE:/PATH";
-/// The word for the newest backup. The name of a backup ends with a time, so none has this name.
+/// Keyword for the newest backup. Backup names end in a timestamp, so it cannot clash.
 pub const LATEST: &str = "latest";
 
 #[derive(Debug, Args)]
 pub struct RepositoryArgs {
-    /// The BackupDestination [default: the only one, else the one named default].
+    /// Backup destination [default: the only one, or the one named default].
     #[arg(long = "from", value_name = "DESTINATION")]
     pub destination: Option<String>,
-    /// The backups of the whole cluster, instead of those of the namespace.
+    /// Use the cluster backups instead of the namespace's backups.
     #[arg(long)]
     pub cluster: bool,
 }
 
 impl RepositoryArgs {
-    /// The repository, with an empty name of a backup.
+    /// Identifies the repository. The backup name in the result is empty.
     pub async fn resolve(&self, connection: &Connection) -> Result<BackupName, CliError> {
         let destination = destination(connection, self.destination.as_deref()).await?;
         Ok(BackupName { destination, namespace: connection.scope(self.cluster).to_owned(), name: String::new() })
@@ -40,7 +40,7 @@ pub async fn destination(connection: &Connection, given: Option<&str>) -> Result
     let wanted = given.unwrap_or(DEFAULT);
     let client = &connection.client;
     let all: Vec<String> = match client.list_objects(Kind::BackupDestination, &Query::all()).await {
-        // The API server checks the name, and knows why a team cannot use a destination.
+        // The API server checks the name, and knows why a namespace cannot use a destination.
         Err(ClientError::Denied { .. }) if given.is_some() => return Ok(wanted.to_owned()),
         Err(ClientError::Denied { .. }) => match client.backup_destinations(&connection.namespace).await {
             Err(ClientError::Denied { .. } | ClientError::Unsupported { .. }) => return Ok(wanted.to_owned()),
@@ -85,7 +85,7 @@ pub fn describe_location(repository: &BackupName) -> String {
     format!("{} in destination {}", owner(repository), repository.destination)
 }
 
-/// The options that name a repository in a command line.
+/// The flags that select this repository, for suggested commands.
 pub fn options(repository: &BackupName) -> String {
     format!("--from {} {}", repository.destination, scope_option(&repository.namespace))
 }

@@ -14,9 +14,9 @@ use crate::view::backups;
 
 #[derive(Debug, Args)]
 pub struct PlanArgs {
-    /// The name of the plan.
+    /// Name of the backup plan.
     plan: String,
-    /// A ClusterBackupPlan, instead of a BackupPlan of the namespace.
+    /// Select a ClusterBackupPlan instead of a BackupPlan in the namespace.
     #[arg(long)]
     cluster: bool,
 }
@@ -25,7 +25,7 @@ pub struct PlanArgs {
 pub struct ResumeArgs {
     #[command(flatten)]
     target: PlanArgs,
-    /// Agree that the hooks of a namespace's plan run with your rights.
+    /// Allow the hooks of a namespaced plan to run with your permissions.
     #[arg(long)]
     run_hooks: bool,
 }
@@ -47,7 +47,7 @@ pub async fn suspend(connection: &Connection, options: &PlanArgs) -> Result<(), 
     print_escaped(&format!("{} suspended\n", objects::name(&saved)))
 }
 
-/// The user becomes the plan's author. So a team's hooks must not get an administrator's rights unseen.
+/// Resumes a plan. The user becomes its author, so a tenant's hooks must not silently gain administrator permissions.
 pub async fn resume(connection: &Connection, options: &ResumeArgs) -> Result<(), CliError> {
     let target = &options.target;
     let stored = connection.client.get_object(target.kind(), connection.scope(target.cluster), &target.plan).await?;

@@ -1,4 +1,5 @@
-//! Checks that the published ports of a project are its own, and prints the address of each service.
+//! The last step of `minictl compose up`: checks that the project really got its published ports, and prints the
+//! address of each service.
 
 use std::time::Duration;
 
@@ -17,12 +18,12 @@ use crate::local::SitePorts;
 use crate::view::{access_points, text};
 use crate::{sites, waiting};
 
-/// How long the ports may take. A node needs up to 5 s to notice that a program has freed a port.
+/// How long to wait for the ports. A node needs up to 5 s to notice that another process has released a port.
 const ADDRESS_WAIT: Duration = Duration::from_secs(10);
-/// The time for the nodes to refuse a further port of a Service. Until then, its status is about its earlier ports.
+/// How long nodes may take to reject a port added to a Service. Until then, its status describes its previous ports.
 const PORT_REJECTION_WINDOW: Duration = Duration::from_secs(2);
 
-/// The address of a published port and a warning, or the reason why the port does not answer.
+/// The address of a published port and a warning, or the reason why the port is unreachable.
 pub fn checked_address(
     entrance: &AccessPoint,
     service: &Object,

@@ -13,7 +13,7 @@ use super::scope::ProjectScope;
 use super::stored::service_of;
 use crate::fields;
 
-/// The services that a command concerns.
+/// The Compose services that a command applies to.
 pub struct ServiceSelection {
     names: BTreeSet<String>,
     /// Whether the command line names no service.
@@ -39,12 +39,12 @@ impl ServiceSelection {
         }
     }
 
-    /// Whether a thing is needed that these services use. No service stands for the whole project.
+    /// Whether a resource used by the services `users` is needed. An empty list means the whole project.
     pub fn needs(&self, users: &[String]) -> bool {
         users.is_empty() || users.iter().any(|user| self.names.contains(user))
     }
 
-    /// Whether the command concerns the service with this label value, which the files may have lost.
+    /// Whether the service with this label value is selected. It may have been removed from the files.
     fn includes(&self, service: &str) -> bool {
         self.is_whole_project || self.names.iter().any(|name| object_name(name) == service)
     }
@@ -67,7 +67,7 @@ pub struct ServiceGroup<'a> {
     /// The names of the services, for messages.
     pub title: String,
     pub workload: &'a Object,
-    /// The objects to apply right before the workload. A new Secret starts a release, so it must wait for the
+    /// The objects to apply right before the workload. A new Secret starts a rollout, so it must wait for the
     /// dependencies too.
     pub needs: Vec<&'a Object>,
     pub claims: BTreeSet<String>,
@@ -88,7 +88,7 @@ pub struct AwaitedGroup {
     pub is_required: bool,
 }
 
-/// All that one `up` does, in the order of the fields.
+/// Everything that one `up` does, in field order.
 #[derive(Default)]
 pub struct ProjectChanges<'a> {
     /// The ports and routes that the files no longer have.
@@ -102,7 +102,7 @@ pub struct ProjectChanges<'a> {
     pub last: Vec<&'a Object>,
     /// Stored objects to remove after all services work. Old pods may need them until then.
     pub obsolete: Vec<&'a Object>,
-    /// Claims that the file has lost. They stay.
+    /// PVCs that were removed from the file. They are kept.
     pub unused_claims: Vec<&'a Object>,
     /// A backup schedule that the files lack, and that may come from other files. It stays.
     pub kept_schedule: Option<&'a Object>,
@@ -232,7 +232,7 @@ pub fn claims_of(workload: &Object) -> BTreeSet<String> {
     pod.iter().flat_map(claims::of_pod).map(str::to_owned).collect()
 }
 
-/// Whether a group takes the name or the data of a lost workload. A renamed database must not run twice.
+/// Whether a group takes over the name or the data of a removed workload. A renamed database must not run twice.
 fn supersedes(group: &ServiceGroup, obsolete: &Object) -> bool {
     group.workload.meta().name == obsolete.meta().name || !group.claims.is_disjoint(&claims_of(obsolete))
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::stored::service_of;
 
-/// One write that closes something.
+/// One write that closes ports or routes.
 pub struct PortClosing<'a> {
     pub stored: &'a Object,
     /// A merge patch. `None` deletes the object.
@@ -57,8 +57,9 @@ impl<'a> PortClosing<'a> {
     }
 }
 
-/// The open entries that are still wanted, or `None` if all are. New entries wait for their service's turn, unless the
-/// list would be empty. That is invalid, and deleting the object would drop restrictions that the user has added to it.
+/// The open entries that are still wanted, or `None` if all are. New entries are added when their service is applied,
+/// unless the list would be empty. That is invalid, and deleting the object would drop restrictions that the user has
+/// added to it.
 fn narrowed<T: Clone>(open: &[T], wanted: &[T], is_same: fn(&T, &T) -> bool) -> Option<Vec<T>> {
     let staying: Vec<T> = open.iter().filter(|old| wanted.iter().any(|new| is_same(old, new))).cloned().collect();
     if staying.len() == open.len() {

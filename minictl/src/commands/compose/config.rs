@@ -10,21 +10,21 @@ use crate::console::{print, print_note};
 use crate::error::CliError;
 use crate::objects;
 
-/// This is no base64, so nobody can overwrite a real value with it.
+/// Placeholder for Secret values. It is invalid base64, so applying it cannot overwrite a real value.
 const HIDDEN: &str = "(hidden)";
 
 #[derive(Debug, Args)]
 pub struct ComposeConfigArgs {
-    /// Only these services, and those that they depend on.
+    /// Limit to these services and their dependencies.
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Print the values of Secrets too. kubectl needs them.
+    /// Include Secret values, which are required to apply the output with kubectl.
     #[arg(long)]
     show_secrets: bool,
-    /// Print only the names of the services.
+    /// Print only the service names.
     #[arg(long = "services")]
     lists_services: bool,
-    /// Only check the project.
+    /// Only validate the project.
     #[arg(short, long)]
     quiet: bool,
 }

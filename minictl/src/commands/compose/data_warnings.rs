@@ -1,4 +1,4 @@
-//! Finds the cases in which a service will not have the data that it would have under Docker. No I/O.
+//! Warnings of `minictl compose up` for services that will not see the data they would have under Docker. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -86,7 +86,7 @@ fn of_engine_volume(project: &ComposeProject, key: &str, engine_volumes: &BTreeS
     ))
 }
 
-/// The stored claim whose place a new one takes: it is the same volume for Docker, or was mounted at the same path.
+/// The existing PVC that a new one replaces: Docker considers it the same volume, or it was mounted at the same path.
 fn predecessor(plan: &ComposePlan, choice: &ServiceSelection, scope: &ProjectScope, new: &str) -> Option<String> {
     let mut replaced = BTreeSet::new();
     for service in choice.services(plan) {

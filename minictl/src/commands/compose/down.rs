@@ -23,17 +23,17 @@ use crate::{objects, waiting};
 
 #[derive(Debug, Args)]
 pub struct ComposeDownArgs {
-    /// Only these services [default: all, also those of inactive profiles].
+    /// Services to remove [default: all, including those of inactive profiles].
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Also delete the named and anonymous volumes that the files declare, with their data. Mounted directories,
-    /// external volumes and backups stay. The backup schedule stays as long as any data does.
+    /// Also delete the named and anonymous volumes declared in the Compose files, with their data. Bind mounts,
+    /// external volumes and backups are kept. The backup schedule is kept as long as any data remains.
     #[arg(short, long, conflicts_with = "services")]
     volumes: bool,
-    /// How long to wait for the end of the pods; 0: without limit.
+    /// Maximum time to wait for the pods to terminate; 0 waits forever.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration_or_unlimited)]
     wait_timeout: Duration,
-    /// Also remove the project's services that came from other files [default: COMPOSE_REMOVE_ORPHANS].
+    /// Also remove the project's services that came from other Compose files [default: COMPOSE_REMOVE_ORPHANS].
     #[arg(long)]
     remove_orphans: bool,
 }
@@ -159,7 +159,7 @@ async fn delete_volumes(
     stored::remove(connection, &deleted, timeout).await
 }
 
-/// Lists possible users of claims. A narrow role need not cover the kinds of workloads that compose never creates.
+/// Lists objects that may use PVCs. A restricted role need not cover workload kinds that Compose never creates.
 async fn list_users(connection: &Connection, kind: Kind, namespace: &str) -> Result<Vec<Object>, ClientError> {
     match connection.client.list_objects(kind, &Query::namespace(namespace)).await {
         Err(ClientError::Denied { .. }) if kind != Kind::Pod => Ok(Vec::new()),
@@ -198,7 +198,7 @@ async fn until_pods_are_gone(
     let mut line = ProgressLine::default();
     let mut left = String::new();
     let gone = waiting::until_all(connection, Kind::Pod, &query, |pods| {
-        // A pod without a controller is a user's copy, which nothing ends.
+        // A pod without a controller is a user's copy, which nothing will terminate.
         let mut own = pods.by_name.values().filter(|pod| pod.meta().controller().is_some() && is_chosen(pod));
         let Some(pod) = own.next() else { return Some(()) };
         left.clone_from(&pod.meta().name);

@@ -1,4 +1,4 @@
-//! Calls docker or podman: finds, builds and saves the images of this machine.
+//! Runs the local container engine (docker or podman) to inspect, build and export images for `minictl compose up`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -84,11 +84,11 @@ pub struct EngineImage {
     pub volumes: Vec<String>,
 }
 
-/// The program docker or podman.
+/// The docker or podman binary.
 pub struct ImageEngine(PathBuf);
 
 impl ImageEngine {
-    /// `chosen` is a program, or `none`. Without it, the first of docker and podman in `PATH`.
+    /// `chosen` is a binary, or `none`. Without it, the first of docker and podman in `PATH`.
     pub fn find(chosen: Option<&Path>) -> Option<ImageEngine> {
         if let Some(program) = chosen {
             return (program != "none").then(|| ImageEngine(program.to_owned()));
@@ -98,14 +98,14 @@ impl ImageEngine {
         ["docker", "podman"].into_iter().find_map(in_path).map(ImageEngine)
     }
 
-    /// The image for each name. An engine that does not answer has none.
+    /// The image for each name. An engine that does not respond has none.
     pub fn inspect(&self, names: &[&str]) -> Vec<Option<EngineImage>> {
         // The command fails if one image is missing, and still prints the others.
         let output = Command::new(&self.0).args(["image", "inspect", "--"]).args(names).stdin(Stdio::null()).output();
         find_inspected(&output.map(|output| output.stdout).unwrap_or_default(), names)
     }
 
-    /// The names of the engine's volumes. An engine that does not answer has none.
+    /// The names of the engine's volumes. An engine that does not respond has none.
     pub fn volumes(&self) -> BTreeSet<String> {
         let output = Command::new(&self.0).args(["volume", "ls", "--quiet"]).stdin(Stdio::null()).output();
         let names = output.map(|output| output.stdout).unwrap_or_default();
@@ -142,7 +142,7 @@ impl ImageEngine {
         let name = format!("the output of {} save", self.0.display());
         let reader = child.stdout.take().ok_or_else(|| CliError::FailedWithoutHint(format!("{name} is missing")))?;
 
-        // If the engine fails, it prints its own message, and the archive is cut.
+        // If the engine fails, it prints its own message, and the archive is truncated.
         let loaded = image::load_on_demand(client, ArchiveSource::Pipe { name, reader: Box::new(reader) }).await;
         if loaded.is_err() {
             let _ = child.kill();
@@ -173,7 +173,7 @@ pub fn find_inspected(output: &[u8], names: &[&str]) -> Vec<Option<EngineImage>>
         .collect()
 }
 
-/// One call of `build`. No message may show it, because arguments can be secret.
+/// One `build` invocation. It must never be printed, because build arguments can be secret.
 #[derive(Debug, Default)]
 pub struct BuildCall {
     pub arguments: Vec<String>,

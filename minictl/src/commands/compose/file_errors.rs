@@ -1,4 +1,4 @@
-//! Decides whether files with errors still say which volumes they own. No I/O.
+//! For `minictl compose down`: decides whether invalid Compose files still reliably declare their volumes. No I/O.
 
 use minipod_compose_file::{ComposeProblems, ComposeProject};
 

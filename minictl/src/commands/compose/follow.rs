@@ -1,4 +1,5 @@
-//! Applies the services of `compose up` when their turn comes, and follows them until each has a result.
+//! Applies the services of `minictl compose up` in dependency order, and watches each until it succeeds or fails. A
+//! *group* is the set of services that share one workload.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -30,7 +31,7 @@ use crate::{objects, rollouts};
 
 /// The number of lines of a failed container's log that `up` shows.
 const LAST_LINES: i64 = 20;
-/// The longest pause between two looks at the groups. A group can miss its deadline while no object changes.
+/// The maximum interval between checks of the groups. A deadline can pass without any object changing.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes the objects of one `up`.
@@ -78,7 +79,7 @@ impl ProjectWriter<'_> {
         Ok(())
     }
 
-    /// Whether an apply has changed more than metadata. A new record of the origin starts no rollout.
+    /// Whether an apply has changed more than metadata. A changed origin annotation starts no rollout.
     fn has_new_content(&self, applied: &Applied) -> bool {
         let new = &applied.object;
         applied.has_changed() && find_same(self.stored, new).is_none_or(|old| content(old) != content(new))
@@ -99,7 +100,7 @@ impl ProjectWriter<'_> {
             !has_new_sources && !self.has_new_content(&applied) && group.workload.kind_of() == Some(Kind::Deployment);
         let mut workload = applied.object;
 
-        // The cause of a failure may lie outside of the file, so the same release gets another try.
+        // The cause of a failure may be outside the file, so the same rollout is retried.
         if is_same && (self.is_forced || project.has_failed(&workload)) {
             let name = &workload.meta().name;
             let patch = rollout::restart_patch(Kind::Deployment);
@@ -229,7 +230,7 @@ impl ProjectWriter<'_> {
         }
     }
 
-    /// Adds the present events, if they come soon. Only they tell of a failed mount or probe.
+    /// Adds the current events, if they arrive quickly. Only events report a failed mount or probe.
     async fn with_events(&self, mut project: WatchedProject) -> WatchedProject {
         let query = Query::namespace(self.namespace);
         let listing = self.connection.client.list_objects(Kind::Event, &query);
@@ -246,7 +247,7 @@ impl ProjectWriter<'_> {
         (position, sent.map(drop).map_err(|error| format!("has not got {}: {}", directory.display(), error.sentence())))
     }
 
-    /// The last lines of the container that has made a group fail. Empty if there are none.
+    /// The last log lines of the container that has made a group fail. Empty if there are none.
     pub async fn last_lines(&self, group: &ServiceGroup<'_>, project: &WatchedProject) -> Vec<String> {
         let watched = project.workloads(group.workload.kind_of());
         let Some(workload) = watched.by_name.get(&group.workload.meta().name) else { return Vec::new() };
@@ -276,8 +277,8 @@ fn content(object: &Object) -> serde_json::Value {
     json
 }
 
-/// The stage of each group, and its display. A terminal gets one line for all open groups, which changes. Any other
-/// output gets a line for each change.
+/// Tracks and displays the stage of each group. On a terminal, one line for all pending groups is updated in place.
+/// Otherwise each change is printed on its own line.
 struct StageDisplay<'a> {
     groups: &'a [ServiceGroup<'a>],
     stages: Vec<GroupStage>,

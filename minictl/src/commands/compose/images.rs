@@ -1,5 +1,5 @@
-//! Decides where each image of `compose up` comes from, builds it, and loads it if the cluster lacks it. A pod names a
-//! loaded image by its id, so a new build is a new release.
+//! Decides where each image of `compose up` comes from, builds it, and loads it if the cluster lacks it. A pod
+//! references a loaded image by its id, so a new build triggers a rollout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -25,14 +25,14 @@ use crate::view::text;
 
 #[derive(Debug, Args)]
 pub struct ImageArgs {
-    /// Build the images also if this machine has them. Use it after a change of your code.
+    /// Build images even if they exist locally. Use this after changing your code.
     #[arg(long)]
     build: bool,
-    /// Build no image, even if it is missing.
+    /// Don't build images, even if they are missing.
     #[arg(long, conflicts_with = "build")]
     no_build: bool,
-    /// The program that builds and has your images, or none [default: docker, else podman].
-    #[arg(long, value_name = "PROGRAM", env = "MINIPOD_ENGINE")]
+    /// Container engine that builds and stores your images, or 'none' [default: docker, or else podman].
+    #[arg(long, value_name = "ENGINE", env = "MINIPOD_ENGINE")]
     engine: Option<PathBuf>,
 }
 
@@ -43,7 +43,7 @@ impl ImageArgs {
     }
 }
 
-/// All that decides the origin of one image.
+/// The inputs that decide where one image comes from.
 #[derive(Debug, Default)]
 pub struct ImageOriginInputs {
     /// `--no-build`.
@@ -72,14 +72,14 @@ pub enum ImageOrigin {
     /// The reference of a loaded version.
     Cluster(String),
     Registry,
-    /// The image must be built, and the user may not load it.
+    /// The image must be built, but the user lacks permission to load it.
     LacksRight,
     LacksEngine,
 }
 
 impl ImageOriginInputs {
     pub fn origin(self) -> ImageOrigin {
-        // Without an engine or the right to load, the version of the last `up` is good enough.
+        // Without an engine or permission to load, the version of the last `up` is good enough.
         let is_missing = self.loaded.is_none() || (self.has_engine && self.may_load);
         let fits = |local: &EngineImage| {
             other_architectures(local, &self.architectures).len() < self.architectures.len().max(1)
@@ -283,7 +283,7 @@ pub fn architectures_for(service: &PlannedService, plan: &ComposePlan, nodes: &[
     infos.map(|info| info.architecture.clone()).filter(|name| !name.is_empty()).collect()
 }
 
-/// This is no error, because an image may have further platforms, and a kernel may run foreign programs.
+/// Only a warning, because the image may be multi-platform, and the kernel may emulate other architectures.
 fn warn_of_other_nodes(service: &PlannedService, image: &EngineImage, architectures: &BTreeSet<String>) {
     let others = other_architectures(image, architectures).join(" and ");
     if let Some(own) = image.architecture.as_ref().filter(|_| !others.is_empty()) {

@@ -1,4 +1,4 @@
-//! `compose`: runs the services of a compose file. `minipod_compose` translates the file, and this module brings the
+//! `compose`: runs the services of a compose file. `minipod_compose` translates the file, and this module deploys the
 //! result to a cluster.
 //!
 //! [`changes`] decides what `up` applies and removes, and [`stages`] what each service waits for. [`up`] and [`follow`]
@@ -41,11 +41,11 @@ pub struct ComposeArgs {
 
 #[derive(Debug, Subcommand)]
 enum ComposeCommand {
-    /// Build and start the services, wait until they work, and remove those that have left the files.
+    /// Build and start services, wait until they are ready, and remove those deleted from the Compose files.
     Up(up::ComposeUpArgs),
-    /// Remove the services. Their volumes stay, unless you add --volumes.
+    /// Stop and remove services. Volumes are kept unless you pass --volumes.
     Down(down::ComposeDownArgs),
-    /// Print the objects that `up` applies. It needs no cluster.
+    /// Print the manifests that `up` would apply. Needs no cluster.
     Config(config::ComposeConfigArgs),
 }
 

@@ -1,5 +1,6 @@
-//! The record that `up` leaves on each object: which project and which files it came from. It is an annotation of the
-//! object and not of its pod template, so writing it restarts nothing. Objects of release 0.1.2 have none.
+//! The origin record that `minictl compose up` leaves on each object: which project and which files it came from. It is
+//! an annotation of the object and not of its pod template, so writing it restarts nothing. Objects of release 0.1.2
+//! have none.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub struct ObjectOrigin {
     pub directory: String,
     /// The compose files, relative to `directory` if they are below it.
     pub files: BTreeSet<String>,
-    /// For a claim: what it was created for, if that is known.
+    /// For a PVC: what it was created for, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<ClaimContent>,
     /// For a workload: those of its claims that the files declared as their own volumes.

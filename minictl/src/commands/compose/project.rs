@@ -1,4 +1,4 @@
-//! Reads a project from the files and the variables of this machine.
+//! Loads a Compose project from local files and environment variables.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,21 +18,20 @@ use crate::error::CliError;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Project")]
 pub struct ProjectArgs {
-    /// A compose file, or - for standard input; may be given several times [default: COMPOSE_FILE, else compose.yaml
-    /// with its override file].
+    /// Compose file, or - for stdin. Can be repeated [default: COMPOSE_FILE, or compose.yaml with its override file].
     #[arg(short = 'f', long = "file", global = true, value_name = "FILE")]
     compose_files: Vec<PathBuf>,
-    /// The name of the project and of its namespace; --namespace means the same [default: COMPOSE_PROJECT_NAME, else
-    /// `name` in the file, else the directory's name].
+    /// Project name, which is also its namespace; same as --namespace [default: COMPOSE_PROJECT_NAME, `name` in the
+    /// file, or the directory name].
     #[arg(short = 'p', long, global = true, value_name = "NAME")]
     project_name: Option<String>,
-    /// Also take the services of this profile; may be given several times [default: COMPOSE_PROFILES].
+    /// Profile to enable. Can be repeated [default: COMPOSE_PROFILES].
     #[arg(long = "profile", global = true, value_name = "NAME")]
     profiles: Vec<String>,
-    /// A file with variables; may be given several times [default: COMPOSE_ENV_FILES, else .env].
+    /// File of environment variables. Can be repeated [default: COMPOSE_ENV_FILES, or .env].
     #[arg(long = "env-file", global = true, value_name = "FILE")]
     env_files: Vec<PathBuf>,
-    /// The directory at which relative paths begin [default: that of the first file].
+    /// Base directory for relative paths [default: the directory of the first Compose file].
     #[arg(long, global = true, value_name = "DIRECTORY")]
     project_directory: Option<PathBuf>,
 }
@@ -117,7 +116,7 @@ impl LocalFiles for ThisMachine {
     }
 }
 
-/// Reads and translates a project with the images' names of its file. Prints the warnings and notes.
+/// Reads and translates a project with its image names as written (not pinned). Prints the warnings and notes.
 pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), CliError> {
     let project = minipod_compose_file::load_project(options, &ThisMachine).map_err(invalid_project_error)?;
     project.warnings.iter().for_each(|warning| print_warning!("{warning}"));

@@ -1,4 +1,4 @@
-//! Decides what `compose down` removes, and why a claim survives `--volumes`. No I/O.
+//! Decides what `compose down` removes, and why a PersistentVolumeClaim (PVC) survives `--volumes`. No I/O.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ use crate::objects;
 /// The objects without data that `down` removes.
 #[derive(Default)]
 pub struct ServiceRemoval<'a> {
-    /// The entrances, and then the workloads.
+    /// The objects that accept external traffic, and then the workloads.
     pub at_once: Vec<&'a Object>,
     /// A terminating pod still needs its policies and its files.
     pub after_pods: Vec<&'a Object>,
@@ -108,7 +108,8 @@ fn was_declared_at_last_up(scope: &ProjectScope, claim: &str) -> bool {
     scope.stored.iter().filter_map(ObjectOrigin::read).any(|origin| origin.volumes.contains(claim))
 }
 
-/// A hyphen in a name may stand for an underscore. A claim without a record then needs a declared service as a witness.
+/// A hyphen in a name may stand for an underscore. A PVC without an origin record then needs a declared service as
+/// evidence of ownership.
 fn is_ambiguous(scope: &ProjectScope, claim: &Object) -> bool {
     let meta = claim.meta();
     let mut declared = scope.stored.iter().filter(|object| scope.declares_service_of(object));
@@ -117,7 +118,7 @@ fn is_ambiguous(scope: &ProjectScope, claim: &Object) -> bool {
         && !declared.any(|object| claims_of(object).contains(&meta.name))
 }
 
-/// A deleted claim would wait for such a user, and then vanish unexpectedly.
+/// Whether the object uses the PVC. A deleted PVC would linger while it is in use, and then vanish unexpectedly.
 fn uses(object: &Object, claim: &str) -> bool {
     match object.as_pod() {
         Some(pod) => claims::of_pod(pod).contains(claim),

@@ -1,5 +1,6 @@
-//! Decides which stored objects a command may touch. Several compose files can share one project. A stored service that
-//! the given files do not declare, and that is not known to have come from them, is an *orphan*. No I/O.
+//! Decides which stored objects a `minictl compose` command may touch. Several compose files can share one project. A
+//! stored service that the given files do not declare, and that is not known to have come from them, is an *orphan*. No
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -24,7 +25,8 @@ pub enum OrphanPolicy {
 }
 
 impl OrphanPolicy {
-    /// The flag `--remove-orphans` wins over the variables. If those contradict each other, nothing is removed.
+    /// The flag `--remove-orphans` wins over the environment variables. If those contradict each other, nothing is
+    /// removed.
     pub fn new(project: &ComposeProject, has_flag: bool) -> OrphanPolicy {
         match (has_flag, project.removes_orphans, project.ignores_orphans) {
             (true, _, _) | (false, true, false) => OrphanPolicy::Remove,
@@ -114,7 +116,7 @@ impl<'a> ProjectScope<'a> {
         self.policy != OrphanPolicy::Remove && self.is_orphan(object)
     }
 
-    /// Whether an object that belongs to no single service can go, while the workloads `staying` remain.
+    /// Whether an object that belongs to no single service can be removed, while the workloads `staying` remain.
     pub fn may_remove_shared(&self, object: &Object, staying: &[&Object]) -> bool {
         match object.kind_of() {
             Some(Kind::NetworkPolicy) => !staying.iter().any(|workload| isolates(object, workload)),
@@ -123,7 +125,7 @@ impl<'a> ProjectScope<'a> {
         }
     }
 
-    /// Names the orphans that stay, and the way to remove them.
+    /// Lists the remaining orphans and how to remove them.
     pub fn orphan_warning(&self) -> Option<String> {
         if self.policy != OrphanPolicy::Warn || self.orphans.is_empty() {
             return None;
@@ -192,7 +194,7 @@ impl<'a> ProjectScope<'a> {
             && ObjectOrigin::read(orphan).is_none_or(|origin| !origin.files.is_disjoint(&self.origin.files))
     }
 
-    /// Gives each planned object its record.
+    /// Adds the origin annotation to each planned object.
     pub fn record_origins(&self, plan: &mut ComposePlan) {
         for planned in &mut plan.objects {
             if let Some(origin) = self.origin_for(&planned.object) {

@@ -1,4 +1,7 @@
-//! Decides how far each service of `compose up` is, from the watched objects. No I/O.
+//! Derives the progress of each service of `minictl compose up` from the watched objects. No I/O.
+//!
+//! A *group* is the set of services that share one workload. Deployments use guarded rollouts: the controller observes
+//! new pods for a while, and rolls back if they fail.
 
 use std::time::Duration;
 
@@ -17,11 +20,11 @@ use crate::view::progress::{self, UpdateProgress};
 use crate::view::{guarded_rollout, why};
 use crate::waiting::WatchedObjects;
 
-/// The reasons with which a container waits after several failures. Only a release has a controller that judges them.
+/// Container waiting reasons that indicate repeated failures. A controller evaluates them only during a rollout.
 const KEEPS_FAILING: [&str; 4] = ["CrashLoopBackOff", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
-/// The reasons with which a container waits until somebody removes the cause.
+/// Container waiting reasons that persist until someone fixes the cause.
 const CANNOT_START: [&str; 3] = ["CreateContainerConfigError", "CreateContainerError", "ErrImagePull"];
-/// How long a Job may be blocked. A release has the same time.
+/// How long a Job may be blocked. Rollouts have the same limit.
 const MAX_BLOCKED_TIME: Duration = Duration::from_secs(30);
 
 /// The workloads and the pods of a project.
@@ -30,7 +33,7 @@ pub struct WatchedProject {
     pub deployments: WatchedObjects,
     pub jobs: WatchedObjects,
     pub pods: WatchedObjects,
-    /// Those of the namespace. Empty without a Job, or without the right to read them.
+    /// The namespace's events. Empty without a Job, or without permission to read them.
     pub events: WatchedObjects,
 }
 
@@ -43,7 +46,7 @@ impl WatchedProject {
         self.pods.by_name.values().filter_map(|pod| pod.as_pod())
     }
 
-    /// The pods of a workload's newest revision that are not ending.
+    /// The pods of a workload's newest revision that are not terminating.
     pub fn pods_of<'a>(&'a self, workload: &'a Object) -> impl Iterator<Item = &'a Pod> {
         let meta = workload.meta();
         let verdict = ReleaseVerdict::of(workload.meta());
@@ -57,7 +60,7 @@ impl WatchedProject {
         })
     }
 
-    /// The newest event of an object, if it is a warning. Only events tell of a refused pod or a failed mount.
+    /// The newest event of an object, if it is a warning. Only events report a rejected pod or a failed mount.
     fn last_warning(&self, uid: &str) -> Option<&Event> {
         let events = self.events.by_name.values().filter_map(|listed| match &listed.kind {
             Some(object::Kind::Event(event)) => Some((listed.meta().resource_version.parse::<i64>().ok(), event)),
@@ -79,7 +82,7 @@ impl WatchedProject {
         unready.find_map(|pod| self.last_warning(pod.uid())).map(|event| event.message.as_str())
     }
 
-    /// Why a Job can run no pod. `None` if a pod runs or is on its way.
+    /// Why a Job cannot run a pod. `None` if a pod is running or starting.
     fn obstacle(&self, job: &Object, pods: &[&Pod]) -> Option<String> {
         let mut cause = None;
         for pod in pods.iter().copied().filter(|pod| !pod.is_terminal()) {
@@ -99,14 +102,14 @@ impl WatchedProject {
         })
     }
 
-    /// Whether the newest release of a Deployment has failed, or its pods keep failing since it has ended.
+    /// Whether a Deployment's latest rollout has failed, or its pods keep failing after it completed.
     pub fn has_failed(&self, deployment: &Object) -> bool {
         let has_failing_pod = || self.pods_of(deployment).any(|pod| waits_with(pod, &KEEPS_FAILING));
         guarded_rollout::failure(deployment).is_some()
             || (!guarded_rollout::is_undecided(deployment.meta()) && has_failing_pod())
     }
 
-    /// Whether a change would now take the pods of a first release away before they have become the way back.
+    /// Whether a change now would replace the pods of a first rollout before they qualify as a rollback target.
     fn is_becoming_rollback_target(&self, group: &ServiceGroup) -> bool {
         self.deployments.by_name.get(&group.workload.meta().name).is_some_and(|deployment| {
             may_roll_back(deployment) && can_skip_observation(deployment, &Vec::from_iter(self.pods_of(deployment)))
@@ -123,7 +126,7 @@ impl WatchedProject {
         })
     }
 
-    /// A pod of this group that waits for the first content of a volume.
+    /// A pod of this group that waits for the initial content of a volume.
     pub fn awaiting_upload(&self, group: &ServiceGroup) -> Option<&Pod> {
         let mut own = self.all_pods().filter(|pod| service_of(pod.meta()) == Some(group.workload.meta().name.as_str()));
         own.find(|pod| !pod.is_terminating() && waits_with(pod, &[fill::AWAITS_UPLOAD]))
@@ -136,7 +139,7 @@ pub struct AppliedGroup {
     pub needs: Vec<Object>,
 }
 
-/// How far a group is. Each text is the end of a sentence about the group.
+/// The progress of a group. Each string completes a sentence about the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupStage {
     /// Its objects must not be applied yet.
@@ -146,9 +149,9 @@ pub enum GroupStage {
     Starting(String),
     /// Something keeps a Job from running a pod.
     Blocked(String),
-    /// A container of its present template runs or has run.
+    /// A container of its current template runs or has run.
     Started(String),
-    /// All its new pods are ready, and the release has no verdict yet.
+    /// All its new pods are ready, and the rollout is still in its observation period.
     Healthy,
     Done(&'static str),
     Failed(String),
@@ -287,7 +290,7 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
         {
             GroupStage::Healthy
         }
-        // No controller judges the pods after a release has ended.
+        // No controller evaluates the pods after a rollout has completed.
         UpdateProgress::InProgress(state) if is_released => repeated_failure(pods).unwrap_or_else(|| {
             let stage = under_way(pods, state);
             let deadline_s = spec.progress_deadline_seconds().unsigned_abs();
@@ -305,8 +308,8 @@ fn may_roll_back(deployment: &Object) -> bool {
         || ReleaseSettings::of(deployment.meta()).is_some_and(|settings| settings.goes_back_with_claims)
 }
 
-/// Whether all that is left of a release is a watch that could undo nothing, of containers that have passed their
-/// probes in their first run. A watch that the file asks for is never idle.
+/// Whether only an observation period remains that could not roll anything back, and all containers passed their probes
+/// without a restart. An observation period that the file requests is never skipped.
 fn can_skip_observation(deployment: &Object, pods: &[&Pod]) -> bool {
     let Some(verdict) = ReleaseVerdict::of(deployment.meta()) else { return false };
     let Deployment { spec, status, .. } = Deployment::of(deployment);
@@ -330,7 +333,7 @@ fn under_way(pods: &[&Pod], state: String) -> GroupStage {
         .iter()
         .flat_map(|pod| &pod.status().container_statuses)
         .any(|container| is_running(container) || terminated_state(container).is_some() || container.restart_count > 0);
-    // The pod's own message asks for the `up` that is running.
+    // The pod's own message would tell the user to run `up`, which is already running.
     let awaits_upload = pods.iter().any(|pod| waits_with(pod, &[fill::AWAITS_UPLOAD]));
     let state = if awaits_upload { "waits for its directories".to_owned() } else { pod_problem(pods).unwrap_or(state) };
     if has_started { GroupStage::Started(state) } else { GroupStage::Starting(state) }

@@ -1,4 +1,4 @@
-//! Finds and removes the objects that a project has in the cluster.
+//! Finds and removes the objects that a Compose project has in the cluster.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub fn service_of(meta: &ObjectMeta) -> Option<&str> {
     meta.labels.get(SERVICE_LABEL).map(String::as_str)
 }
 
-/// Lists the project's objects in the order of their removal: claims come last. The user needs the right to list each
+/// Lists the project's objects in the order of their removal: PVCs come last. The user needs permission to list each
 /// kind for which `is_needed` is true.
 pub async fn list(
     connection: &Connection,
@@ -40,7 +40,7 @@ pub async fn of_other_projects(connection: &Connection, namespace: &str) -> Resu
     Ok(found.iter().map(objects::name).collect())
 }
 
-/// The command that gives objects to the project.
+/// The command that makes the project adopt these objects.
 pub fn hand_over_command(names: &[String], namespace: &str) -> String {
     format!("minictl label {} -n {namespace} --overwrite {PROJECT_LABEL}={namespace}", names.join(" "))
 }

@@ -1,4 +1,4 @@
-//! Tables for the decisions of `compose up`.
+//! Table-driven tests of the decisions of `minictl compose up`.
 
 mod faults;
 mod look_alikes;
@@ -113,7 +113,7 @@ fn up_removes_only_what_the_file_has_lost() {
     let one_off = "web: {image: app, x-minipod: {one_off: true}}";
     let new_job = "migrate: {image: app2, depends_on: [db]}";
 
-    // The files before and now, the named service, and the objects that are in the way, lost, and unused.
+    // The files before and now, the named service, and the objects that are conflicting, obsolete, and unused.
     for (before, now, service, expected) in [
         (&[DB, MIGRATE, WEB][..], &[DB, MIGRATE, WEB][..], None, ["", "", ""]),
         (&[DB, MIGRATE, WEB], &[DB, new_job, WEB], None, ["job/migrate", "", ""]),

@@ -1,4 +1,4 @@
-//! `compose up`: checks a project, brings its images and objects to the cluster, and prints its addresses.
+//! `minictl compose up`: validates a project, deploys its images and objects, and prints its addresses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,32 +28,32 @@ use crate::error::{CliError, if_found};
 use crate::objects;
 use crate::view::text;
 
-/// The number of dry runs at a time. It hides the way to a distant API server, and leaves that server to others too.
+/// The number of concurrent dry runs: enough to hide network latency without monopolizing the API server.
 const CHECKS_AT_ONCE: usize = 8;
 
 #[derive(Debug, Args)]
 pub struct ComposeUpArgs {
-    /// Only these services, and those that they depend on.
+    /// Limit to these services and their dependencies.
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Leave out the services that the named ones depend on.
+    /// Don't start the services' dependencies.
     #[arg(long)]
     no_deps: bool,
-    /// Replace the pods of unchanged services too, and run one-off services again.
+    /// Recreate pods even if their service is unchanged, and rerun one-off services.
     #[arg(long)]
     force_recreate: bool,
     #[command(flatten)]
     images: ImageArgs,
-    /// How long to wait for the services; 0: without limit.
+    /// Maximum time to wait for the services; 0 waits forever.
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = duration_or_unlimited)]
     wait_timeout: Duration,
-    /// Has no effect: `up` always returns when the services work.
+    /// Accepted for compatibility: `up` always returns once the services are ready.
     #[arg(short, long)]
     detach: bool,
-    /// Has no effect, because that is always done.
+    /// Accepted for compatibility: `up` always waits.
     #[arg(long, hide = true)]
     wait: bool,
-    /// Also remove the project's services that came from other files [default: COMPOSE_REMOVE_ORPHANS].
+    /// Also remove the project's services that came from other Compose files [default: COMPOSE_REMOVE_ORPHANS].
     #[arg(long)]
     remove_orphans: bool,
 }
@@ -93,7 +93,7 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     // The data of the other services needs its backups also if one service has failed.
     for object in &changes.last {
         writer.apply(object).await?;
-        // A team may lack the right to list the destinations.
+        // A namespace-scoped user may lack permission to list the destinations.
         if let Ok(all) = connection.client.list_objects(Kind::BackupDestination, &Query::namespace("")).await
             && let Some(obstacle) = backup_obstacle(object, &all.items)
         {
@@ -134,7 +134,7 @@ async fn prepare(
     }
 
     create_namespace(connection, plan).await?;
-    // These warnings would name objects that `up` is about to make. The real writes bring the true ones.
+    // Dry-run warnings would mention objects that `up` is about to create. The real writes return the relevant ones.
     Box::pin(WITHOUT_WARNINGS.scope((), dry_run(writer, choice.objects(plan)))).await?;
     Ok(images)
 }
@@ -216,7 +216,7 @@ async fn check_names(
     ))
 }
 
-/// An existing namespace stays as it is, because a team may not change its own.
+/// An existing namespace is left unchanged, because a tenant may not modify its own.
 async fn create_namespace(connection: &Connection, plan: &ComposePlan) -> Result<(), CliError> {
     let client = &connection.client;
     match client.get_object(Kind::Namespace, "", &plan.namespace).await {
@@ -241,7 +241,7 @@ async fn dry_run(writer: &ProjectWriter<'_>, planned: impl Iterator<Item = &Obje
         return Ok(());
     }
 
-    // A missing right gives nearly the same error for each object.
+    // A missing permission gives nearly the same error for each object.
     let (denials, others): (Vec<&CliError>, Vec<&CliError>) =
         errors.iter().partition(|error| matches!(error, CliError::Client(ClientError::Denied { .. })));
     others.into_iter().chain(denials.first().copied()).for_each(console::report);
@@ -264,7 +264,7 @@ async fn check_write(writer: &ProjectWriter<'_>, object: &Object) -> Result<(), 
     apply::apply_built_in(writer.connection, object, writer.apply_options(object, true)).await.map(drop)
 }
 
-/// Fails with the cause and the last lines of each failed group.
+/// Fails with the cause and the last log lines of each failed group.
 async fn check_stages(
     writer: &ProjectWriter<'_>,
     groups: &[ServiceGroup<'_>],

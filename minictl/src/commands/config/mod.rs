@@ -1,5 +1,5 @@
 //! `config`: shows and changes the contexts of the configuration file. A context is a named set of defaults for
-//! commands: API server, login and namespace.
+//! commands: API server, credentials and namespace.
 
 mod set_context;
 
@@ -16,20 +16,20 @@ use set_context::SetContextArgs;
 pub enum ConfigCommand {
     /// Print the configuration file.
     View,
-    /// Print the name of the context in use.
+    /// Print the current context.
     CurrentContext,
     /// List the contexts.
     GetContexts,
-    /// Use another context from now on.
+    /// Set the current context.
     UseContext {
-        /// Its name.
+        /// Name of the context.
         name: String,
     },
-    /// Create or change a context (with --server and --namespace).
+    /// Create or update a context from --server, --kubeconfig and --namespace.
     SetContext(SetContextArgs),
-    /// Remove a context.
+    /// Delete a context.
     DeleteContext {
-        /// Its name.
+        /// Name of the context.
         name: String,
     },
 }

@@ -11,10 +11,10 @@ use crate::error::CliError;
 
 #[derive(Debug, Args)]
 pub struct SetContextArgs {
-    /// Its name.
+    /// Name of the context.
     #[arg(required_unless_present = "current")]
     name: Option<String>,
-    /// Change the context in use.
+    /// Modify the current context.
     #[arg(long, conflicts_with = "name")]
     current: bool,
 }

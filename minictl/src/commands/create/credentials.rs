@@ -1,5 +1,4 @@
-//! `create token` and `create kubeconfig`: print credentials with which a service account logs in. The cluster keeps no
-//! copy of them.
+//! `minictl create token` and `create kubeconfig`: print credentials for a ServiceAccount. The cluster keeps no copy.
 
 use std::time::Duration;
 
@@ -15,50 +14,50 @@ use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 
-/// The logins that `create` prints.
+/// The `create` subcommands that print credentials.
 #[derive(Debug, Subcommand)]
 pub enum CredentialsCommand {
-    /// A token with which a service account logs in. For the tokens of new machines see: minictl token create.
+    /// Request a ServiceAccount token. For join tokens, see `minictl token create`.
     Token(TokenArgs),
-    /// A kubeconfig with the server, its CA and a token of a service account, for a colleague or a program.
+    /// Print a kubeconfig with the server address, its CA and a ServiceAccount token, for a person or a tool.
     Kubeconfig(KubeconfigArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct TokenArgs {
-    /// The service account.
+    /// Name of the ServiceAccount.
     name: String,
-    /// A service that the token is for; may be given several times [default: the API server].
+    /// Audience of the token. Can be repeated [default: the API server].
     #[arg(long)]
     audience: Vec<String>,
-    /// How long the token is valid, at least 10m.
+    /// Lifetime of the token, at least 10m.
     #[arg(long, value_parser = duration, default_value = "1h")]
     duration: Duration,
-    /// The kind of an object with which the token ends.
+    /// Kind of an object to bind the token to. The token becomes invalid when the object is deleted.
     #[arg(long, value_name = "KIND", value_parser = ["Pod", "Secret", "Node"], requires = "bound_object_name")]
     bound_object_kind: Option<String>,
-    /// The name of this object.
+    /// Name of the object to bind the token to.
     #[arg(long, value_name = "NAME", requires = "bound_object_kind")]
     bound_object_name: Option<String>,
-    /// The uid that this object must have.
+    /// UID that the bound object must have.
     #[arg(long, value_name = "UID", requires = "bound_object_kind")]
     bound_object_uid: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct KubeconfigArgs {
-    /// The service account.
+    /// Name of the ServiceAccount.
     name: String,
-    /// How long the login is valid, at least 10m.
+    /// Lifetime of the credentials, at least 10m.
     #[arg(long, value_parser = duration, default_value = "720h")]
     duration: Duration,
-    /// The https:// addresses in the file, separated by commas [default: the API's moving address, the one that this
-    /// command uses, and those of the other API servers].
+    /// Server URLs (https://) to write, comma-separated [default: the API's virtual IP, the server that this command
+    /// uses, and the other API servers].
     #[arg(long, value_name = "URL")]
     address: Option<String>,
 }
 
-/// Prints the login.
+/// Prints the token or the kubeconfig.
 pub async fn run(
     connection: &Connection,
     wanted: &CredentialsCommand,
@@ -123,7 +122,7 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
 
     let mut servers = servers.as_slice().to_vec();
     if options.address.is_none() {
-        // The login works with one server too, so a server that does not name the others is no error.
+        // The kubeconfig also works with a single server, so failing to list the others is not an error.
         let mut others = client.cluster_servers().await.unwrap_or_default();
         others.retain(|other| !servers.contains(other));
         servers.extend(others);

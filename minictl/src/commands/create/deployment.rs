@@ -13,21 +13,21 @@ const NAME_CHARS: usize = 58;
 
 #[derive(Debug, Args)]
 pub struct DeploymentArgs {
-    /// Its name. Its pods get the label app=NAME.
+    /// Name of the Deployment. Its pods are labeled app=NAME.
     name: String,
-    /// The image of a container; may be given several times.
+    /// Container image. Repeat for a multi-container pod.
     #[arg(long = "image", required = true, value_name = "IMAGE", value_delimiter = ',')]
     images: Vec<String>,
-    /// Whether the node asks a registry [default: by the image's tag].
+    /// Image pull policy [default: based on the image tag].
     #[arg(long, value_name = "POLICY", value_parser = ["IfNotPresent", "Always", "Never"])]
     image_pull_policy: Option<String>,
-    /// The number of pods.
+    /// Number of replicas.
     #[arg(short, long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(i32).range(0..))]
     replicas: i32,
-    /// A port that the first container listens on, for `minictl expose`.
+    /// Port that the first container listens on, used by `minictl expose`.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// The command and its arguments, after -- [default: those of the image].
+    /// Command and arguments, after -- [default: the image's command].
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }

@@ -1,5 +1,5 @@
-//! `create`: creates the objects of manifests, or one object that the command line describes. It also prints logins for
-//! service accounts.
+//! `create`: creates the objects of manifests, or one object that the command line describes. It also prints
+//! credentials for service accounts.
 
 mod credentials;
 mod deployment;
@@ -25,20 +25,19 @@ use roles::RbacCommand;
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
 pub struct CreateArgs {
-    /// A manifest, a directory of manifests (*.yaml, *.yml, *.json) or - for standard input; may be given several
-    /// times.
+    /// Manifest file, directory of manifests (*.yaml, *.yml, *.json), or - for stdin. Can be repeated.
     #[arg(short, long = "filename", required = true, value_name = "FILE")]
     pub files: Vec<String>,
-    /// Directories in directories too.
+    /// Process the directories given with -f recursively.
     #[arg(short = 'R', long)]
     pub recursive: bool,
-    /// Let the server check everything, and store nothing; client: print an object made without a manifest, and send
-    /// nothing.
+    /// Validate the request on the server without persisting it. With client, an object generated from flags is only
+    /// printed, not sent.
     #[arg(
         long,
         global = true,
         value_enum,
-        value_name = "WHERE",
+        value_name = "MODE",
         num_args = 0..=1,
         require_equals = true,
         default_value = "none",
@@ -46,7 +45,7 @@ pub struct CreateArgs {
         hide_default_value = true
     )]
     pub dry_run: DryRun,
-    /// How to print what was created [default: one line each].
+    /// Output format [default: one line per object].
     #[arg(short, long, global = true, value_enum)]
     pub output: Option<SimpleFormat>,
     #[command(subcommand)]
@@ -61,10 +60,10 @@ impl CreateArgs {
     }
 }
 
-/// The objects that `create` makes without a manifest.
+/// The `create` subcommands, which need no manifest.
 #[derive(Debug, Subcommand)]
 pub enum CreateCommand {
-    /// A Deployment, which keeps a number of equal pods running.
+    /// Create a Deployment.
     #[command(visible_alias = "deploy")]
     Deployment(DeploymentArgs),
     #[command(flatten)]

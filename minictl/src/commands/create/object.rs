@@ -1,4 +1,4 @@
-//! The objects that `create` makes without a manifest: namespaces, ConfigMaps and Secrets.
+//! Builds the namespaces, ConfigMaps and Secrets that `minictl create` generates from flags.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,16 +18,16 @@ use crate::manifests::encoding;
 /// The objects that `create` can make without a manifest.
 #[derive(Debug, Subcommand)]
 pub enum NewObject {
-    /// A namespace.
+    /// Create a namespace.
     #[command(visible_alias = "ns")]
     Namespace {
-        /// Its name.
+        /// Name of the namespace.
         name: String,
     },
-    /// A ConfigMap of values and files.
+    /// Create a ConfigMap from files, directories or literal values.
     #[command(name = "configmap", visible_alias = "cm")]
     ConfigMap(ValuesArgs),
-    /// A Secret.
+    /// Create a Secret.
     #[command(subcommand)]
     Secret(NewSecret),
 }
@@ -35,24 +35,24 @@ pub enum NewObject {
 /// The types of Secrets.
 #[derive(Debug, Subcommand)]
 pub enum NewSecret {
-    /// A Secret with values and files.
+    /// Create a Secret from files, directories or literal values.
     Generic {
         #[command(flatten)]
         values: ValuesArgs,
-        /// The type of the Secret, such as kubernetes.io/basic-auth.
+        /// Type of the Secret, such as kubernetes.io/basic-auth.
         #[arg(long = "type", value_name = "TYPE", default_value = "Opaque")]
         kind: String,
     },
-    /// Credentials for a registry, for imagePullSecrets and `image pull --secret`.
+    /// Create a Secret with registry credentials, for imagePullSecrets and `image pull --secret`.
     DockerRegistry(RegistryArgs),
-    /// A certificate and its key.
+    /// Create a TLS Secret from a certificate and its private key.
     Tls {
-        /// Its name.
+        /// Name of the Secret.
         name: String,
-        /// The certificate, PEM.
+        /// PEM-encoded certificate file.
         #[arg(long, value_name = "FILE")]
         cert: PathBuf,
-        /// Its key, PEM.
+        /// PEM-encoded private key file.
         #[arg(long, value_name = "FILE")]
         key: PathBuf,
     },
@@ -60,34 +60,33 @@ pub enum NewSecret {
 
 #[derive(Debug, Args)]
 pub struct ValuesArgs {
-    /// Its name.
+    /// Name of the resource.
     pub name: String,
-    /// A value; may be given several times.
+    /// Key and literal value to add. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub from_literal: Vec<String>,
-    /// A file, with its name or KEY as its key, or all files of a directory; may be given several times.
+    /// File to add under KEY or its own name, or a directory whose files are all added. Can be repeated.
     #[arg(long, value_name = "[KEY=]FILE")]
     pub from_file: Vec<String>,
-    /// A file with a line KEY=VALUE for each value. A line with KEY alone takes the value of this environment variable.
-    /// May be given several times.
+    /// File of KEY=VALUE lines. A line with only KEY takes its value from that environment variable. Can be repeated.
     #[arg(long, value_name = "FILE")]
     pub from_env_file: Vec<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub struct RegistryArgs {
-    /// Its name.
+    /// Name of the Secret.
     pub name: String,
-    /// The registry, HOST or HOST:PORT.
+    /// Registry address, as HOST or HOST:PORT.
     #[arg(long = "docker-server", value_name = "REGISTRY", default_value = "https://index.docker.io/v1/")]
     pub registry: String,
-    /// The user name at the registry.
+    /// Registry username.
     #[arg(long = "docker-username", value_name = "NAME")]
     pub username: String,
-    /// The password, or a token.
+    /// Registry password or token.
     #[arg(long = "docker-password", value_name = "PASSWORD")]
     pub password: String,
-    /// The email address, for registries that require one.
+    /// Email address, for registries that require one.
     #[arg(long = "docker-email", value_name = "ADDRESS")]
     pub email: Option<String>,
 }

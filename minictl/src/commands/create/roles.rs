@@ -1,4 +1,4 @@
-//! The roles, bindings and service accounts that `create` makes without a manifest. The flags are those of kubectl.
+//! Builds the RBAC roles, bindings and ServiceAccounts that `minictl create` generates. The flags match kubectl's.
 
 use std::collections::BTreeMap;
 
@@ -21,43 +21,43 @@ const VERBS: &str = "get list watch create update patch delete deletecollection 
 /// Resources of the core API group that a rule may name although they are not kinds of objects. They cause no warning.
 const WITHOUT_KIND: [&str; 3] = ["users", "groups", "*"];
 
-/// The objects that say who may do what.
+/// The `create` subcommands for RBAC.
 #[derive(Debug, Subcommand)]
 #[command(rename_all = "lower")]
 pub enum RbacCommand {
-    /// Rights in one namespace: minictl create role reader --verb=get,list --resource=pods,pods/log.
+    /// Create a Role, which defines permissions in one namespace.
     Role(RoleArgs),
-    /// Rights for any namespace, or for the whole cluster.
+    /// Create a ClusterRole, which defines permissions for any namespace or the whole cluster.
     ClusterRole(ClusterRoleArgs),
-    /// Gives somebody a role in one namespace.
+    /// Create a RoleBinding, which grants a Role or ClusterRole in one namespace.
     RoleBinding(BindingArgs),
-    /// Gives somebody a cluster role everywhere.
+    /// Create a ClusterRoleBinding, which grants a ClusterRole cluster-wide.
     ClusterRoleBinding {
         #[command(flatten)]
         subjects: SubjectArgs,
-        /// The cluster role.
+        /// ClusterRole to grant.
         #[arg(long, value_name = "NAME")]
         clusterrole: String,
     },
-    /// A user for pods, programs and colleagues.
+    /// Create a ServiceAccount, an identity for pods, tools or people.
     #[command(visible_alias = "sa")]
     ServiceAccount {
-        /// Its name.
+        /// Name of the ServiceAccount.
         name: String,
     },
 }
 
 #[derive(Debug, Args)]
 pub struct RoleArgs {
-    /// Its name.
+    /// Name of the role.
     name: String,
-    /// The verbs, separated by commas: get, list, watch, create, update, patch, delete, or * for all.
+    /// Verbs to allow, comma-separated: get, list, watch, create, update, patch, delete, or * for all.
     #[arg(long, value_delimiter = ',')]
     verb: Vec<String>,
-    /// The resources, separated by commas.
+    /// Resources that the rule applies to, comma-separated, such as pods,pods/log.
     #[arg(long, value_delimiter = ',', value_name = "RESOURCE[.GROUP][/SUBRESOURCE]")]
     resource: Vec<String>,
-    /// Only the object with this name; may be given several times.
+    /// Restrict the rule to the object with this name. Can be repeated.
     #[arg(long, value_name = "NAME", requires = "resource")]
     resource_name: Vec<String>,
 }
@@ -66,10 +66,10 @@ pub struct RoleArgs {
 pub struct ClusterRoleArgs {
     #[command(flatten)]
     role: RoleArgs,
-    /// Paths that are no objects, separated by commas.
+    /// Non-resource URL paths to allow, comma-separated.
     #[arg(long, value_delimiter = ',', value_name = "PATH")]
     non_resource_url: Vec<String>,
-    /// Collect the rules of the cluster roles with these labels, separated by commas.
+    /// Aggregate the rules of the ClusterRoles with these labels, comma-separated.
     #[arg(long, value_delimiter = ',', value_name = "KEY=VALUE", value_parser = label)]
     #[arg(conflicts_with_all = ["verb", "resource", "non_resource_url"])]
     aggregation_rule: Vec<(String, String)>,
@@ -80,25 +80,25 @@ pub struct ClusterRoleArgs {
 pub struct BindingArgs {
     #[command(flatten)]
     subjects: SubjectArgs,
-    /// A role of the namespace.
+    /// Role in the namespace to grant.
     #[arg(long, value_name = "NAME", group = "granted")]
     role: Option<String>,
-    /// A cluster role, such as view, edit or admin.
+    /// ClusterRole to grant, such as view, edit or admin.
     #[arg(long, value_name = "NAME", group = "granted")]
     clusterrole: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct SubjectArgs {
-    /// Its name.
+    /// Name of the binding.
     name: String,
-    /// A user who gets the role; may be given several times.
+    /// User to bind to the role. Can be repeated.
     #[arg(long, value_name = "NAME")]
     user: Vec<String>,
-    /// A group that gets the role; may be given several times.
+    /// Group to bind to the role. Can be repeated.
     #[arg(long, value_name = "NAME")]
     group: Vec<String>,
-    /// A service account that gets the role; may be given several times.
+    /// ServiceAccount to bind to the role. Can be repeated.
     #[arg(long, value_name = "NAMESPACE:NAME", value_parser = account)]
     serviceaccount: Vec<Subject>,
 }

@@ -4,64 +4,64 @@ use clap::{ArgAction, Args, ValueEnum};
 
 #[derive(Debug, Args)]
 pub struct DebugArgs {
-    /// The pod, or node/NAME for a pod that sees that node: its processes, its network, its files below /host.
+    /// Pod to debug, or node/NAME to create a pod with access to the node's processes, network and files (at /host).
     #[arg(value_name = "POD|node/NAME")]
     pub pod: String,
-    /// The image of the debug container.
+    /// Image of the debug container.
     #[arg(long, value_name = "IMAGE", required_unless_present = "copy_to")]
     pub image: Option<String>,
-    /// Whether the node asks a registry: IfNotPresent, Always or Never.
+    /// Image pull policy.
     #[arg(long, value_name = "POLICY", default_value = "IfNotPresent",
         value_parser = ["IfNotPresent", "Always", "Never"])]
     pub image_pull_policy: String,
-    /// Leave the pod alone, and debug in a copy of it with this name: without its labels, annotations and probes.
-    #[arg(long, value_name = "NAME", help_heading = "In a copy")]
+    /// Debug a copy of the pod with this name instead of the original. The copy has no labels, annotations or probes.
+    #[arg(long, value_name = "NAME", help_heading = "Pod copy options")]
     pub copy_to: Option<String>,
-    /// The copy's containers see each other's processes.
+    /// Share the process namespace between the containers of the copy.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1,
-        require_equals = true, default_missing_value = "true", help_heading = "In a copy")]
+        require_equals = true, default_missing_value = "true", help_heading = "Pod copy options")]
     pub share_processes: bool,
-    /// Other images for containers of the copy, such as app=app:debug; *=IMAGE for all.
+    /// Change container images in the copy, such as app=app:debug; *=IMAGE changes all.
     #[arg(
         long = "set-image",
         value_name = "CONTAINER=IMAGE",
         value_delimiter = ',',
         requires = "copy_to",
-        help_heading = "In a copy"
+        help_heading = "Pod copy options"
     )]
     pub set_images: Vec<String>,
-    /// Put the copy on the pod's node.
-    #[arg(long, requires = "copy_to", help_heading = "In a copy")]
+    /// Schedule the copy on the same node as the original.
+    #[arg(long, requires = "copy_to", help_heading = "Pod copy options")]
     pub same_node: bool,
-    /// Delete the pod itself.
-    #[arg(long, requires = "copy_to", help_heading = "In a copy")]
+    /// Delete the original pod.
+    #[arg(long, requires = "copy_to", help_heading = "Pod copy options")]
     pub replace: bool,
-    /// Name of the debug container [default: debugger- and five letters]. In a copy it can be an existing container,
-    /// which then gets --image and the command.
+    /// Name of the debug container [default: debugger- plus a random suffix]. With --copy-to, it can be an existing
+    /// container, which then gets --image and the command.
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub container: String,
-    /// See the processes of this container.
+    /// Share the process namespace of this container.
     #[arg(long, value_name = "CONTAINER", default_value = "", hide_default_value = true)]
     pub target: String,
-    /// Attach, with standard input.
+    /// Attach and pass stdin to the container.
     #[arg(short = 'i', long)]
     pub stdin: bool,
-    /// Give the container a terminal.
+    /// Allocate a TTY for the container.
     #[arg(short = 't', long)]
     pub tty: bool,
-    /// Attach to it [default: with -i].
+    /// Attach to the container [default: true with -i].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub attach: Option<bool>,
-    /// A variable of its environment, NAME=VALUE; may be given several times.
+    /// Environment variable to set in the container. Can be repeated.
     #[arg(long = "env", value_name = "NAME=VALUE")]
     pub env: Vec<String>,
-    /// The rights of the debug container.
+    /// Security profile of the debug container.
     #[arg(long, value_enum, default_value_t = Profile::General)]
     pub profile: Profile,
-    /// Print only the container's output, and no messages of minictl.
+    /// Print only the container's output.
     #[arg(short, long)]
     pub quiet: bool,
-    /// The command to run instead of the image's own, after --.
+    /// Command to run instead of the image's default, after --.
     #[arg(last = true, value_name = "COMMAND")]
     pub command: Vec<String>,
     #[command(flatten)]
@@ -70,9 +70,9 @@ pub struct DebugArgs {
 
 /// Parts of the pod that a copy keeps or leaves out.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "In a copy")]
+#[command(next_help_heading = "Pod copy options")]
 pub struct KeepArgs {
-    /// Keep the labels. Selectors, such as those of disruption budgets, then match the copy too.
+    /// Keep the labels. Selectors, such as those of PodDisruptionBudgets, then match the copy too.
     #[arg(long, requires = "copy_to")]
     pub keep_labels: bool,
     /// Keep the annotations.
@@ -101,17 +101,17 @@ impl DebugArgs {
     }
 }
 
-/// The rights of a debug container.
+/// The privileges of a debug container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Profile {
-    /// Trace processes (SYS_PTRACE).
+    /// Allow tracing processes (SYS_PTRACE).
     General,
-    /// The rights of any container.
+    /// Default container privileges.
     Baseline,
-    /// No capabilities, and not as root.
+    /// Drop all capabilities and run as non-root.
     Restricted,
-    /// Change the network (NET_ADMIN, NET_RAW).
+    /// Allow network administration (NET_ADMIN, NET_RAW).
     Netadmin,
-    /// Everything.
+    /// Full privileges.
     Sysadmin,
 }

@@ -21,7 +21,7 @@ use crate::error::CliError;
 use crate::view::text;
 use crate::{targets, waiting};
 
-/// How long to wait for the node's report that the container has ended.
+/// How long to wait for the node's report that the container has exited.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The characters of generated names. There are no vowels, so that a name cannot spell a word by accident.
 const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
@@ -48,7 +48,7 @@ pub async fn run(connection: &Connection, options: &DebugArgs) -> Result<(), Cli
         return outcome;
     }
 
-    // The container may have ended before minictl could attach to it. Then its node will soon report the exit code.
+    // The container may have exited before minictl could attach to it. Then its node will soon report the exit code.
     let deadline = waiting::deadline(EXIT_TIMEOUT);
     let ended = waiting::within(connection, Kind::Pod, (&connection.namespace, &pod), deadline, |now| {
         Some(terminated_state(status_of(now?.as_pod()?, &container)?)?.exit_code)
@@ -135,7 +135,7 @@ fn generated_name(prefix: &str) -> String {
     name
 }
 
-/// Waits until the container runs or has ended, and returns the pod. Meanwhile prints why the container does not run
+/// Waits until the container runs or has exited, and returns the pod. Meanwhile prints why the container does not run
 /// yet, unless `is_quiet` is true.
 async fn wait_for_start(connection: &Connection, pod: &str, container: &str, is_quiet: bool) -> Result<Pod, CliError> {
     let mut last_reason = String::new();

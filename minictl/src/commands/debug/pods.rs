@@ -16,8 +16,8 @@ const NOBODY: i64 = 65_534;
 /// The path at which a node's debug pod sees the node's root directory.
 const HOST: &str = "/host";
 
-/// The rights that `--profile` gives the container. As in kubectl, `general` adds SYS_PTRACE when debugging a pod, but
-/// not when debugging a node.
+/// The privileges that `--profile` gives the container. As in kubectl, `general` adds SYS_PTRACE when debugging a pod,
+/// but not when debugging a node.
 fn security_context(profile: Profile, is_on_node: bool) -> SecurityContext {
     let more = |names: &[&str]| {
         let add = names.iter().map(|&name| name.to_owned()).collect();
@@ -74,8 +74,8 @@ fn container(options: &DebugArgs, name: &str, is_on_node: bool) -> Result<Contai
 
 /// Makes a copy of a pod for debugging. Also returns the name of the container to debug in. This is either an existing
 /// container, perhaps with another command, or an additional container with the name `new`. Unless the options say
-/// otherwise, the copy has no labels, so that no selector matches it, and no probes, so that no probe ends its
-/// containers. The copy has no helpers: the API server adds those of the Sidecars that select the copy.
+/// otherwise, the copy has no labels, so that no selector matches it, and no probes, so that no probe kills its
+/// containers. The copy has no injected sidecars: the API server adds those of the Sidecars that select the copy.
 pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Pod, String), CliError> {
     let mut pod = pod.clone();
     helpers::edit(&mut pod, Vec::clear);

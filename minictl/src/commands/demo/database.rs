@@ -1,4 +1,4 @@
-//! A chapter of the demo: the shop's database moves to the other node, with its data.
+//! A chapter of the demo: the example shop's database moves to the other node, with its data.
 
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{MoveSpec, Phase, new_object};
@@ -11,20 +11,20 @@ const POD: &str = "db-0";
 const CLAIM: &str = "data-db-0";
 
 /// Needs the running shop.
-pub async fn run(stage: &DemoRunner) -> Result<(), CliError> {
+pub async fn run(runner: &DemoRunner) -> Result<(), CliError> {
     let claim =
         "The database has its data in a directory of one node. A move takes the data and the pod to the other node.";
-    stage.chapter("shop: the database moves", claim).await;
-    let before = stage.until_ready(POD).await?;
-    stage.say(&format!("minictl exec {POD} -- sh -c 'echo coffee >/data/order'"));
-    stage.exec(POD, "db", &["sh", "-c", "echo coffee >/data/order"]).await?;
+    runner.chapter("shop: the database moves", claim).await;
+    let before = runner.until_ready(POD).await?;
+    runner.say(&format!("minictl exec {POD} -- sh -c 'echo coffee >/data/order'"));
+    runner.exec(POD, "db", &["sh", "-c", "echo coffee >/data/order"]).await?;
 
-    stage.say(&format!("minictl volume move {CLAIM}"));
+    runner.say(&format!("minictl volume move {CLAIM}"));
     let spec = MoveSpec { claim: CLAIM.to_owned(), ..MoveSpec::default() };
     let object = new_object(Kind::VolumeMove, &operations::named(NAMESPACE, CLAIM), &spec);
-    stage.client.create_object(object, false).await?;
+    runner.client.create_object(object, false).await?;
     let poll = async || {
-        let object = stage.client.get_object(Kind::VolumeMove, NAMESPACE, CLAIM).await?;
+        let object = runner.client.get_object(Kind::VolumeMove, NAMESPACE, CLAIM).await?;
         let status = operations::progress(&object);
         match status.phase {
             Phase::Succeeded => Ok(Ok(())),
@@ -32,13 +32,13 @@ pub async fn run(stage: &DemoRunner) -> Result<(), CliError> {
             _ => Ok(Err(status.message)),
         }
     };
-    stage.until_some("the claim has moved", poll).await?;
+    runner.until_some("the claim has moved", poll).await?;
 
-    let after = stage.until_ready(POD).await?;
+    let after = runner.until_ready(POD).await?;
     let [from, to] = [&before, &after].map(|pod| pod.node_name().unwrap_or_default());
-    stage.say(&format!("minictl exec {POD} -- cat /data/order"));
-    let (_, order) = stage.exec(POD, "db", &["cat", "/data/order"]).await?;
-    stage.quote(&order);
+    runner.say(&format!("minictl exec {POD} -- cat /data/order"));
+    let (_, order) = runner.exec(POD, "db", &["cat", "/data/order"]).await?;
+    runner.quote(&order);
     let claim = format!("{POD} runs on {to} now, and has the file that it wrote on {from}");
-    stage.prove(&claim, from != to && order == "coffee", &order)
+    runner.prove(&claim, from != to && order == "coffee", &order)
 }

@@ -22,36 +22,36 @@ const HOST: &str = "shop.localhost";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The shop must be running.
-pub async fn run(stage: &DemoRunner, ports: SitePorts) -> Result<(), CliError> {
+pub async fn run(runner: &DemoRunner, ports: SitePorts) -> Result<(), CliError> {
     let claim = "One command gives the shop a host name. The nodes start their gateways only now.";
-    stage.chapter("shop: a host name", claim).await;
-    stage.show_command(&format!("expose deployment/shop --host {HOST}"));
+    runner.chapter("shop: a host name", claim).await;
+    runner.show_command(&format!("expose deployment/shop --host {HOST}"));
     let routes = Routes { hosts: &[HOST.to_owned()], path: "/", service: "shop", port: 80 };
-    stage.client.create_object(routes.new_ingress(NAMESPACE, "shop")?, false).await?;
+    runner.client.create_object(routes.new_ingress(NAMESPACE, "shop")?, false).await?;
     let url = sites::url(HOST, "/", Some(ports));
-    stage.say(&format!("curl {url}"));
-    let page = stage.until_some("the shop answers at its host name", async || Ok(get(ports.http).await)).await?;
-    stage.quote(&page);
-    stage.prove("this machine reaches the shop by its name", page.contains("sells"), &page)?;
+    runner.say(&format!("curl {url}"));
+    let page = runner.until_some("the shop answers at its host name", async || Ok(get(ports.http).await)).await?;
+    runner.quote(&page);
+    runner.prove("this machine reaches the shop by its name", page.contains("sells"), &page)?;
 
-    stage.show_command(&format!("why {url}"));
+    runner.show_command(&format!("why {url}"));
     let question = ExplainRouteRequest { namespace: NAMESPACE.to_owned(), url, ..ExplainRouteRequest::default() };
     let explain = async || {
-        let steps = stage.client.explain_route(question.clone()).await?.steps;
+        let steps = runner.client.explain_route(question.clone()).await?.steps;
         Ok(if steps.iter().any(|step| step.is_wrong) { Err(gateway::steps(&steps)) } else { Ok(steps) })
     };
-    stage.quote(&gateway::steps(&stage.until_some("no step of the request is wrong", explain).await?));
+    runner.quote(&gateway::steps(&runner.until_some("no step of the request is wrong", explain).await?));
 
-    stage.show_command("logs ingress/shop --tail=1");
+    runner.show_command("logs ingress/shop --tail=1");
     let question = AccessLogRequest { namespace: NAMESPACE.to_owned(), name: "shop".to_owned(), ..Default::default() };
     let read_log = async || {
-        let log = stage.client.access_log(question.clone()).await?;
+        let log = runner.client.access_log(question.clone()).await?;
         Ok(log.entries.last().cloned().ok_or_else(|| format!("an empty log, with the problems {:?}", log.problems)))
     };
-    let last = stage.until_some("the log has the request", read_log).await?;
-    stage.quote(&gateway::access(&serde_json::from_slice::<AccessLogEntry>(&last).map_err(objects::unreadable)?));
-    stage.show_command("delete ingress shop");
-    stage.client.delete_object(Kind::Ingress, NAMESPACE, "shop", &DeleteOptions::default()).await?;
+    let last = runner.until_some("the log has the request", read_log).await?;
+    runner.quote(&gateway::access(&serde_json::from_slice::<AccessLogEntry>(&last).map_err(objects::unreadable)?));
+    runner.show_command("delete ingress shop");
+    runner.client.delete_object(Kind::Ingress, NAMESPACE, "shop", &DeleteOptions::default()).await?;
     Ok(())
 }
 

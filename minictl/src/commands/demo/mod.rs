@@ -23,19 +23,19 @@ use runner::DemoRunner;
 
 #[derive(Debug, Args)]
 pub struct DemoArgs {
-    /// Leave the cluster up.
+    /// Leave the cluster running afterwards.
     #[arg(long)]
     pub keep: bool,
-    /// No pauses for reading.
+    /// Don't pause between steps.
     #[arg(long)]
     pub fast: bool,
-    /// The directory with minipod's programs [default: that of minictl].
+    /// Directory with the minipod binaries [default: minictl's directory].
     #[arg(long, value_name = "DIR")]
     pub bin_dir: Option<PathBuf>,
-    /// The image archives [default: those of the installation, else target/images].
+    /// Directory with the image archives [default: the installed ones, or target/images].
     #[arg(long, value_name = "DIR")]
     pub images: Option<PathBuf>,
-    /// The example manifests [default: those of the installation, else deploy/examples].
+    /// Directory with the example manifests [default: the installed ones, or deploy/examples].
     #[arg(long, value_name = "DIR")]
     pub examples: Option<PathBuf>,
 }
@@ -84,7 +84,7 @@ async fn chapters(cluster: &LocalCluster, options: &DemoArgs, ports: SitePorts) 
     let programs = &cluster.options().bin_dir;
     let examples = options.examples.clone().unwrap_or_else(|| built_in::examples(programs));
     let archives = options.images.clone().unwrap_or_else(|| built_in::images_dir(programs));
-    let stage = DemoRunner::new(cluster.client().clone(), examples, options.fast);
+    let runner = DemoRunner::new(cluster.client().clone(), examples, options.fast);
     print_progress!(
         "\n==> load the images of {} into both nodes: there is no registry in this demo",
         archives.display()
@@ -95,13 +95,13 @@ async fn chapters(cluster: &LocalCluster, options: &DemoArgs, ports: SitePorts) 
         print_progress!("    {name}");
     }
 
-    stage.show_nodes().await?;
-    chapters::helloworld(&stage).await?;
-    chapters::co_scheduling(&stage).await?;
-    chapters::shared_data(&stage).await?;
-    chapters::init_order(&stage).await?;
-    chapters::sidecar(&stage).await?;
-    sidecar_rollout::run(&stage, &images).await?;
-    shop::run(&stage, ports).await?;
+    runner.show_nodes().await?;
+    chapters::helloworld(&runner).await?;
+    chapters::co_scheduling(&runner).await?;
+    chapters::shared_data(&runner).await?;
+    chapters::init_order(&runner).await?;
+    chapters::sidecar(&runner).await?;
+    sidecar_rollout::run(&runner, &images).await?;
+    shop::run(&runner, ports).await?;
     Ok(images)
 }

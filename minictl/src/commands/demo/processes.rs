@@ -26,6 +26,6 @@ pub fn of_pod(uid: &str) -> BTreeMap<String, Process> {
         if group.contains(uid) && own { Some((name.to_owned(), (pid, start_ticks(pid)?))) } else { None }
     };
 
-    // A process that ends while it is read is left out.
+    // A process that exits while being read is skipped.
     entries.filter_map(container).collect()
 }

@@ -1,4 +1,4 @@
-//! Helpers of the demo's chapters: they call the API server and print what happens.
+//! Shared by the chapters of `minictl demo`: calls the API server and narrates what happens.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl DemoRunner {
         DemoRunner { client, namespace: NAMESPACE, examples, fast }
     }
 
-    /// The stage for a chapter whose objects are in another namespace.
+    /// A runner for a chapter whose objects are in another namespace.
     pub fn in_namespace(&self, namespace: &'static str) -> DemoRunner {
         DemoRunner { namespace, ..self.clone() }
     }
@@ -55,7 +55,7 @@ impl DemoRunner {
         print_progress!("    {}", text::line(line));
     }
 
-    /// Prints a command of minictl for the stage's namespace.
+    /// Prints a minictl command for the runner's namespace.
     pub fn show_command(&self, arguments: &str) {
         let flag = if self.namespace == NAMESPACE { String::new() } else { format!(" -n {}", self.namespace) };
         self.say(&format!("minictl{flag} {arguments}"));
@@ -165,7 +165,7 @@ impl DemoRunner {
         self.until(name, &format!("{name} runs and is ready"), |pod| pod.condition_true("Ready")).await
     }
 
-    /// Repeats `look` until it returns `Ok(Ok(value))`. `Ok(Err(text))` means "not yet", and `text` says what it found
+    /// Repeats `poll` until it returns `Ok(Ok(value))`. `Ok(Err(text))` means "not yet", and `text` says what it found
     /// instead.
     pub async fn until_some<T>(
         &self,

@@ -8,7 +8,7 @@ use crate::error::CliError;
 use crate::local::SitePorts;
 use crate::view::progress::{self, UpdateProgress};
 
-/// A pod that sends requests to the shop in a loop, and prints each answer.
+/// A pod that sends requests to the shop in a loop, and prints each response.
 const CUSTOMER: &str = "
 apiVersion: v1
 kind: Pod
@@ -23,56 +23,56 @@ spec:
       while true; do wget -qO- http://shop/ || echo FAILED; sleep 0.02; done']
 ";
 
-pub async fn run(stage: &DemoRunner, ports: SitePorts) -> Result<(), CliError> {
+pub async fn run(runner: &DemoRunner, ports: SitePorts) -> Result<(), CliError> {
     let claim = "A Deployment of three pods behind the Service http://shop, with a database in a StatefulSet.\n\
                  All pods are replaced while a customer asks, and no request fails.";
-    stage.chapter("shop: an update under load", claim).await;
-    let objects = stage.read("shop.yaml")?;
+    runner.chapter("shop: an update under load", claim).await;
+    let objects = runner.read("shop.yaml")?;
     for object in &objects {
-        stage.client.create_object(object.clone(), false).await?;
+        runner.client.create_object(object.clone(), false).await?;
     }
-    until_rolled_out(stage).await?;
-    stage.create(CUSTOMER).await?;
-    stage.until_ready("customer").await?;
-    stage.until_logged("customer", "ask", &["version 1"]).await?;
+    until_rolled_out(runner).await?;
+    runner.create(CUSTOMER).await?;
+    runner.until_ready("customer").await?;
+    runner.until_logged("customer", "ask", &["version 1"]).await?;
 
     let patch = r#"{"spec":{"template":{"metadata":{"labels":{"version":"2"}}}}}"#;
-    stage.patch(Kind::Deployment, "shop", patch).await?;
-    until_rolled_out(stage).await?;
+    runner.patch(Kind::Deployment, "shop", patch).await?;
+    until_rolled_out(runner).await?;
     let old = minipod_client::Query::namespace(NAMESPACE).with_labels("app=shop,version=1");
-    stage
+    runner
         .until_some("the old pods are gone", async || {
-            let left = stage.client.list_objects(Kind::Pod, &old).await?.items.len();
+            let left = runner.client.list_objects(Kind::Pod, &old).await?.items.len();
             Ok(if left == 0 { Ok(()) } else { Err(format!("{left} are left")) })
         })
         .await?;
-    let answers = stage.until_logged("customer", "ask", &["version 2"]).await?;
+    let answers = runner.until_logged("customer", "ask", &["version 2"]).await?;
     let [old, new] = ["version 1", "version 2"].map(|version| answers.matches(version).count());
     let claim = format!("no request has failed: {old} answers of version 1, and {new} of version 2");
-    stage.prove(&claim, !answers.contains("FAILED"), &answers)?;
+    runner.prove(&claim, !answers.contains("FAILED"), &answers)?;
 
-    stage.delete("customer").await?;
-    super::host_name::run(stage, ports).await?;
-    super::database::run(stage).await?;
-    stage.say("minictl delete -f shop.yaml");
+    runner.delete("customer").await?;
+    super::host_name::run(runner, ports).await?;
+    super::database::run(runner).await?;
+    runner.say("minictl delete -f shop.yaml");
     for (kind, object) in objects.iter().filter_map(|object| Some((object.kind_of()?, object))) {
-        stage.client.delete_object(kind, NAMESPACE, &object.meta().name, &DeleteOptions::default()).await?;
+        runner.client.delete_object(kind, NAMESPACE, &object.meta().name, &DeleteOptions::default()).await?;
     }
     Ok(())
 }
 
-async fn until_rolled_out(stage: &DemoRunner) -> Result<(), CliError> {
-    stage.say("minictl rollout status deployment/shop");
+async fn until_rolled_out(runner: &DemoRunner) -> Result<(), CliError> {
+    runner.say("minictl rollout status deployment/shop");
     let mut shown = String::new();
     let poll = async || {
-        let shop = stage.client.get_object(Kind::Deployment, NAMESPACE, "shop").await?;
+        let shop = runner.client.get_object(Kind::Deployment, NAMESPACE, "shop").await?;
         let (UpdateProgress::InProgress(state) | UpdateProgress::Stuck(state)) = progress::of(&shop) else {
             return Ok(Ok(()));
         };
         if std::mem::replace(&mut shown, state.clone()) != state {
-            stage.quote(&state);
+            runner.quote(&state);
         }
         Ok(Err(state))
     };
-    stage.until_some("the shop is rolled out", poll).await
+    runner.until_some("the shop is rolled out", poll).await
 }

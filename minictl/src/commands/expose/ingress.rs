@@ -1,4 +1,4 @@
-//! The Ingress of `expose --host`: makes a new one, or adds rules to an existing one.
+//! The Ingress of `expose --host`: builds a new one, or adds rules to an existing one.
 
 use minipod_api_types::{HTTPIngressPath, Ingress, IngressRule, IngressSpec, IngressTLS, PathType};
 use minipod_proto::Kind;
@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::error::CliError;
 use crate::{objects, sites};
 
-/// Parses the path of a rule. A gateway compares it with the normal form of a request's path.
+/// Parses the path of a rule. A gateway compares it with the normalized request path.
 pub fn path(text: &str) -> Result<String, String> {
     if !text.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#*".contains(&byte)) {
         return Err("want a path such as /api, in ASCII, without a space, ?, # or *".to_owned());
@@ -86,7 +86,7 @@ impl Routes<'_> {
             rule.http.get_or_insert_default().paths.push(new);
             spec.rules.push(rule);
 
-            // A host in `tls` gets a redirect to port 443. A cluster on this machine does not have that port.
+            // A host in `tls` gets a redirect to port 443. A local cluster does not listen on that port.
             if !sites::is_localhost(host) && !spec.tls.iter().any(|tls| tls.hosts.contains(host)) {
                 spec.tls.push(IngressTLS { hosts: vec![host.clone()], ..IngressTLS::default() });
             }

@@ -1,5 +1,5 @@
 //! `expose`: creates a Service that selects the pods of a workload, or the pods with the labels of one pod. With a host
-//! name, it also writes an Ingress that leads to the Service.
+//! name, it also writes an Ingress that routes to the Service.
 
 pub(super) mod ingress;
 mod service;
@@ -22,35 +22,35 @@ use ingress::Routes;
 pub struct ExposeArgs {
     #[command(flatten)]
     pub workload: OneObjectArgs,
-    /// Also lead the requests for this host name to the Service, with HTTPS; may be given several times.
+    /// Also create an Ingress that routes this hostname to the Service, with HTTPS. Can be repeated.
     #[arg(long = "host", value_name = "HOST", value_parser = sites::host)]
     pub hosts: Vec<String>,
-    /// Lead only this path of the hosts, and the paths below it, to the Service [default: /].
+    /// Route only this path prefix to the Service [default: /].
     #[arg(long, requires = "hosts", value_parser = ingress::path)]
     pub path: Option<String>,
-    /// The port of the Service [default: all ports that the containers name].
+    /// Port of the Service [default: all declared container ports].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
-    /// The number or the name of the pods' port [default: --port].
+    /// Container port to send traffic to, by number or name [default: --port].
     #[arg(long, value_name = "PORT", requires = "port")]
     pub target_port: Option<String>,
-    /// The protocol of --port.
+    /// Protocol of --port.
     #[arg(long, default_value = "TCP", value_parser = ["TCP", "UDP", "SCTP"])]
     pub protocol: String,
-    /// NodePort also opens a high port on all nodes. LoadBalancer opens the Service's own port there too.
+    /// Service type. NodePort opens a high port on every node; LoadBalancer also opens the Service port there.
     #[arg(long = "type", value_name = "TYPE", default_value = "ClusterIP", value_parser = ["ClusterIP", "NodePort", "LoadBalancer"])]
     pub kind: String,
-    /// The name of the Service and of the Ingress [default: that of the object].
+    /// Name of the Service and the Ingress [default: the name of the exposed resource].
     #[arg(long)]
     pub name: Option<String>,
-    /// The address of the Service, or None for a headless one [default: a free one].
+    /// Cluster IP of the Service, or None for a headless Service [default: allocated automatically].
     #[arg(long, value_name = "IP")]
     pub cluster_ip: Option<String>,
-    /// Let the server check everything, and store nothing; client: only read from the server.
+    /// Validate the request on the server without persisting it. With client, only read from the server.
     #[arg(
         long,
         value_enum,
-        value_name = "WHERE",
+        value_name = "MODE",
         num_args = 0..=1,
         require_equals = true,
         default_value = "none",
@@ -58,7 +58,7 @@ pub struct ExposeArgs {
         hide_default_value = true
     )]
     pub dry_run: DryRun,
-    /// How to print the Service and the Ingress [default: one line each, and the URLs].
+    /// Output format [default: one line per object, and the URLs].
     #[arg(short, long, value_enum)]
     pub output: Option<SimpleFormat>,
 }
@@ -110,7 +110,7 @@ pub async fn run(connection: &Connection, options: &ExposeArgs) -> Result<(), Cl
     Ok(())
 }
 
-/// Decides whether the Service is new. Only a route may use an existing one.
+/// Decides whether to create the Service. An existing one is reused only with `--host`.
 async fn plan_service(
     connection: &Connection,
     options: &ExposeArgs,

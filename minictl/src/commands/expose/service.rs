@@ -1,4 +1,4 @@
-//! The Service of `expose`: makes a new one, or checks that an existing one fits.
+//! The Service of `expose`: builds a new one, or checks that an existing one is compatible.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ impl ExposeArgs {
     }
 }
 
-/// The port of a Service that a route leads to: the wanted one, the only one, the one named `http`, or 80.
+/// The port of a Service that a route targets: the requested one, the only one, the one named `http`, or 80.
 pub fn http_port(service: &Object, wanted: Option<u16>) -> Result<u16, CliError> {
     let spec = spec_of(service)?;
     let number = |port: &ServicePort| u16::try_from(port.port).ok();
@@ -76,7 +76,7 @@ pub fn http_port(service: &Object, wanted: Option<u16>) -> Result<u16, CliError>
 /// The pods of a workload, or one pod.
 pub struct ExposedPods<'a> {
     object: &'a Object,
-    /// The labels that select them; empty if the workload's selector is not a plain one.
+    /// The labels that select them; empty if the workload's selector is not a simple label match.
     selector: BTreeMap<String, String>,
     /// The pod, or the template of the pods.
     template: Json,

@@ -1,4 +1,5 @@
-//! `gateway check`: says for each Ingress whether the gateway serves it as its former controller did.
+//! `minictl gateway check`: a migration check. Reports for each Ingress whether minipod's built-in gateway serves it as
+//! the previous ingress controller did.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +21,13 @@ use crate::manifests;
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// A file or a directory with Ingresses, or - for standard input. Without it: the Ingresses of the cluster.
+    /// File or directory with Ingresses, or - for stdin [default: the Ingresses in the cluster].
     #[arg(short, long = "filename", value_name = "FILE")]
     files: Vec<String>,
-    /// Also read the directories below a directory.
+    /// Process the directories given with -f recursively.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Ask no cluster for its hosts, settings, Services and Secrets.
+    /// Don't query the cluster for hostnames, settings, Services and Secrets.
     #[arg(long, requires = "files")]
     offline: bool,
 }
@@ -114,7 +115,7 @@ async fn stored(connection: &Connection) -> Result<Vec<Object>, ClientError> {
     Ok(all)
 }
 
-/// The Ingresses of the gateway's classes, and of the classes that move to it. Names the latter.
+/// The Ingresses of the gateway's classes, and of the classes that migrate to it. Prints the latter.
 fn served_after_move(known: &ObjectCache, checked: &BTreeSet<String>) -> Vec<Ingress> {
     let classes = ingress::classes(of_kind(known, Kind::IngressClass));
     let all = || of_kind(known, Kind::Ingress);
@@ -130,7 +131,8 @@ fn served_after_move(known: &ObjectCache, checked: &BTreeSet<String>) -> Vec<Ing
     all().filter(|it| is_served(ingress::class(it))).map(|it| Ingress::of(it, &classes)).collect()
 }
 
-/// Decides again until it has each object that the decision asks for. Also says whether the user may read them all.
+/// Evaluates the Ingresses, fetching referenced objects and repeating until none is missing. Also returns whether the
+/// user may read them all.
 async fn notes(
     client: Option<&Client>,
     ingresses: &[Ingress],

@@ -1,5 +1,6 @@
-//! The records that say which namespace has which host name. A record's key is the host with `_` for `*`, because the
-//! key of a ConfigMap cannot have a `*`. Its value is `NAMESPACE`, `NAMESPACE used` or `NAMESPACE until TIME`.
+//! The gateway's hostname ownership records, which assign each hostname to a namespace. A record's key is the host with
+//! `_` for `*`, because the key of a ConfigMap cannot have a `*`. Its value is `NAMESPACE`, `NAMESPACE used` or
+//! `NAMESPACE until TIME`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! `gateway`: the administrator's commands for the gateway. They read and change ConfigMaps in `kube-system`.
+//! `minictl gateway`: administers the built-in proxy that serves Ingresses and Gateways. The commands read and update
+//! ConfigMaps in `kube-system`.
 
 mod check;
 mod hosts;
@@ -21,38 +22,38 @@ use settings::Change;
 
 #[derive(Debug, Subcommand)]
 pub enum GatewayCommand {
-    /// Print the certificate of the CA that signs for private names, such as shop.localhost and shop.internal.
+    /// Print the CA certificate for private hostnames, such as shop.localhost and shop.internal.
     Ca,
-    /// Say for each Ingress whether the gateway serves it as its former controller did, and what to write instead.
+    /// Check Ingresses from another ingress controller for compatibility, and suggest changes.
     Check(check::CheckArgs),
-    /// List which namespace has which host name.
+    /// List hostnames and the namespaces that own them.
     Hosts,
-    /// Give a host name to a namespace. The Ingresses of other namespaces lose it.
+    /// Assign a hostname to a namespace. Ingresses in other namespaces can no longer use it.
     Give {
-        /// A name, a wildcard such as *.example.org, or * for rules without a host and for default backends.
+        /// Hostname, a wildcard such as *.example.org, or * for rules without a host and for default backends.
         #[arg(value_parser = hosts::parse)]
         host: String,
-        /// The namespace that gets it.
+        /// Namespace to assign it to.
         #[arg(value_name = "NAMESPACE", value_parser = hosts::namespace)]
         owner: String,
     },
-    /// Take a host name from its namespace. The next Ingress that uses the name gets it.
+    /// Release a hostname from its namespace. The next Ingress that uses it takes ownership.
     Release {
-        /// A host of `minictl gateway hosts`.
+        /// Hostname, as listed by `minictl gateway hosts`.
         #[arg(value_parser = hosts::parse)]
         host: String,
     },
-    /// Get a new certificate for a host now. The present one serves until the new one is there.
+    /// Renew a host's TLS certificate now. The current one is served until the new one is issued.
     Renew {
-        /// A host, or a wildcard of the setting default-certificate.
+        /// Hostname, or a wildcard from the default-certificate setting.
         #[arg(value_parser = hosts::parse)]
         host: String,
     },
-    /// List the settings, with their values and meanings.
+    /// List the gateway settings with their values and descriptions.
     Settings,
-    /// Change settings, or remove them.
+    /// Set or unset gateway settings.
     Set {
-        /// KEY=VALUE, KEY=@FILE for the content of a file, or KEY- to remove the setting.
+        /// KEY=VALUE, KEY=@FILE to read the value from a file, or KEY- to unset.
         #[arg(required = true, value_name = "KEY=VALUE")]
         changes: Vec<String>,
     },
@@ -81,7 +82,7 @@ pub async fn run(connection: &Connection, command: &GatewayCommand) -> Result<()
 }
 
 async fn give(connection: &Connection, host: &str, owner: &str) -> Result<(), CliError> {
-    // A mistyped namespace would take a working site from its team.
+    // A mistyped namespace would take a working site away from its owner.
     connection.client.get_object(minipod_proto::Kind::Namespace, "", owner).await?;
     let key = hosts::key(host);
     let before = read(connection, HOSTS).await?.remove(&key);

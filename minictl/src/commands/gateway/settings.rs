@@ -1,4 +1,4 @@
-//! The administrator's settings of the gateway: their keys, their meanings and the form of their values.
+//! The settings of `minictl gateway set`: their keys, descriptions and value formats.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,7 +21,7 @@ const LABEL_DOMAIN: &str = "node-restriction.kubernetes.io";
 struct Setting {
     key: &'static str,
     meaning: &'static str,
-    /// The right form of a value, for an error.
+    /// The expected format of a value, for error messages.
     form: &'static str,
     is_valid: fn(&str) -> bool,
 }
@@ -235,7 +235,7 @@ fn read_file(path: &str) -> Result<String, CliError> {
     Ok(text.trim().to_owned())
 }
 
-/// All settings with their values in `stored`, and then the keys that are no settings.
+/// All settings with their values in `stored`, and then any unknown keys.
 pub fn table(stored: &BTreeMap<String, String>) -> Table {
     let shown = |value: &String| match value.lines().count() {
         lines @ 2.. => format!("<{lines} lines>"),

@@ -12,32 +12,31 @@ use minipod_columns::jsonpath::Path;
 pub struct GetArgs {
     #[command(flatten)]
     pub target: TargetArgs,
-    /// How to print them: wide, json, yaml, name, jsonpath=TEMPLATE, custom-columns=TITLE:PATH,… [default: a table].
+    /// Output format: wide, json, yaml, name, jsonpath=TEMPLATE or custom-columns=TITLE:PATH,… [default: a table].
     #[arg(short, long, value_name = "FORMAT")]
     pub output: Option<Format>,
-    /// Go on and print every change.
+    /// After listing, watch for changes.
     #[arg(short, long)]
     pub watch: bool,
-    /// Print only changes.
+    /// Watch for changes without listing first.
     #[arg(long)]
     pub watch_only: bool,
-    /// With -w, say of each object whether it was ADDED, MODIFIED or DELETED: in a column, or as {"type": …, "object":
-    /// …}.
+    /// With -w, include the event type (ADDED, MODIFIED or DELETED), as a column or as {"type": …, "object": …}.
     #[arg(long)]
     pub output_watch_events: bool,
-    /// In the order of this value, such as .metadata.creationTimestamp.
+    /// Sort by this JSONPath expression, such as .metadata.creationTimestamp.
     #[arg(long, value_name = "PATH", value_parser = Path::parse)]
     pub sort_by: Option<Path>,
-    /// No error if an object does not exist.
+    /// Treat a missing resource as success.
     #[arg(long)]
     pub ignore_not_found: bool,
-    /// Leave out the header line.
+    /// Don't print headers.
     #[arg(long)]
     pub no_headers: bool,
-    /// A column for each of these labels, such as app,tier.
+    /// Labels to show as columns, such as app,tier.
     #[arg(short = 'L', long, value_name = "LABEL", value_delimiter = ',')]
     pub label_columns: Vec<String>,
-    /// Labels as the last column.
+    /// Show all labels as the last column.
     #[arg(long)]
     pub show_labels: bool,
 }

@@ -1,4 +1,5 @@
-//! `get` for custom resources. The server makes their table, because the CustomResourceDefinition defines the columns.
+//! `get` for custom resources. The server renders their table, because the CustomResourceDefinition defines the
+//! columns.
 
 use minipod_columns::jsonpath::join;
 use minipod_kube_schema::{elements, text};

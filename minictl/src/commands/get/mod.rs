@@ -50,7 +50,7 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
             let query = options.target.select.query(connection, target.kind);
             match connection.client.list_objects(target.kind, &query).await {
                 Ok(list) => found.extend(list.items),
-                // A kind that only `all` has added does not make the command fail. The user may lack the right, the
+                // A kind that only `all` has added does not make the command fail. The user may lack permission, the
                 // kind may lack the field of a selector, and a server of version 0.1.0 lacks the kind.
                 Err(error @ (ClientError::Denied { .. } | ClientError::Invalid { .. })) if !named.contains(target) => {
                     print_warning!("{} are left out: {error}", target.kind.plural());

@@ -16,7 +16,7 @@ pub fn sort(objects: &mut Vec<Object>, by: &Path) {
     let quantity = |value: &Value| value.as_str()?.parse::<Quantity>().ok();
 
     // The values are compared as quantities only if all of them are quantities. A decision for each pair could make the
-    // order cyclic: 1k before 9x and 9x before 900 as texts, but 900 before 1k as quantities.
+    // order cyclic: 1k before 9x and 9x before 900 as strings, but 900 before 1k as quantities.
     if keyed.iter().filter_map(|(value, _)| value.as_ref()).all(|value| quantity(value).is_some()) {
         keyed.sort_by_cached_key(|(value, _)| value.as_ref().and_then(quantity));
     } else {
@@ -37,7 +37,7 @@ fn compare(left: Option<&Value>, right: Option<&Value>) -> Ordering {
     }
 }
 
-/// Compares texts, and treats each run of digits as a number: `node-9` comes before `node-10`.
+/// Compares strings, and treats each run of digits as a number: `node-9` comes before `node-10`.
 fn compare_naturally(left: &str, right: &str) -> Ordering {
     let (mut left, mut right) = (left, right);
     loop {

@@ -18,11 +18,11 @@ use crate::targets::Target;
 use crate::view::table::Table;
 use crate::{objects, waiting};
 
-/// Pause before a broken watch starts again.
+/// Delay before a broken watch reconnects.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// Prints the objects, then every change, until the user ends minictl. After a lost connection, the watch resumes with
-/// the first change that was not printed. If the server no longer has that change, all objects are printed again.
+/// Prints the objects, then every change, until the user interrupts minictl. After a lost connection, the watch resumes
+/// with the first change that was not printed. If the server no longer has that change, all objects are printed again.
 pub async fn run(connection: &Connection, options: &GetArgs, target: &Target) -> Result<(), CliError> {
     let mut query = options.target.select.query(connection, target.kind);
     match target.names.as_slice() {

@@ -1,4 +1,5 @@
-//! Lists the files of an image archive with their digests, and reads the wanted ones. Only nodes understand the images.
+//! For `minictl image load`: lists the files of an image archive with their digests, and streams the requested ones.
+//! Only the nodes parse the images.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,17 +17,17 @@ use sha2::{Digest as _, Sha256};
 
 use crate::error::CliError;
 
-/// The API server takes a list of at most so many files. A tar file with more is sent as a whole.
+/// The maximum number of files that the API server accepts in a listing. An archive with more is sent whole.
 const MAX_FILES: usize = 10_000;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 pub const ARCHIVE_HINT: &str = "an image archive is one tar file: an OCI layout or a root file system";
 
-/// The place of an archive.
+/// Where an archive is read from.
 pub enum ArchiveSource {
     /// A file, or `-` for standard input.
     Path(PathBuf),
-    /// The output of a program.
+    /// The output of a subprocess.
     Pipe {
         /// Names the pipe in messages, such as `standard input`.
         name: String,
@@ -37,16 +38,16 @@ pub enum ArchiveSource {
 /// An archive whose files are hashed.
 pub struct ListedArchive {
     pub files: Vec<ListedFile>,
-    /// The archive as it came, and its length.
+    /// The unmodified archive and its length.
     original: (Arc<File>, u64),
-    /// The file that has the blobs: the original, or its inflated copy.
+    /// The file that has the blobs: the original, or its decompressed copy.
     content: Arc<File>,
-    /// The place of each blob in `content`, by its digest.
+    /// The byte range of each blob in `content`, by its digest.
     blobs: BTreeMap<String, Range<u64>>,
 }
 
 impl ListedArchive {
-    /// Blocks. A pipe and a compressed archive go through temporary files, which have no name.
+    /// Reads and hashes the archive (blocking). Pipes and compressed archives are spooled to anonymous temporary files.
     pub fn read(source: ArchiveSource) -> Result<ListedArchive, CliError> {
         let (name, original) = open(source)?;
         let unreadable = || CliError::file("read", &name);
@@ -98,7 +99,7 @@ impl ListedArchive {
         Ok((chunks(Arc::clone(&self.content), ranges), bytes))
     }
 
-    /// The archive as it came, and its size.
+    /// Streams the unmodified archive. Also returns its size.
     pub fn whole(&self) -> (impl Stream<Item = io::Result<Bytes>> + Send + use<>, u64) {
         let (file, bytes) = &self.original;
         (chunks(Arc::clone(file), Vec::from_iter(std::iter::once(0..*bytes))), *bytes)
@@ -156,7 +157,8 @@ fn inflater(mut file: &File) -> io::Result<Option<Box<dyn Read + '_>>> {
     })
 }
 
-/// The place of each file of an OCI layout or of `docker save`. `None` for anything else, which a node judges.
+/// The byte range of each file in an OCI layout or `docker save` archive. `None` for any other format, which is left to
+/// the node to validate.
 fn image_files(mut file: &File) -> io::Result<Option<BTreeMap<String, Range<u64>>>> {
     let length = file.metadata()?.len();
     file.rewind()?;
@@ -214,7 +216,7 @@ fn normalize_path(path: &str) -> String {
     parts.join("/")
 }
 
-/// A place of a file, cut into the pieces of one message each.
+/// Splits a byte range into chunks of one message each.
 fn frames(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     range.clone().step_by(BLOB_FRAME_BYTES).map(move |start| start..range.end.min(start + BLOB_FRAME_BYTES as u64))
 }

@@ -1,4 +1,4 @@
-//! `image ls`: lists the images of the nodes, and the copies of the cluster's images.
+//! `minictl image ls`: lists the images on the nodes, and the replicas of cluster images (those from `image load`).
 
 use clap::Args;
 use minipod_client::Query;
@@ -16,10 +16,10 @@ const NO_IMAGES: &str = "there are no images; load one: minictl image load FILE"
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// A node; may be given several times [default: every ready one].
+    /// Limit to this node. Can be repeated [default: all ready nodes].
     #[arg(long = "node", value_name = "NAME")]
     nodes: Vec<String>,
-    /// Print only the copies of the cluster's images, and on standard output.
+    /// Print only the replicas of images loaded into the cluster, on stdout.
     #[arg(long)]
     copies: bool,
 }

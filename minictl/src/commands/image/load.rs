@@ -1,4 +1,4 @@
-//! `image load`: gives an image archive to the cluster, or to chosen nodes.
+//! `minictl image load`: uploads an image archive to the cluster, which replicates it, or only to specific nodes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,17 +21,16 @@ use crate::view::text::{self, size};
 
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    /// The archive, - for standard input.
+    /// Image archive, or - for stdin.
     pub file: PathBuf,
-    /// Only into this node, which passes the image to no other one; may be given several times [default: the image
-    /// belongs to the cluster].
+    /// Load only into this node, without distributing the image. Can be repeated [default: the whole cluster].
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
-    /// The image's name; needed for a plain root file system.
+    /// Image name. Required for a bare root filesystem.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub name: String,
-    /// A word of the entrypoint of a plain root file system; may be given several times.
-    #[arg(long, value_name = "WORD", allow_hyphen_values = true)]
+    /// Entrypoint for a bare root filesystem. Repeat for each argument.
+    #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     pub entrypoint: Vec<String>,
 }
 
@@ -41,7 +40,7 @@ pub struct LoadedImages {
     pub sent_bytes: u64,
 }
 
-/// One name of an archive, for one architecture.
+/// One image name in an archive, for one architecture.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoadedImage {
     /// With its registry and its tag.
@@ -51,7 +50,7 @@ pub struct LoadedImage {
 }
 
 struct ClusterLoad {
-    /// Its nodes include the older ones. It has no images if the cluster cannot keep any.
+    /// Includes nodes that run older versions. Has no images if the cluster cannot store any.
     summary: ClusterImageLoadSummary,
     sent_bytes: u64,
     /// The part of the archive that the cluster had already.
@@ -97,7 +96,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
     table.print(results.len())
 }
 
-/// The remedy for a node's error, if the archive has caused that error.
+/// A hint for a node's error, if the archive has caused that error.
 fn advice(error: &str) -> Option<&'static str> {
     let known = [
         ("but the content is", "the archive is damaged, not the node: save the image again"),

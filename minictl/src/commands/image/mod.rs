@@ -25,20 +25,20 @@ use save::SaveArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {
-    /// Load an image archive (OCI layout, docker save, or a plain root file system, as tar) into the cluster.
-    /// Only the layers that the cluster lacks are sent.
+    /// Load a tar archive (OCI layout, docker save, or a bare root filesystem) into the cluster. Only missing layers
+    /// are uploaded.
     Load(LoadArgs),
-    /// Let nodes pull an image from its registry, even if they have it already.
+    /// Pull an image from its registry onto nodes, even if they already have it.
     Pull(PullArgs),
-    /// Write images to a file: an OCI layout that docker and podman load too.
+    /// Save images to an OCI archive, which docker and podman can also load.
     Save(SaveArgs),
-    /// Remove names of images; an image without a name is deleted unless a pod uses it. Without --node, the
-    /// copies of a loaded image go too.
+    /// Untag images, and delete those left without a tag unless a pod uses them. Without --node, the cluster's replicas
+    /// of a loaded image are removed too.
     #[command(name = "rm", visible_alias = "delete", alias = "remove")]
     Remove(RemoveArgs),
-    /// Remove images that no pod of their node uses and whose names have moved to newer ones.
+    /// Remove dangling images: those that no pod on their node uses and whose tags have moved to newer images.
     Prune(PruneArgs),
-    /// List the images of the nodes, and the copies that the cluster keeps.
+    /// List the images on the nodes, and the replicas of images loaded into the cluster.
     #[command(visible_alias = "list")]
     Ls(ListArgs),
 }

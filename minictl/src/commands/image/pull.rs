@@ -15,12 +15,12 @@ use crate::view::text::size;
 
 #[derive(Debug, Args)]
 pub struct PullArgs {
-    /// The image, as a manifest names it.
+    /// Image reference, as in a pod spec.
     pub image: String,
-    /// A node; may be given several times [default: every ready one].
+    /// Pull on this node. Can be repeated [default: all ready nodes].
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
-    /// A Secret with credentials for the registry, as a pod's imagePullSecrets name it [default: the nodes' own].
+    /// Image pull Secret with the registry credentials [default: the nodes' own credentials].
     #[arg(long, value_name = "NAME")]
     pub secret: Option<String>,
 }

@@ -17,26 +17,26 @@ use crate::view::text::size;
 
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Names, or digests.
+    /// Image names or digests.
     #[arg(required = true)]
     pub images: Vec<String>,
-    /// A node; may be given several times [default: every ready one].
+    /// Limit to this node. Can be repeated [default: all ready nodes].
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// A node; may be given several times [default: every ready one].
+    /// Limit to this node. Can be repeated [default: all ready nodes].
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
-    /// Also remove images that have a name. The cluster keeps its copies of loaded images, but an image that was
-    /// loaded with --node must then be loaded again.
+    /// Remove all unused images, not just dangling ones. The cluster keeps its replicas of loaded images, but images
+    /// loaded with --node must be loaded again.
     #[arg(short, long)]
     pub all: bool,
 }
 
-/// Removes names of images. Fails if no node has any of them.
+/// Untags images. Fails if no node has any of them.
 pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), CliError> {
     let RemoveArgs { images, nodes } = options;
     let references = with_whole_digests(connection, images, nodes).await?;
@@ -68,13 +68,13 @@ fn uses(pod: &Pod, reference: &str) -> bool {
     !pod.is_terminal() && parts.any(|part| images::key(part) == images::key(reference))
 }
 
-/// The digits of a digest that is cut off, as in the tables.
+/// The hex digits of an abbreviated digest, as shown in tables.
 fn short_digits(reference: &str) -> Option<&str> {
     let digits = reference.strip_prefix("sha256:").unwrap_or(reference);
     ((12..64).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(digits)
 }
 
-/// Completes the short digests. The name of an image goes before a digest that begins with it.
+/// Expands abbreviated digests. An image name takes precedence over a digest with that prefix.
 async fn with_whole_digests(
     connection: &Connection,
     references: &[String],

@@ -15,14 +15,13 @@ use crate::output_file;
 
 #[derive(Debug, Args)]
 pub struct SaveArgs {
-    /// Names or digests. The file keeps the names that you give. An image that you name by its digest keeps all of
-    /// its names.
+    /// Image names or digests. The archive keeps the names that you specify, or all names of an image given by digest.
     #[arg(required = true)]
     pub images: Vec<String>,
-    /// The file, - for standard output.
+    /// Output file, or - for stdout.
     #[arg(short, long, value_name = "FILE")]
     pub output: PathBuf,
-    /// A node to take them from; may be given several times [default: any that is ready and has them all].
+    /// Node to export from. Can be repeated [default: any ready node that has all the images].
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
 }

@@ -1,4 +1,5 @@
-//! `logs` for pods that are gone: finds them on the nodes, chooses among them, and prints their logs.
+//! `minictl logs --gone`: finds deleted pods (`GonePod` in the API) whose logs the nodes have retained, chooses among
+//! them, and prints their logs.
 
 use minipod_client::ClientError;
 use minipod_proto::v1::{FindGonePodsRequest, GonePod, GonePodList, Time};
@@ -13,7 +14,7 @@ use crate::error::CliError;
 use crate::view::deleted_pods;
 use crate::{sleep_workloads, targets};
 
-/// Lists or prints the logs of gone pods, as `--gone`, `--list` and `--uid` ask.
+/// Lists or prints the logs of deleted pods, as `--gone`, `--list` and `--uid` ask.
 pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOutput) -> Result<(), CliError> {
     let request = search(connection, options.pod.as_deref())?;
     let is_of_name = !request.pod.is_empty();
@@ -41,7 +42,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
         return print_table_or(&deleted_pods::table(&list.pods, now()), &crate::view::text::line(&nothing));
     }
 
-    // The newest failure says most about a workload.
+    // For a workload, the most recent failure is the most informative.
     let failed = list.pods.iter().find(|pod| pod.has_failed && !is_of_name);
     let Some(best) = failed.or(list.pods.first()) else {
         return Err(CliError::failed(nothing, hint));
@@ -61,9 +62,9 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
     Ok(())
 }
 
-/// Adds a hint at the gone pods to an error of `logs` without `--gone`, if they may be what the user wants.
+/// Adds a hint about deleted pods to an error of `logs` without `--gone`, if they may be what the user wants.
 ///
-/// The error stays. A script that waits for a pod's line must not get that of an earlier pod of the same name.
+/// It remains an error: a script that waits for a log line must not get one from an earlier pod of the same name.
 pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliError) -> CliError {
     let word = options.pod.as_deref();
     let Some((word, request)) = word.zip(search(connection, word).ok()) else { return error };
@@ -84,7 +85,7 @@ pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliEr
     CliError::failed(error.sentence(), hint)
 }
 
-/// Whether the error says that a pod or a workload is missing. The errors about single logs begin with no kind.
+/// Whether the error says that a pod or a workload is missing. Errors about individual logs do not start with a kind.
 fn is_missing(error: &CliError) -> bool {
     let CliError::Client(ClientError::NotFound { message, .. }) = error else { return false };
     message.split(' ').next().and_then(Kind::from_name).is_some_and(|kind| kind != Kind::Namespace)
@@ -94,7 +95,7 @@ fn now() -> Time {
     Time::from(minipod_clock::now())
 }
 
-/// The search for `NAME`, `KIND/NAME`, or without a word for all gone pods of the namespace.
+/// The query for `NAME` or `KIND/NAME`, or without an argument for all deleted pods in the namespace.
 fn search(connection: &Connection, word: Option<&str>) -> Result<FindGonePodsRequest, CliError> {
     let all = FindGonePodsRequest { namespace: connection.namespace.clone(), ..FindGonePodsRequest::default() };
     let Some(word) = word else { return Ok(all) };
@@ -113,7 +114,7 @@ fn search(connection: &Connection, word: Option<&str>) -> Result<FindGonePodsReq
     }
 }
 
-/// Asks the nodes, and warns about those that do not answer.
+/// Queries the nodes, and warns about unreachable ones.
 async fn find(connection: &Connection, request: FindGonePodsRequest) -> Result<GonePodList, CliError> {
     let list = match connection.client.find_gone_pods(request).await {
         Err(ClientError::Unsupported { .. }) => {

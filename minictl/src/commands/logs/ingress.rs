@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::view::gateway;
 use crate::{objects, sites};
 
-/// The pause between two questions with `--follow`.
+/// The polling interval with `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::RouteObject<'_>) -> Result<(), CliError> {

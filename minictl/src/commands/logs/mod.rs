@@ -1,4 +1,4 @@
-//! `logs`: prints the log of one container, of many at the same time, of gone pods, or of an Ingress or a route.
+//! `logs`: prints the log of one container, of many at the same time, of deleted pods, or of an Ingress or a route.
 
 mod deleted;
 mod ingress;
@@ -84,7 +84,7 @@ async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut
     failure.filter(|_| !options.ignore_errors).map_or(Ok(()), |error| Err(error.into()))
 }
 
-/// Prints one log until it ends. `logs` is the answer to `request`.
+/// Prints one log until it ends. `logs` is the response to `request`.
 async fn print_log(
     logs: Result<Logs, ClientError>,
     request: &LogsRequest,
@@ -131,7 +131,7 @@ fn report_log_error(request: &LogsRequest, error: &ClientError) {
     print_stderr!("error: the log of {} has ended: {}", text::line(&what), text::line(&error.to_string()));
 }
 
-/// Sends the pieces of one log to the task that prints all logs.
+/// Sends the chunks of one log to the task that prints all logs.
 async fn follow(
     mut logs: Logs,
     mut lines: LineBuffer,

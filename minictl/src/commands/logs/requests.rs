@@ -20,86 +20,85 @@ use crate::{sleep_workloads, targets, waiting};
 
 /// With a selector and without `--tail`, `logs` prints this many lines from the end of each log, as kubectl does.
 const SELECTED_TAIL: i64 = 10;
-/// Pause between two checks whether a selected pod has started.
+/// How often to check whether a selected pod has started.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The records of gone pods have no labels, and no such pod starts.
+/// Flags that do not apply to deleted pods: their records have no labels, and they never start.
 const NOT_FOR_DELETED_PODS: [&str; 2] = ["selector", "pod_running_timeout"];
 
 #[derive(Debug, Args)]
 pub struct LogsArgs {
-    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web; or ingress/NAME for its requests.
+    /// Pod name, a workload or Service to pick a pod from (such as deploy/web), or ingress/NAME for its access log.
     pub pod: Option<String>,
-    /// The container, as with -c.
+    /// Container name; same as -c.
     #[arg(value_name = "CONTAINER", conflicts_with_all = ["container", "all_containers"])]
     pub named: Option<String>,
-    /// Print the logs of the pods with these labels instead, such as app=web.
+    /// Select pods by label instead, such as app=web.
     #[arg(short = 'l', long, value_name = "SELECTOR", default_value = "", hide_default_value = true)]
     pub selector: String,
-    /// Print the logs of all pods of the workload, of all that -l selects, or else of the namespace; with --prefix.
+    /// Print the logs of all pods of the workload, of the selector, or else of the namespace. Implies --prefix.
     #[arg(long)]
     pub all_pods: bool,
-    /// Read a pod that is gone: the last one of this name, or the workload's last one that has failed, else its last
-    /// one. Without a pod or workload: list the gone pods. Nodes keep the ends of their logs for a day.
+    /// Print the retained logs of a deleted pod: the latest with this name, or a workload's latest failed pod (or else
+    /// its latest). Without an argument, list deleted pods. Nodes retain the tail of each log for one day.
     #[arg(long, conflicts_with_all = NOT_FOR_DELETED_PODS)]
     pub gone: bool,
-    /// List the gone pods of this name or workload, and print no log.
+    /// List the deleted pods with this name or of this workload, instead of printing logs.
     #[arg(long, conflicts_with_all = NOT_FOR_DELETED_PODS)]
     pub list: bool,
-    /// Read the gone pod whose uid begins with this text.
+    /// Select a deleted pod by UID prefix.
     #[arg(long, conflicts_with_all = NOT_FOR_DELETED_PODS)]
     pub uid: Option<String>,
-    /// Print the logs of every container: init containers, the others, debug containers.
+    /// Print the logs of all containers, including init and ephemeral containers.
     #[arg(long, conflicts_with = "container")]
     pub all_containers: bool,
-    /// Begin every line with its pod and container.
+    /// Prefix each line with its pod and container name.
     #[arg(long)]
     pub prefix: bool,
-    /// Largest number of logs to follow at a time.
+    /// Maximum number of logs to follow concurrently.
     #[arg(long, value_name = "NUMBER", default_value_t = 5)]
     pub max_log_requests: usize,
-    /// Warn about a log that cannot be read, and continue with the others.
+    /// Warn about logs that cannot be read, and continue with the others.
     #[arg(long)]
     pub ignore_errors: bool,
-    /// How long to wait until the container has started, or one of the selected pods [default: not at all].
+    /// How long to wait for the container, or one of the selected pods, to start [default: don't wait].
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub pod_running_timeout: Option<Duration>,
-    /// The container [default: that of the annotation kubectl.kubernetes.io/default-container, else the first].
+    /// Container name [default: from the kubectl.kubernetes.io/default-container annotation, or else the first].
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub container: String,
-    /// Continue with new lines as the container writes them.
+    /// Stream new log lines.
     #[arg(short, long)]
     pub follow: bool,
-    /// Logs of the container before its last restart.
+    /// Print the logs of the previous instance of the container.
     #[arg(short, long)]
     pub previous: bool,
-    /// Only the last lines; -1: all [default: 10 of each with -l, else all].
+    /// Number of recent lines to show; -1 shows all [default: 10 per log with -l, otherwise all].
     #[arg(long, value_name = "LINES", allow_hyphen_values = true, value_parser = clap::value_parser!(i64).range(-1..))]
     pub tail: Option<i64>,
-    /// Only what is newer than this, such as 30s, 5m or 1h30m.
+    /// Show only logs newer than a duration, such as 30s, 5m or 1h30m.
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub since: Option<Duration>,
-    /// Only what is newer than this moment, such as 2026-01-31T12:00:00Z.
+    /// Show only logs after an RFC 3339 time, such as 2026-01-31T12:00:00Z.
     #[arg(long, value_name = "TIME", conflicts_with = "since")]
     pub since_time: Option<Time>,
-    /// Begin every line with its time.
+    /// Prefix each line with its timestamp.
     #[arg(long)]
     pub timestamps: bool,
-    /// Print at most this many bytes.
+    /// Maximum number of bytes to print.
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(1..))]
     pub limit_bytes: Option<i64>,
-    /// Pass every byte unchanged, to a terminal too. Without this, control characters other than colours are made
-    /// visible on a terminal.
+    /// Don't escape control characters. By default, all but color codes are escaped on a terminal.
     #[arg(long)]
     pub raw: bool,
 }
 
 impl LogsArgs {
-    /// Whether the user asks for pods that are gone.
+    /// Whether the user asks for deleted pods.
     pub(super) fn wants_deleted_pods(&self) -> bool {
         self.gone || self.list || self.uid.is_some()
     }
 
-    /// The beginning of each line of a log.
+    /// The prefix of each line of a log.
     pub(super) fn prefix_of(&self, request: &LogsRequest) -> Vec<u8> {
         let name = format!("[pod/{}/{}] ", request.pod, request.container);
         if self.prefix || self.all_pods { name.into_bytes() } else { Vec::new() }
@@ -153,7 +152,7 @@ pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<Logs
     Ok(requests)
 }
 
-/// Prints a note for each stopped workload whose pods would match the selector.
+/// Prints a note for each sleeping (scaled-to-zero) workload whose pods would match the selector.
 async fn name_stopped_workloads(connection: &Connection, selector: &str) {
     let Ok(selector) = LabelSelector::parse(selector) else { return };
     for sleeper in sleep_workloads::all(connection, &connection.namespace).await {
@@ -172,7 +171,7 @@ fn all_containers(pod: &Pod) -> impl Iterator<Item = &str> {
     own.chain(spec.ephemeral_containers.iter().map(|container| container.name.as_str()))
 }
 
-/// The best pod of a workload or a Service, or with `--all-pods` all its pods, sorted by name.
+/// The preferred pod of a workload or a Service, or with `--all-pods` all its pods, sorted by name.
 async fn workload_pods(
     connection: &Connection,
     options: &LogsArgs,

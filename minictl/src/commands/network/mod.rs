@@ -1,9 +1,10 @@
-//! `network`: turns the encryption between the nodes on and off, and shows the paths between them.
+//! `minictl network`: turns WireGuard encryption between the nodes on and off, and shows their connectivity. To keep
+//! connections open, the cluster passes through the stages `Off`, `Prepared`, `Sending` and `On`.
 //!
 //! ```text
-//! steps      decides the next step from one stage to another; pure
-//! walk       performs these steps
-//! own_node   tells `join` about the paths of the new node
+//! steps       decides the next step from one stage to another; pure
+//! transition  performs these steps
+//! own_node    reports a new node's connectivity after `join`
 //! ```
 
 mod own_node;
@@ -29,32 +30,32 @@ use crate::view::network::{self, NetworkFinding, Severity};
 
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
-    /// Encrypt all packets of pods between the nodes, with WireGuard. Connections stay open.
+    /// Encrypt all pod traffic between nodes with WireGuard, without dropping connections.
     ///
-    /// First checks that every node can encrypt and reaches every other node. If not, the network stays plain. After an
-    /// interruption, run `encrypt` or `decrypt` again.
+    /// First checks that every node supports encryption and can reach every other node. If not, the network stays
+    /// unencrypted. If interrupted, run `encrypt` or `decrypt` again.
     Encrypt(ChangeArgs),
-    /// Send plain packets between the nodes again. Connections stay open.
+    /// Turn off encryption between nodes, without dropping connections.
     Decrypt {
         #[command(flatten)]
         change: ChangeArgs,
-        /// Go on although some nodes need the encrypted network: those behind NAT, with a relay, or with IPv6 only.
+        /// Continue even if some nodes depend on the encrypted network (behind NAT, relayed or IPv6-only).
         #[arg(long)]
         force: bool,
     },
-    /// Show whether the network is encrypted, how the nodes reach each other, and who may use cluster IPs.
+    /// Show the encryption status, the connectivity between nodes, and who may access cluster IPs.
     ///
-    /// In an encrypted cluster, only pods and nodes reach cluster IPs. To allow other machines, run `minictl annotate
-    /// namespace kube-system --overwrite minipod.dev/cluster-ip-source-ranges=192.168.1.0/24`.
+    /// In an encrypted cluster, only pods and nodes can reach cluster IPs. To allow other machines, run `minictl
+    /// annotate namespace kube-system --overwrite minipod.dev/cluster-ip-source-ranges=192.168.1.0/24`.
     Status,
 }
 
 #[derive(Debug, Args)]
 pub struct ChangeArgs {
-    /// Go on without the nodes that are out of contact. Their pods are cut off until their agents return.
+    /// Continue without unreachable nodes. Their pods lose connectivity until their node agents reconnect.
     #[arg(long)]
     ignore_absent_nodes: bool,
-    /// How long to wait for the nodes at each stage; 0: without a limit [default: 40s].
+    /// Maximum time to wait for the nodes at each stage; 0 waits forever [default: 40s].
     #[arg(long, value_name = "DURATION", value_parser = duration_or_unlimited)]
     timeout: Option<Duration>,
 }
@@ -98,7 +99,7 @@ async fn status(client: &Client) -> Result<(), CliError> {
     print(&network::allowed_sources::lines(stage, &allowed, &nodes))
 }
 
-/// Warns if the nodes send plain packets. The caller's work is done, so a failed call is no error.
+/// Warns if traffic between nodes is unencrypted. The caller's work is done, so a failed request is ignored.
 pub async fn warn_if_unencrypted(client: &Client) {
     if matches!(client.encryption_stage().await, Ok(EncryptionStage::Off | EncryptionStage::Prepared)) {
         print_warning!("the network between the nodes is not encrypted; to change that: minictl network encrypt");

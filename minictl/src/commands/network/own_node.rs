@@ -1,4 +1,5 @@
-//! Tells the user of `join` how the new node reaches the others. A node's login may read only its own Node.
+//! After `minictl join`, reports how the new node reaches the other nodes. It uses the node's credentials, which may
+//! read only its own Node.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::console::ProgressLine;
 use crate::error::CliError;
 use crate::view::network::{NetworkReports, needs_encryption};
 
-/// The time for the probes of a new node, with the search for a relay.
+/// How long a new node may take to probe its peers, including the search for a relay.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

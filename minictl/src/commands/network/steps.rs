@@ -1,5 +1,5 @@
-//! Decides the next step on the way from the cluster's stage of encryption to another stage. The decision depends only
-//! on the present state, so a second run continues where the first has ended.
+//! Decides the next step of `minictl network encrypt` and `decrypt`, through the stages `Off`, `Prepared`, `Sending`
+//! and `On`. The decision depends only on the current state, so a rerun resumes where the last run stopped.
 
 use minipod_proto::Resource;
 use minipod_proto::encryption::is_absent;
@@ -9,26 +9,26 @@ use minipod_proto::v1::{EncryptionStage, Node};
 
 use crate::view::network::{self, NetworkFinding, NetworkReports, listed};
 
-/// The user's command.
+/// What the user has requested.
 #[derive(Debug, Clone, Copy)]
 pub struct EncryptionRequest {
     /// `On` or `Off`.
     pub goal: EncryptionStage,
     pub ignores_absent_nodes: bool,
-    /// Whether the way to `Off` may cut nodes off.
+    /// Whether turning encryption off may disconnect nodes.
     pub is_forced: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum TransitionStep {
-    /// The cluster and all present nodes are at the goal.
+    /// The cluster and all reachable nodes are in the target stage.
     Done,
     Set(EncryptionStage),
-    /// Ask again soon.
+    /// Poll again soon.
     Wait(TransitionBlocker),
-    /// Go back to `Off`, and fail.
+    /// Roll back to `Off`, and fail.
     RollBack(TransitionBlocker),
-    /// Stay in the present stage, and fail.
+    /// Stay in the current stage, and fail.
     Fail(TransitionBlocker),
 }
 
@@ -36,7 +36,7 @@ pub enum TransitionStep {
 #[derive(Debug, PartialEq, Eq)]
 pub struct TransitionBlocker {
     pub kind: BlockerKind,
-    /// Sentences that name the nodes, with the remedy.
+    /// Messages that list the affected nodes and the fix.
     pub lines: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ pub enum BlockerKind {
     Lasting,
 }
 
-/// `is_late`: the time to wait in this stage is over.
+/// Decides the next step. `is_late` means that this stage has timed out.
 pub fn next_step(request: EncryptionRequest, stage: EncryptionStage, nodes: &[Node], is_late: bool) -> TransitionStep {
     let Some(blocker) = blocker(request, stage, nodes) else {
         let next = stage.next_towards(request.goal);
@@ -63,7 +63,8 @@ pub fn next_step(request: EncryptionRequest, stage: EncryptionStage, nodes: &[No
     }
 }
 
-/// The step for an obstacle that stays. Nodes that send encrypted packets never return to plain ones unasked.
+/// The step for a permanent blocker. Once nodes send encrypted traffic, they never fall back to plaintext
+/// automatically.
 pub fn give_up(request: EncryptionRequest, stage: EncryptionStage, blocker: TransitionBlocker) -> TransitionStep {
     if (request.goal, stage) == (On, Prepared) {
         TransitionStep::RollBack(blocker)
@@ -123,7 +124,8 @@ fn names(nodes: &[Node], test: fn(&Node) -> bool) -> Vec<&str> {
     nodes.iter().filter(|node| test(node)).map(Resource::name).collect()
 }
 
-/// The nodes that a plain network would cut off. An absent node counts too, because it returns with its address.
+/// The nodes that an unencrypted network would cut off. Unreachable nodes count too, because they return with the same
+/// address.
 fn connectivity_losses(nodes: &[Node], survey: &NetworkReports<'_>) -> Vec<String> {
     let mut lines = Vec::new();
     let behind_nat = names(nodes, network::is_behind_nat);
@@ -147,7 +149,7 @@ fn encryption_blocker(stage: EncryptionStage, survey: &NetworkReports<'_>) -> Op
     }
 
     let problems = texts(survey.problems());
-    // The other nodes get their time first, so that one run names all nodes with a problem.
+    // Wait for the other nodes first, so that a single run reports every node with a problem.
     let behind = survey.names(|node| node.encryption_stage() < stage && node.network_problem().is_none());
     if !behind.is_empty() {
         return of_kind(BlockerKind::Slow, [vec![not_reached(stage, &behind)], problems].concat());
@@ -171,7 +173,7 @@ fn encryption_blocker(stage: EncryptionStage, survey: &NetworkReports<'_>) -> Op
     of_kind(BlockerKind::Slow, lines)
 }
 
-/// A node below the stage holds nothing up, because `decrypt` is the remedy for a node that cannot encrypt.
+/// A node in a lower stage does not block, because `decrypt` is the fix for a node that cannot encrypt.
 fn decryption_blocker(stage: EncryptionStage, survey: &NetworkReports<'_>) -> Option<TransitionBlocker> {
     // At the end the problems must be gone too, or the next `encrypt` would take them for new ones.
     let behind =
@@ -186,7 +188,7 @@ fn not_reached(stage: EncryptionStage, names: &[&str]) -> String {
     format!("the stage {} is not reached on {}: the agent's log there says why", stage.name(), listed(names))
 }
 
-/// A report has the failing paths first. So more of them may be cut off if its last path fails.
+/// A node's report lists failing paths first, so if its last path fails, more may have been truncated.
 fn hides_failing_paths(node: &Node) -> bool {
     let cut_off = node.network().filter(|network| network.more_paths > 0);
     cut_off.and_then(|network| network.paths.last()).is_some_and(|last| last.state() != State::Works)

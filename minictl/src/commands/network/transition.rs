@@ -1,4 +1,4 @@
-//! Moves the cluster through the stages of encryption, by the decisions of [`super::steps`].
+//! Moves the cluster through the stages of network encryption, as decided by [`super::steps`].
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::view::text;
 pub const STAGE_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long the API server may refuse a step that seems due. Its view of the nodes can differ for a moment.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause between two looks. Each look lists all nodes, so each node adds a little.
+/// The base polling interval. Each poll lists all nodes, so the interval grows with the node count.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL_PER_NODE: Duration = Duration::from_millis(2);
 
@@ -26,18 +26,18 @@ const POLL_INTERVAL_PER_NODE: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub enum EncryptOutcome {
     On,
-    /// The network has stayed plain. The text names the nodes and has the remedy.
+    /// The network has stayed unencrypted. The message lists the affected nodes and the fix.
     Unencrypted(String),
 }
 
-/// The end of a walk.
+/// The outcome of a transition between encryption stages.
 enum TransitionOutcome {
     Completed(Vec<Node>),
     /// With the stage in which the cluster stays.
     Stopped(EncryptionStage, TransitionBlocker),
 }
 
-/// Turns encryption on as `network encrypt` does, except that a cluster that stays plain is no error.
+/// Turns encryption on as `network encrypt` does, except that a cluster that stays unencrypted is not an error.
 pub async fn turn_on(client: &Client) -> Result<EncryptOutcome, CliError> {
     let request = EncryptionRequest { goal: EncryptionStage::On, ignores_absent_nodes: false, is_forced: false };
     match run_transition(client, request, STAGE_TIMEOUT).await? {
@@ -48,7 +48,7 @@ pub async fn turn_on(client: &Client) -> Result<EncryptOutcome, CliError> {
     }
 }
 
-/// Brings the cluster to the goal, and prints the result. `patience` is the time to wait in one stage.
+/// Moves the cluster to the requested stage, and prints the result.
 pub async fn change(client: &Client, request: EncryptionRequest, stage_timeout: Duration) -> Result<(), CliError> {
     conclude(request, run_transition(client, request, stage_timeout).await?)
 }
@@ -103,7 +103,7 @@ async fn perform_steps(
     let mut rollback_cause: Option<TransitionBlocker> = None;
     loop {
         let stage = client.encryption_stage().await?;
-        // Another command has gone on meanwhile. A retreat must not lead back to plain packets from there.
+        // A concurrent command has advanced the stage. A rollback must not return to plaintext from there.
         if let Some(cause) = rollback_cause.take_if(|_| stage.sends_encrypted()) {
             return Ok(TransitionOutcome::Stopped(stage, cause));
         }

@@ -1,7 +1,7 @@
-//! Finds the datastore member on the machine that `node remove` takes out. No I/O.
+//! Finds the datastore member on the machine that `node remove` removes. No I/O.
 //!
 //! The name is not enough: a machine's node and member can have different names, and versions up to 0.1.2 let a member
-//! take the name of another machine. So the addresses decide, and in doubt the user does.
+//! take the name of another machine. So the addresses decide, and the user resolves ambiguous cases.
 
 use std::net::IpAddr;
 
@@ -99,7 +99,7 @@ pub fn find_member<'a>(
     }
 }
 
-/// What places a member on the machine, weakest first.
+/// The evidence that a member runs on the machine, weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Evidence {
     Elsewhere,

@@ -15,27 +15,27 @@ use crate::targets::{SelectArgs, TargetArgs};
 
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
-    /// The same as `get nodes`.
+    /// List nodes; same as `get nodes`.
     #[command(visible_alias = "ls")]
     List {
-        /// How to print them, as with get [default: a table].
+        /// Output format, as for get [default: a table].
         #[arg(short, long, value_name = "FORMAT")]
         output: Option<Format>,
     },
-    /// Take nodes out of scheduling; their pods stay.
+    /// Mark nodes as unschedulable. Their pods keep running.
     Cordon(NodesArgs),
-    /// Give nodes back to scheduling.
+    /// Mark nodes as schedulable.
     Uncordon(NodesArgs),
-    /// Take a machine out of the cluster for good, whether it runs or is dead.
+    /// Permanently remove a machine from the cluster, whether it is running or dead.
     ///
-    /// Drains the node if it is ready, deletes it, and removes the store's member of the same name. Refused if the
-    /// cluster would stop. The data of volume claims stays on the machine's disk.
+    /// Drains the node if it is ready, deletes it, and removes the machine's datastore member. Fails if the cluster
+    /// would lose quorum. PVC data remains on the machine's disk.
     #[command(visible_aliases = ["rm", "delete"])]
     Remove(remove::RemoveArgs),
-    /// Let a node join this cluster although it still has pods of another one. The node ends the pods that this cluster
-    /// does not have.
+    /// Accept a node that still runs pods from another cluster. The node terminates the pods that this cluster does not
+    /// know.
     Accept {
-        /// The node. Its condition Ready has the reason OtherCluster.
+        /// Node to accept. Its Ready condition has the reason OtherCluster.
         node: String,
     },
 }

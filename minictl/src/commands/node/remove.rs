@@ -1,4 +1,4 @@
-//! `node remove`: takes a machine out of the cluster: its pods, its Node, and its member of the store.
+//! `minictl node remove`: removes a machine from the cluster: its pods, its Node and its datastore member.
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ const READY_CHECK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// The name of the node or of the store's member.
+    /// Name of the node or datastore member.
     node: String,
-    /// Also evict pods with emptyDir volumes: what is in them is lost.
+    /// Also evict pods with emptyDir volumes, whose data is deleted.
     #[arg(long)]
     delete_emptydir_data: bool,
 }
@@ -95,7 +95,7 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
             ..DrainArgs::default()
         };
 
-        // A machine that has just died is still ready for some seconds, and never ends its pods.
+        // A machine that has just died still appears ready for a few seconds, and will never terminate its pods.
         tokio::select! {
             drained = drain::run(connection, &drain_options) => {
                 drained?;

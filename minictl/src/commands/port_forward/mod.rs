@@ -31,7 +31,7 @@ use target::ForwardTarget;
 /// Bytes read from a local connection at a time.
 const READ_BYTES: usize = 32 << 10;
 
-/// Maximum number of accepted connections that wait for a pod. Further ones wait in the kernel.
+/// Maximum number of accepted connections that wait for a pod. Additional ones wait in the listen backlog.
 const WAITING: usize = 128;
 
 /// How long minictl waits for open connections to close after the pod is gone.
@@ -39,18 +39,18 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub struct ForwardArgs {
-    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web.
+    /// Pod name, or a workload or Service to pick a pod from, such as deploy/web.
     pub pod: String,
-    /// LOCAL:REMOTE, REMOTE (the same here), or :REMOTE (any free port here). REMOTE is a number, or a port's name in
-    /// the manifest. For svc/NAME it is a port of the Service, and leads to its targetPort.
+    /// LOCAL:REMOTE, REMOTE (same local port), or :REMOTE (any free local port). REMOTE is a port number or name. For
+    /// svc/NAME it is a Service port, which is mapped to its targetPort.
     #[arg(required = true, value_name = "[LOCAL:]REMOTE")]
     pub ports: Vec<Ports>,
-    /// Local addresses to listen on: localhost (127.0.0.1 and ::1) or IP addresses, separated by commas. With other
-    /// addresses than localhost, everybody who reaches this machine reaches the pod.
+    /// Addresses to listen on, comma-separated: localhost (127.0.0.1 and ::1) or IP addresses. Anything but localhost
+    /// exposes the pod to everyone who can reach this machine.
     #[arg(long = "address", value_name = "ADDRESS", default_value = "localhost", value_delimiter = ',',
         value_parser = listen_address)]
     pub addresses: Vec<ListenAddress>,
-    /// How long to wait until the pod runs [default: only for a workload that wakes].
+    /// How long to wait for the pod to be running [default: wait only for a workload that is waking up].
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub pod_running_timeout: Option<Duration>,
 }
@@ -58,8 +58,8 @@ pub struct ForwardArgs {
 /// A local connection, and the position of its pair of ports on the command line.
 type Accepted = (TcpStream, usize);
 
-/// Listens on this machine and forwards every connection to the pod, until minictl ends or the pod is gone. A workload
-/// may stop between two connections, and the next one wakes it.
+/// Listens on this machine and forwards every connection to the pod, until minictl exits or the pod is gone. A workload
+/// may sleep (scale to zero) between two connections, and the next one wakes it.
 pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), CliError> {
     // If the pod does not exist or does not run, the command fails before it listens.
     let target = find_target(connection, options).await?;
@@ -78,7 +78,7 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
     // connection has ended.
     let (open, mut closed) = mpsc::channel::<()>(1);
     let lost = tokio::select! {
-        // The end of `serve` only closes the connections that have no pod yet.
+        // Cancelling `serve` only closes the connections that have no pod yet.
         lost = target.until_lost(connection) => lost,
         never = serve(connection, options, &target, accepted, open) => match never {},
     };

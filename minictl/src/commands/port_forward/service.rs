@@ -1,4 +1,4 @@
-//! Finds the port of a pod to which a port of a Service leads.
+//! For `minictl port-forward svc/NAME`: maps a Service port to its target port.
 
 use minipod_api_types::{IntOrString, Protocol, Service, ServicePort};
 use minipod_proto::v1::Object;

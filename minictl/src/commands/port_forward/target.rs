@@ -1,4 +1,4 @@
-//! Finds the pod to which the connections go.
+//! Finds the pod that `minictl port-forward` forwards to.
 
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Phase, Resource};
@@ -18,7 +18,7 @@ pub struct ForwardTarget {
     pub pod: Pod,
     /// The local port and the pod's port, in the order of the command line.
     pub ports: Vec<(u16, u16)>,
-    /// The workload or Service, if sleep can delete the pod and bring another.
+    /// The workload or Service, if it can sleep (scale to zero) and wake with a different pod.
     pub sleeper: Option<Object>,
 }
 

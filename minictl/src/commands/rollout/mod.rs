@@ -1,4 +1,5 @@
-//! `rollout`: follows and steers the update of a Deployment, a StatefulSet, a DaemonSet or a Sidecar.
+//! `minictl rollout`: manages the rollout of a Deployment, StatefulSet, DaemonSet or Sidecar (minipod's kind that
+//! injects a sidecar container into pods).
 
 mod revisions;
 mod status;
@@ -19,41 +20,41 @@ use crate::error::CliError;
 use crate::objects;
 use crate::targets::OneObjectArgs;
 
-/// The kinds that have updates.
+/// The kinds that have rollouts.
 pub const KINDS: [Kind; 5] =
     [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet, Kind::Sidecar, Kind::ClusterSidecar];
 const PAUSABLE: [Kind; 3] = [Kind::Deployment, Kind::Sidecar, Kind::ClusterSidecar];
 
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
-    /// Wait until all pods have the present template and are available, or until the update has failed.
+    /// Wait until all pods are updated and available, or the rollout fails.
     Status {
         #[command(flatten)]
         workload: OneObjectArgs,
-        /// Wait; with --watch=false, only show the state.
+        /// Watch the rollout until it is done; --watch=false only prints its status.
         #[arg(short, long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
             default_missing_value = "true", value_name = "BOOL")]
         watch: bool,
-        /// How long to wait at most, such as 30s or 2m; 0: without end.
+        /// Maximum time to wait, such as 30s or 2m; 0 waits forever.
         #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
         timeout: Duration,
     },
-    /// List the templates that `undo` can go back to.
+    /// List the revisions that `undo` can roll back to.
     History(OneObjectArgs),
-    /// Go back to an earlier template.
+    /// Roll back to a previous revision.
     Undo {
         #[command(flatten)]
         workload: OneObjectArgs,
-        /// A number from `rollout history` [default: the one before the present; for a Sidecar, the last one
-        /// before it whose release was complete].
+        /// Revision from `rollout history` [default: the previous one; for a Sidecar, the last earlier one that rolled
+        /// out completely].
         #[arg(long, value_name = "N")]
         to_revision: Option<i64>,
     },
-    /// Replace all pods, as an update would. For a Sidecar, replace only its helpers.
+    /// Restart all pods with a new rollout. For a Sidecar, restart only the injected containers.
     Restart(OneObjectArgs),
-    /// Keep changes of a Deployment's template, or of a Sidecar, from the pods.
+    /// Pause the rollout of a Deployment or Sidecar, so that changes do not reach the pods.
     Pause(OneObjectArgs),
-    /// End a pause.
+    /// Resume a paused rollout.
     Resume(OneObjectArgs),
 }
 

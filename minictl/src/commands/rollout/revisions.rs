@@ -20,7 +20,7 @@ use crate::{objects, waiting};
 
 /// The annotation in which users say why they have changed a template.
 const CAUSE: &str = "kubernetes.io/change-cause";
-/// The annotation in which the controller notes that the release of a ReplicaSet has failed.
+/// The annotation in which the controller records that the rollout of a ReplicaSet has failed.
 const FAILED_AS: &str = "minipod.dev/release-failed-as";
 const NONE: &str = "<none>";
 
@@ -80,7 +80,8 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Resul
     print(&table.render(true))
 }
 
-/// The further columns of a guarded Deployment, whose revisions may differ only in ConfigMaps and Secrets.
+/// The extra columns for a Deployment with guarded rollouts (automatic rollback), whose revisions may differ only in
+/// ConfigMaps and Secrets.
 fn rollout_cells(verdict: &ReleaseVerdict, previous: &ObjectMeta, set: &ObjectMeta) -> [String; 2] {
     let state = match &set.name {
         name if *name == verdict.set => verdict.phase.reason(),
@@ -93,7 +94,7 @@ fn rollout_cells(verdict: &ReleaseVerdict, previous: &ObjectMeta, set: &ObjectMe
     [state.to_owned(), if changed.is_empty() { NONE.to_owned() } else { changed.join(",") }]
 }
 
-/// The revision of a workload to which `undo` goes back.
+/// The revision of a workload to which `undo` rolls back.
 async fn workload_target(
     connection: &Connection,
     kind: Kind,
@@ -134,7 +135,7 @@ async fn workload_target(
     Ok(target.cloned())
 }
 
-/// The revision of a Sidecar to which `undo` goes back. The Sidecar may be paused: a `resume` before the `undo` would
+/// The revision of a Sidecar to which `undo` rolls back. The Sidecar may be paused: a `resume` before the `undo` would
 /// give the unwanted revision to more pods.
 fn sidecar_target(Sidecar { status, .. }: &Sidecar, wanted: Option<i64>) -> Option<Revision> {
     let found = wanted.map_or_else(|| view::sidecar::undo_target(status), |number| status.find(number))?;

@@ -1,4 +1,4 @@
-//! `rollout status`: shows the progress of an update until it ends.
+//! `minictl rollout status`: shows the progress of a rollout until it finishes.
 
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
@@ -108,7 +108,7 @@ impl StateLine<'_> {
         }
     }
 
-    /// Frees the terminal's line, and returns the last state.
+    /// Clears the terminal's line, and returns the last state.
     fn finish(self) -> String {
         if self.is_in_place {
             let _ = print(ERASE_LINE);

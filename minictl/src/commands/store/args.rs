@@ -1,4 +1,4 @@
-//! Options of several `store` commands: members of the store to ask instead of the API server.
+//! Flags shared by the `minictl store` commands for connecting directly to datastore members instead of the API server.
 
 use std::path::PathBuf;
 
@@ -8,38 +8,36 @@ use minipod_store::remote::RemoteError;
 
 use crate::error::CliError;
 
-/// Members of the store to ask instead of the API server.
+/// Datastore members to query instead of the API server.
 #[derive(Debug, Args)]
 pub struct EndpointsArgs {
-    /// Members of the store to ask instead of the API server: HOST:PORT,… (its --store-listen, a minipod-store, an
-    /// etcd).
+    /// Query these datastore members directly, as HOST:PORT,… (an API server's --store-listen, minipod-store or etcd).
     #[arg(long, value_name = "LIST", value_delimiter = ',', env = "MINIPOD_STORE_ENDPOINTS", hide_env_values = true)]
     pub endpoints: Vec<String>,
     #[command(flatten)]
     pub tls: StoreTlsArgs,
 }
 
-/// A member of the store to ask instead of the API server.
+/// A datastore member to query instead of the API server.
 #[derive(Debug, Args)]
 pub struct EndpointArgs {
-    /// A member of the store to ask instead of the API server: HOST:PORT (its --store-listen, a minipod-store, an
-    /// etcd).
+    /// Query this datastore member directly, as HOST:PORT (an API server's --store-listen, minipod-store or etcd).
     #[arg(long, value_name = "ENDPOINT", env = "MINIPOD_STORE_ENDPOINTS", hide_env_values = true)]
     pub endpoints: Option<String>,
     #[command(flatten)]
     pub tls: StoreTlsArgs,
 }
 
-/// The certificates for connections to members of the store.
+/// TLS files for connections to datastore members.
 #[derive(Debug, Args)]
 pub struct StoreTlsArgs {
-    /// The PEM certificate to show to the store; the three files belong together.
+    /// Client certificate for the datastore (PEM). Requires --store-key and --store-cacert.
     #[arg(long, value_name = "FILE", env = "MINIPOD_STORE_CERT", hide_env_values = true)]
     store_cert: Option<PathBuf>,
-    /// Its PEM key.
+    /// Private key of the client certificate (PEM).
     #[arg(long, value_name = "FILE", env = "MINIPOD_STORE_KEY", hide_env_values = true)]
     store_key: Option<PathBuf>,
-    /// The PEM certificate of the authority that has signed the store's certificate.
+    /// CA certificate to verify the datastore with (PEM).
     #[arg(long, value_name = "FILE", env = "MINIPOD_STORE_CACERT", hide_env_values = true)]
     store_cacert: Option<PathBuf>,
 }

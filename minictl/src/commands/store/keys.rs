@@ -1,12 +1,12 @@
 //! Saves and restores the cluster's cryptographic keys: the key of the certificate authority (CA), the keys that
-//! encrypt Secrets, and the key that signs tokens. A snapshot of the store does not contain them, so a backup has them
-//! in a second file, `SNAPSHOT.keys`.
+//! encrypt Secrets, and the key that signs tokens. A datastore snapshot does not contain them, so a backup has them in
+//! a second file, `SNAPSHOT.keys`.
 //!
 //! The file is a JSON object with the name and the text of each file that API servers share. An API server unpacks it
 //! when it finds it as `pki/backup.keys` in its data directory.
 //!
-//! If a server has its keys from flags, its automatic snapshots have `SNAPSHOT.rotated-keys` instead. That file has only
-//! the keys for Secrets that `--secrets-key` lacks, in the format of `secrets.key`.
+//! If a server has its keys from flags, its automatic snapshots have `SNAPSHOT.rotated-keys` instead. That file has
+//! only the keys for Secrets that `--secrets-key` lacks, in the format of `secrets.key`.
 
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -20,7 +20,7 @@ use crate::console::{print_stderr, print_warning};
 use crate::error::CliError;
 use crate::files::write_private;
 
-/// The name of the store's entry with the CA's certificate. If a snapshot lacks this entry, its cluster has no keys to
+/// The key of the datastore entry with the CA's certificate. If a snapshot lacks this entry, its cluster has no keys to
 /// save.
 const CA_STORE_KEY: &str = "/minipod/ca";
 const FILES: &str =

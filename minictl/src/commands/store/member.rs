@@ -1,4 +1,4 @@
-//! `store member`: lists, adds and removes members of the store, through the API server.
+//! `store member`: lists, adds and removes datastore members, through the API server.
 
 use clap::{Args, Subcommand};
 use minipod_proto::v1::StoreMember;
@@ -12,25 +12,24 @@ use crate::view::text;
 
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
-    /// List the members, and the addresses at which the other members reach them.
+    /// List the members and their peer addresses.
     #[command(visible_alias = "ls")]
     List,
-    /// Add a member that has been removed, or a new one of an etcd. Start it afterwards, with an empty data directory.
+    /// Re-add a removed member, or add a new etcd member. Then start it with an empty data directory.
     ///
-    /// An API server that is in --peers and starts with an empty data directory adds itself once its former member is
-    /// removed.
+    /// An API server that is listed in --peers and starts with an empty data directory adds itself once its old member
+    /// is removed.
     Add(MemberArgs),
-    /// Remove a member for good, such as one whose disk is lost.
+    /// Permanently remove a member, for example after losing its disk.
     ///
-    /// Refused when the members that are left would have no quorum.
+    /// Fails if the remaining members would have no quorum.
     #[command(visible_aliases = ["rm", "delete"])]
     Remove(MemberArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct MemberArgs {
-    /// Its name or its id as `list` shows them. A new member of an etcd: the address where the others will reach it,
-    /// http://HOST:PORT.
+    /// Member name or ID, as shown by `list`. For a new etcd member, its peer URL (http://HOST:PORT).
     member: String,
 }
 

@@ -1,7 +1,7 @@
-//! `store`: commands for the operator of a cluster's store.
+//! `minictl store`: administers the cluster's datastore (embedded in the API servers, standalone, or etcd).
 //!
-//! `status`, `snapshot` and `member` ask the API server. `status` and `snapshot` can also ask a member of the store
-//! directly: the API server's `--store-listen`, a `minipod-store` or an etcd. All other commands work on files, and
+//! `status`, `snapshot` and `member` go through the API server. `status` and `snapshot` can also query a member
+//! directly: the API server's `--store-listen`, a `minipod-store` or etcd. All other commands work on files, and
 //! `verify` can compare them with a member.
 
 mod args;
@@ -31,27 +31,26 @@ use verify::VerifyArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum StoreCommand {
-    /// Show the members of the store: the leader, each member's revision and size, and problems.
+    /// Show the datastore status: the leader, each member's revision and size, and any problems.
     Status(StatusArgs),
-    /// List, add or remove members of the store.
+    /// List, add or remove datastore members.
     #[command(subcommand)]
     Member(MemberCommand),
-    /// Save everything that the store of the API server holds into a file, and check the file.
+    /// Save a datastore snapshot to a file and verify it.
     ///
-    /// The file has etcd's own format: `minictl store restore` and `etcdutl snapshot restore` (`etcdctl` of etcd 3.4)
-    /// can read it. A restore also needs the cluster's keys, which the command saves in FILE.keys. A snapshot has no
-    /// data of claims; `minictl backup create` saves that.
+    /// The file is in etcd's format, so both `minictl store restore` and `etcdutl snapshot restore` (`etcdctl` in etcd
+    /// 3.4) can read it. A restore also needs the cluster's keys, which are saved to FILE.keys. Snapshots contain no
+    /// volume data; use `minictl backup create` for that.
     Snapshot(SnapshotArgs),
-    /// Check every record and snapshot of a data directory, or a saved snapshot, restore it in memory and print its
-    /// hash. Changes nothing.
+    /// Verify a data directory or snapshot by restoring it in memory, and print its hash (read-only).
     Verify(VerifyArgs),
-    /// Make a data directory from a saved snapshot, of this store or of an etcd, for API servers to start with.
+    /// Create an API server data directory from a minipod or etcd snapshot.
     ///
-    /// The cluster's keys come from SNAPSHOT.keys. With --peers, do it for every member with the same snapshot.
+    /// The cluster's keys are read from SNAPSHOT.keys. With --peers, restore every member from the same snapshot.
     Restore(RestoreArgs),
-    /// Print every record of the log of a data directory, one a line.
+    /// Print the write-ahead log (WAL) of a data directory, one record per line.
     Dump {
-        /// The data directory.
+        /// Data directory of the datastore.
         data_dir: PathBuf,
     },
 }

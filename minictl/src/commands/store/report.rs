@@ -1,5 +1,5 @@
-//! Formats the output of `store status`. The store is the cluster's database, and a *member* is one of its replicas. A
-//! report merges the answers of several servers about the members. There is no I/O here.
+//! Formats the output of `minictl store status`. A report merges what several servers say about the datastore's members
+//! (replicas). No I/O.
 
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{StoreAlarm, StoreMember};
@@ -10,7 +10,7 @@ use crate::members::name_of;
 use crate::view::table::Table;
 use crate::view::text;
 
-/// Advice for a full store.
+/// Advice for a full datastore.
 const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (the API server's --keep-history), or give the store more \
      room (--store-quota of the API server, --quota-bytes of minipod-store)";
 
@@ -19,12 +19,12 @@ const ADVICE: &str = "delete what is not needed and wait for the history to be c
 const ETCD_ADVICE: &str = "wait until the API server has compacted the history (its --keep-history), run `etcdctl defrag` for each member, then \
      `etcdctl alarm disarm`, and delete what is not needed; or give each member a larger --quota-backend-bytes";
 
-/// The status of the store.
+/// The status of the datastore.
 #[derive(Debug, Default)]
 pub struct StoreReport {
     /// `embedded`, `minipod-store` or `etcd`.
     pub kind: String,
-    /// The members. An entry with the id 0 is a server that did not answer. The name of such an entry is the server's
+    /// The members. An entry with the id 0 is a server that did not respond. The name of such an entry is the server's
     /// address, or empty.
     members: Vec<StoreMember>,
 }
@@ -35,11 +35,11 @@ impl StoreReport {
         StoreReport { kind: kind.to_owned(), members: Vec::new() }
     }
 
-    /// Adds an answer about a member. Several answers about the same member are merged into one entry.
+    /// Adds a response about a member. Responses about the same member are merged into one entry.
     pub fn add(&mut self, member: StoreMember) {
         match self.members.iter_mut().find(|known| known.id == member.id && known.id != 0) {
             Some(known) if known.status.is_none() && member.status.is_some() => {
-                // The member itself has answered, so an earlier problem in reaching it does not matter.
+                // The member itself has responded, so an earlier problem in reaching it does not matter.
                 (known.status, known.problem) = (member.status, member.problem);
             }
             Some(known) if known.status.is_none() && known.problem.is_empty() => known.problem = member.problem,
@@ -165,7 +165,7 @@ impl StoreReport {
         format!("{:#}\n", json!({ "kind": self.kind, "members": members, "alarms": alarms }))
     }
 
-    /// Fails if no member has answered.
+    /// Fails if no member has responded.
     pub fn result(&self) -> Result<(), CliError> {
         if self.members.iter().any(|member| member.status.is_some()) {
             return Ok(());
@@ -233,7 +233,7 @@ mod tests {
         assert_eq!(parsed["members"][1]["isLeader"], true);
         assert_eq!(parsed["members"][2]["status"], Value::Null);
 
-        // minictl also asks an API server of version 0.1.0 directly. Its answer clears the problem.
+        // minictl also asks an API server of version 0.1.0 directly. Its response clears the problem.
         report.add(member(3, "c", Some(status(2, 7))));
         assert!(report.problems().is_empty() && !report.table().contains("unreachable"), "{}", report.table());
     }

@@ -1,4 +1,4 @@
-//! `store restore`: makes a data directory from a saved snapshot.
+//! `minictl store restore`: creates a datastore directory from a snapshot.
 
 use std::path::{Path, PathBuf};
 
@@ -13,37 +13,37 @@ use crate::services::Service;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
 
-/// The text from which the members of the store derive the id of their cluster. It must equal the token that the API
+/// The string from which the datastore members derive the id of their cluster. It must equal the token that the API
 /// servers use.
 const CLUSTER_TOKEN: &str = "minipod";
-/// The name of the only member of a store.
+/// The member name in a single-member datastore.
 const ONLY_MEMBER: &str = "default";
 /// The default of `--bump-revision`.
 const BUMP: u32 = 1_000_000_000;
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The saved snapshot.
+    /// Snapshot file to restore.
     snapshot: PathBuf,
-    /// The directory to make.
+    /// Data directory to create.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// The members, as for the API servers: name=https://host:port,…
+    /// All members, as in the API servers' --peers: name=https://host:port,…
     #[arg(long, value_name = "LIST", value_parser = parse_members, requires = "name")]
     peers: Option<Members>,
-    /// The name of this member in --peers.
+    /// Name of this member in --peers.
     #[arg(long, requires = "peers")]
     name: Option<String>,
-    /// Raise the revision by this number and compact all history before it, so that clients that saw newer data
-    /// load everything again; 0 keeps the snapshot's revision.
+    /// Increase the revision by this amount and compact earlier history, so that clients that have seen newer data
+    /// relist; 0 keeps the snapshot's revision.
     #[arg(long, value_name = "NUMBER", default_value_t = BUMP)]
     bump_revision: u32,
-    /// If the directory has a store, move that to former-TIME within it. Its API server must be stopped.
+    /// Move an existing datastore to the subdirectory former-TIME. Its API server must be stopped.
     #[arg(long)]
     set_aside: bool,
 }
 
-/// Makes the data directory, and prints the command that starts an API server with it.
+/// Creates the data directory, and prints the command that starts an API server with it.
 pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
     let RestoreArgs { snapshot, data_dir, peers, name, bump_revision, set_aside } = options;
     let name = name.as_deref().unwrap_or(ONLY_MEMBER);
@@ -78,7 +78,7 @@ pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Moves the present store out of the way, unless the snapshot is damaged or a server uses the directory.
+/// Moves the existing datastore aside, unless the snapshot is damaged or a server uses the directory.
 fn set_store_aside(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
     admin::verify_snapshot(snapshot)?;
 
@@ -87,7 +87,7 @@ fn set_store_aside(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
     dir.set_aside(super::has_keys(snapshot))
 }
 
-/// Makes the data directory of a store with one member.
+/// Creates the data directory of a single-member datastore.
 pub fn restore_alone(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
     restore(snapshot, data_dir, ONLY_MEMBER, &Cluster::SingleMember { peer_urls: Vec::new() }, BUMP)
 }
@@ -98,7 +98,7 @@ fn restore(snapshot: &Path, data_dir: &Path, name: &str, cluster: &Cluster, bump
     super::keys::restore(snapshot, data_dir)
 }
 
-/// Whether this machine's service of the API server uses the directory.
+/// Whether the API server service on this machine uses the directory.
 fn is_of_service(data_dir: &Path) -> bool {
     let own =
         OptionsFile::read(Service::ApiServer).ok().and_then(|options| StoreDir::of(&options).0.canonicalize().ok());

@@ -1,4 +1,4 @@
-//! `store snapshot`: saves the content of the store in a file.
+//! `minictl store snapshot`: saves the datastore to a file.
 
 use std::path::{Path, PathBuf};
 
@@ -19,9 +19,9 @@ const LEGACY_ENDPOINT: &str = "127.0.0.1:2379";
 
 #[derive(Debug, Args)]
 pub struct SnapshotArgs {
-    /// The file to write. An existing file is replaced only when the new one is complete.
+    /// Output file. An existing file is replaced only once the snapshot is complete.
     file: PathBuf,
-    /// Do not save the cluster's keys in FILE.keys, because you keep them in another place.
+    /// Don't save the cluster's keys to FILE.keys, for example if you back them up separately.
     #[arg(long)]
     no_keys: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `store status`: collects the status of all members (replicas) of the cluster's store.
+//! `store status`: collects the status of all members (replicas) of the datastore.
 
 use clap::Args;
 use futures_util::future::join_all;
@@ -18,12 +18,12 @@ use crate::error::CliError;
 pub struct StatusArgs {
     #[command(flatten)]
     at: EndpointsArgs,
-    /// How to print it [default: a table].
+    /// Output format [default: a table].
     #[arg(short, long, value_enum)]
     output: Option<JsonFormat>,
 }
 
-/// Prints the status of all members. Fails if none of them has answered.
+/// Prints the status of all members. Fails if none of them has responded.
 pub async fn run(connection: &ConnectionArgs, options: &StatusArgs) -> Result<(), CliError> {
     let StatusArgs { at, output } = options;
     let report = if at.endpoints.is_empty() {
@@ -36,7 +36,7 @@ pub async fn run(connection: &ConnectionArgs, options: &StatusArgs) -> Result<()
 }
 
 /// Asks the API server for the status of all members. An API server of version 0.1.0 does not pass the status of its
-/// member on to other API servers. The answer lists such servers, and minictl asks each of them directly.
+/// member on to other API servers. The response lists such servers, and minictl asks each of them directly.
 async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
     let connection = connection::open(args)?;
     let first = connection.client.store_status().await?;
@@ -60,7 +60,7 @@ async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
     Ok(report)
 }
 
-/// Asks members of the store directly.
+/// Queries datastore members directly.
 async fn from_members(endpoints: &[String], tls: Option<&PeerTls>) -> StoreReport {
     let answers = join_all(endpoints.iter().map(async |endpoint| {
         let answer = async {

@@ -13,9 +13,9 @@ use crate::error::CliError;
 
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// The data directory of a store that is not running, or a saved snapshot.
+    /// Data directory of a stopped datastore, or a snapshot file.
     path: PathBuf,
-    /// Compare the hash with that of a running member at the same revision: HOST:PORT.
+    /// Compare the hash with a running member (HOST:PORT) at the same revision.
     #[arg(long, value_name = "ENDPOINT")]
     against: Option<String>,
     #[command(flatten)]

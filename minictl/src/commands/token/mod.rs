@@ -12,38 +12,38 @@ use crate::console::{print, print_stderr, print_table_or, print_warning};
 use crate::error::CliError;
 use crate::view::{age, table::Table};
 
-/// The answer of an API server that knows no token for a machine.
+/// The error message of an older API server that does not support `--for=machine`.
 const OLD_SERVER_ERROR: &str = "want node, scheduler or apiserver";
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Make a token with which a machine joins the cluster, and print it.
+    /// Create and print a join token.
     Create(CreateTokenArgs),
-    /// List the tokens, without their secrets.
+    /// List join tokens, without their secrets.
     #[command(visible_alias = "ls")]
     List,
-    /// Delete a token. Machines that have used it stay in the cluster.
+    /// Revoke a join token. Machines that have already joined stay in the cluster.
     #[command(visible_alias = "rm", alias = "remove")]
     Delete {
-        /// The token's id: the part before the dot.
+        /// Token ID: the part before the dot.
         id: String,
     },
 }
 
 #[derive(Debug, Args)]
 pub struct CreateTokenArgs {
-    /// The daemon that will use the token. A machine is API server, scheduler and node at once.
+    /// Component that will join with the token; machine means API server, scheduler and node together.
     #[arg(long = "for", value_enum, default_value_t = Daemon::Node, value_name = "DAEMON")]
     daemon: Daemon,
-    /// How long the token can be used, such as 1h or 7d.
+    /// Lifetime of the token, such as 1h or 7d.
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = args::duration)]
     ttl: Duration,
-    /// The number of machines that may use the token.
+    /// Number of machines that can join with the token.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=10_000))]
     uses: i32,
 }
 
-/// The daemons that need a login.
+/// The daemons that need credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Daemon {
     Node,
@@ -88,7 +88,7 @@ async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<()
     // Only the token goes to standard output, so that scripts can use it.
     print(&format!("{token}\n"))?;
 
-    // A shell takes the brackets of an IPv6 address for a pattern of file names.
+    // A shell would treat the brackets of an IPv6 address as a glob.
     let word = if token.contains('[') { "'TOKEN'" } else { "TOKEN" };
     let by_hand = program.map(|program| format!(" (without systemd: {program} --join={word})")).unwrap_or_default();
     print_stderr!("on the new machine: minictl join {word}{by_hand}");

@@ -1,4 +1,4 @@
-//! Decides which users of the machine, which sites and which host names get an answer.
+//! Access control for the dashboard: decides which local users, origins and `Host` headers are served.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -7,17 +7,17 @@ use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, Method, Request, StatusCode};
 use minipod_socket_owner::{ClientSocket, client_socket};
 
-/// Browsers take these names for their own machine without asking a DNS server.
+/// Browsers resolve these names to loopback without a DNS lookup.
 const LOOPBACK_NAMES: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 
-/// The users whose connections the page serves.
+/// The local users whose connections the dashboard serves.
 pub struct LocalUsers(Vec<u32>);
 
 impl LocalUsers {
-    /// `None` if the kernel does not name the owner of a connection.
+    /// `None` if the kernel does not report the owner of a connection.
     pub fn of_this_process() -> Option<LocalUsers> {
         owner_of_own_connection().ok()??;
-        // With sudo or su, the browser and the tunnel of ssh belong to the user who has logged in.
+        // With sudo or su, the browser and the SSH tunnel belong to the user who has logged in.
         let before_sudo = [std::env::var("SUDO_UID").ok(), std::fs::read_to_string("/proc/self/loginuid").ok()];
         let before_sudo = before_sudo.into_iter().flatten().filter_map(|uid| uid.trim().parse().ok());
         // Root can read the memory of this process anyway.
@@ -34,15 +34,15 @@ fn owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
     Ok(client_socket(client, server)?.filter(ClientSocket::is_open).map(|socket| socket.uid))
 }
 
-/// A kernel without `inet_diag` answers as if a client had gone. Only a connection that is known to exist tells both
-/// apart.
+/// A kernel without `inet_diag` responds as if the client had disconnected. Only a connection that is known to exist
+/// distinguishes the two cases.
 fn owner_of_own_connection() -> io::Result<Option<u32>> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let client = TcpStream::connect(listener.local_addr()?)?;
     owner(client.local_addr()?, client.peer_addr()?)
 }
 
-/// The reason for which a request gets nothing.
+/// Why a request is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessError {
     User,
@@ -84,7 +84,7 @@ fn only_host(headers: &HeaderMap) -> Option<&str> {
     hosts.next().filter(|_| hosts.next().is_none())?.to_str().ok()
 }
 
-/// Any port is right, because a tunnel may begin at another one.
+/// Any port is accepted, because an SSH tunnel may use a different one.
 fn is_loopback(host: &str) -> bool {
     let is_port = |rest: &str| rest.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
     LOOPBACK_NAMES.iter().any(|name| host.strip_prefix(name).is_some_and(|rest| rest.is_empty() || is_port(rest)))

@@ -1,4 +1,4 @@
-//! Finds the addresses at which an app answers.
+//! For the dashboard: finds the addresses of an app (a top-level workload) from its Services, Ingresses and HTTPRoutes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -107,7 +107,7 @@ impl HostRoutes {
 
 impl HostRoute {
     fn new(host: &str, path: &str, service: &str) -> HostRoute {
-        // A path may be a pattern. Its plain beginning is a part of each URL that it matches.
+        // A path may be a pattern. Its literal prefix is part of every URL that it matches.
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-_.~%".contains(letter);
         let plain = path.split(|letter| !is_plain(letter)).next().unwrap_or_default().trim_end_matches('.');
         let path = if plain.starts_with('/') { plain } else { "/" };
@@ -188,7 +188,7 @@ fn read_http_route(object: &Object) -> HostRoutes {
     HostRoutes::new(object, "httproute", routes)
 }
 
-/// The worst thing that `minictl why URL` says about the certificate.
+/// The most severe finding of `minictl why URL` about the certificate.
 pub async fn certificate(connection: Connection, url: String) -> Result<StateText, CliError> {
     let request =
         ExplainRouteRequest { namespace: connection.namespace.clone(), url, ..ExplainRouteRequest::default() };
@@ -243,7 +243,8 @@ impl<'a> AddressIndex<'a> {
         found
     }
 
-    /// The addresses for clients outside of the cluster, those with a host name first. They have no certificate yet.
+    /// The addresses for clients outside of the cluster, those with a host name first. The certificate state is filled
+    /// in later.
     pub fn external(&self, app: &'a AppSummary) -> Vec<AppAddress> {
         let services = self.services_of(app);
         let keys = services.iter().map(|&service| [&service.namespace, &service.name].map(String::as_str));

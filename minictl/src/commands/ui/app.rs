@@ -1,4 +1,4 @@
-//! Gathers the facts of an app's view.
+//! Collects the data for the dashboard view of one app (a top-level workload).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,11 +22,11 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::view::{age, claim_data, why_sleep};
 
-/// The page asks for the certificates of this many URLs, and for the sizes of this many claims.
+/// The dashboard fetches certificates for at most this many URLs, and sizes for this many PVCs.
 const MAX_DETAILS: usize = 10;
-/// `why` lists the pods of the app. Each pod makes the pause before the next answer longer by this time.
+/// `why` lists the app's pods, so each pod lengthens its refresh interval by this much.
 const INTERVAL_PER_POD_MS: u64 = 10;
-/// The titles in `claim_data::facts` that need the user's look.
+/// The titles in `claim_data::facts` that need the user's attention.
 const CLAIM_WARNINGS: [&str; 6] =
     ["Nearly full", "Size problem", "Held", "Standby problem", "No failover", "Backup problem"];
 
@@ -97,7 +97,8 @@ async fn addresses(context: &ViewContext<'_>, connection: &Connection, app: &App
     );
     let http_routes = context.part(http_routes);
 
-    // A team is also denied the HTTPRoutes of a cluster that lacks their kind, so a denial is no news.
+    // A namespace-scoped user is denied HTTPRoutes even if the cluster lacks that kind, so a denial is not worth
+    // reporting.
     if !matches!(http_routes, ViewPart::NotAllowed) {
         context.note_gap("httproutes", &http_routes);
     }
@@ -128,7 +129,7 @@ async fn add_certificate(context: &ViewContext<'_>, connection: &Connection, add
     };
 }
 
-/// A fact for each revision of each helper.
+/// One entry for each revision of each injected sidecar.
 fn helpers(pods: &[Rc<PodSummary>]) -> Vec<LabeledValue> {
     let mut versions = BTreeMap::<(&str, &str), Vec<Option<&str>>>::new();
     for helper in pods.iter().flat_map(|pod| &pod.helpers) {
@@ -166,7 +167,7 @@ async fn claims(context: &ViewContext<'_>, connection: &Connection, app: &AppSum
     map_part(&all, |_| found)
 }
 
-/// `nodes` is `None` if the login may not read them.
+/// `nodes` is `None` if the user may not read them.
 async fn claim_details(
     context: &ViewContext<'_>,
     connection: &Connection,

@@ -1,5 +1,6 @@
-//! Runs the calls of the page in the background, and keeps their last answers. A view takes the answers that are there,
-//! so a call that hangs delays no other part. Only a view starts a call, so minictl is silent while no tab asks.
+//! Runs the dashboard's API calls in the background and caches their latest responses. A view renders whatever is
+//! cached, so one hanging call does not delay the rest. Only views start calls, so minictl is idle while no browser tab
+//! is polling.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,20 +17,20 @@ use tokio::task::JoinHandle;
 use crate::connection::WITHOUT_WARNINGS;
 use crate::error::CliError;
 
-/// How long a view waits for a call that it has started. Most calls are faster, so the view has their new answers.
+/// How long a view waits for a call that it has started. Most calls are faster, so the view gets fresh responses.
 const FRESH_RESPONSE_WAIT: Duration = Duration::from_millis(250);
-/// An answer that no view has read for this time is dropped. A visible tab asks every two seconds.
+/// An entry that no view has read for this long is evicted. A visible tab polls every two seconds.
 const UNUSED_MS: u64 = 15_000;
-/// The longest pause after a failure, and the pause after a denial.
+/// The maximum retry delay after a failure, and the retry delay after a denial.
 const AFTER_FAILURE_MS: u64 = 5_000;
 const AFTER_DENIAL_MS: u64 = 15_000;
-/// The most answers on one board. One view needs at most 63: seven kinds in nine places.
+/// The capacity of one cache. A view needs at most 63 entries: seven kinds, cluster-wide and in eight namespaces.
 const MAX_ENTRIES: usize = 128;
 
 /// How often a call is repeated, and how long it may take.
 #[derive(Clone, Copy)]
 pub struct RefreshPolicy {
-    /// The least time from the beginning of one call to the next.
+    /// The minimum time between the starts of two calls.
     pub interval_ms: u64,
     pub limit: Duration,
 }
@@ -37,7 +38,7 @@ pub struct RefreshPolicy {
 impl RefreshPolicy {
     /// With each refresh of a tab.
     pub const QUICK: RefreshPolicy = RefreshPolicy { interval_ms: 1_000, limit: Duration::from_secs(6) };
-    /// For answers that take several calls.
+    /// For results that need several requests.
     pub const SLOW: RefreshPolicy = RefreshPolicy { interval_ms: 5_000, limit: Duration::from_secs(20) };
     /// For calls that reach all nodes, or read a disk.
     pub const RARE: RefreshPolicy = RefreshPolicy { interval_ms: 30_000, limit: Duration::from_secs(20) };
@@ -53,14 +54,14 @@ pub struct CallFailure {
 impl From<CliError> for CallFailure {
     fn from(error: CliError) -> CallFailure {
         let is_denied = matches!(error, CliError::Client(ClientError::Denied { .. }));
-        // The error of a call begins with its operation. The page has its own words for the part that is missing.
+        // A client error starts with its operation. Strip that, because the dashboard itself says what is missing.
         let sentence = error.sentence();
         let cause = sentence.split_once(": ").filter(|_| matches!(error, CliError::Client(_)));
         CallFailure { is_denied, reason: cause.map_or(sentence.as_str(), |(_, cause)| cause).to_owned() }
     }
 }
 
-/// The last answer of a call, and a failure that came after it. Both are `None` at first.
+/// The last response of a call, and a failure that came after it. Both are `None` at first.
 pub struct CachedResponse<T> {
     pub value: Option<Rc<T>>,
     pub failure: Option<CallFailure>,
@@ -79,7 +80,7 @@ impl<T> CachedResponse<T> {
 struct Slot<T> {
     response: watch::Sender<CachedResponse<T>>,
     task: Option<JoinHandle<()>>,
-    /// The times are on the clock of `boot_ms`, so the answers from before a laptop's sleep are dropped.
+    /// Timestamps use `boot_ms`, which includes suspend, so entries expire while a laptop sleeps.
     begun_ms: u64,
     read_ms: u64,
 }
@@ -103,7 +104,7 @@ impl<T> Drop for Slot<T> {
     }
 }
 
-/// The answers of one sort of call. The key is a text with everything that the answer depends on.
+/// Caches the responses of one type of call. The key encodes everything that the response depends on.
 pub struct ResponseCache<T>(RefCell<BTreeMap<String, Slot<T>>>);
 
 impl<T> Default for ResponseCache<T> {
@@ -113,7 +114,7 @@ impl<T> Default for ResponseCache<T> {
 }
 
 impl<T: 'static> ResponseCache<T> {
-    /// The last answer of `call`, which runs only if it is due.
+    /// Returns the cached response, and runs `call` if a refresh is due.
     pub async fn fetch(
         &self,
         key: String,
@@ -175,13 +176,13 @@ impl<T: 'static> ResponseCache<T> {
         (slot.response.subscribe(), is_due)
     }
 
-    /// Drops the answers that no view reads any more, and ends their calls.
+    /// Evicts the entries that no view reads any more, and cancels their calls.
     pub fn drop_unused(&self, now_ms: u64) {
         self.0.borrow_mut().retain(|_, slot| now_ms < slot.read_ms + UNUSED_MS);
     }
 }
 
-/// The part of an object that the page needs.
+/// The part of an object that the dashboard needs.
 pub trait ObjectSummary: Sized + 'static {
     fn of(object: Object) -> Option<Self>;
 }
@@ -203,14 +204,14 @@ impl<T: ObjectSummary> ResponseCache<SummaryTable<T>> {
     }
 }
 
-/// Fails only before it has all objects. A watch that breaks later is no failure, because the next view begins another.
+/// Fails only before the initial sync. A watch that breaks later is not a failure, because the next view restarts it.
 async fn follow<T: ObjectSummary>(
     client: &Client,
     kind: Kind,
     query: &Query,
     response: &watch::Sender<CachedResponse<SummaryTable<T>>>,
 ) -> Result<(), ClientError> {
-    // The watch sends the present objects one by one, so a large list is never in memory.
+    // The watch sends the existing objects one by one, so a large list is never in memory.
     let mut changes = client.watch_objects(kind, query, 0).await?;
     let mut table = SummaryTable::new();
     loop {

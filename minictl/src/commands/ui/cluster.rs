@@ -1,4 +1,4 @@
-//! Gathers the facts of the cluster's view.
+//! Collects the data for the dashboard's cluster overview.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,14 +18,14 @@ use super::workloads::{AppIndex, AppSummary};
 use crate::error::CliError;
 use crate::view::age;
 
-/// With more nodes or pods, the page does not measure them. It sums them up anyway.
+/// Above these counts the dashboard does not fetch usage, because it only shows a summary anyway.
 const MAX_MEASURED: [(Kind, usize); 2] = [(Kind::Node, 100), (Kind::Pod, 500)];
 
 const PARTIAL: &str = "your login may not see all problems";
 
 type ClaimsByName<'a> = BTreeMap<(&'a str, &'a str), &'a PersistentVolumeClaim>;
 
-/// The page picks the share of `route` from the result.
+/// Collects the whole overview. The renderer picks the part that `route` selects.
 pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<ClusterView, PageNotice> {
     let caches = context.caches;
     let (nodes, (pods, only_namespaces), workloads, services, ingresses, claims) = tokio::join!(
@@ -58,7 +58,7 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
     let problems = map_part(&context.problems, |list| ProblemReport {
         rows: problems::rows(list, &apps),
         left_out: list.left_out as usize,
-        // The title of a team's view says that it shows only a part.
+        // For a namespace-scoped user, the title already says that the view is partial.
         doubts: list
             .doubts
             .iter()
@@ -93,7 +93,7 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
     })
 }
 
-/// The use of all nodes or pods. It is only a detail, so a failure gives an empty report.
+/// The resource usage of all nodes or pods. It is only a detail, so a failure gives an empty report.
 async fn measure(context: &ViewContext<'_>, kind: Kind, count: usize) -> Rc<UsageReport> {
     if !MAX_MEASURED.iter().any(|(measured, most)| *measured == kind && (1..=*most).contains(&count)) {
         return Rc::default();
@@ -106,7 +106,7 @@ async fn measure(context: &ViewContext<'_>, kind: Kind, count: usize) -> Rc<Usag
     }
 }
 
-/// Fails if the API server says that the namespace does not exist. A login may lack the right to ask.
+/// Fails if the API server says that the namespace does not exist. The user may lack permission to check.
 async fn check_namespace(context: &ViewContext<'_>, namespace: &str) -> Result<(), PageNotice> {
     let client = context.sources.connection.client.clone();
     let name = namespace.to_owned();
@@ -135,7 +135,7 @@ fn oldest_backup(app: &AppSummary, claims: &ClaimsByName<'_>, now: Time) -> Stat
     }
 }
 
-/// `all_pods` is `None` if the login may not read all of them.
+/// `all_pods` is `None` if the user may not read all of them.
 fn boxes(nodes: &[Rc<NodeSummary>], all_pods: Option<&[Rc<PodSummary>]>, usage: [&UsageReport; 2]) -> Vec<NodeBox> {
     let mut requests = BTreeMap::<&str, NodeAmounts>::new();
     for pod in all_pods.unwrap_or_default() {
@@ -150,7 +150,7 @@ fn boxes(nodes: &[Rc<NodeSummary>], all_pods: Option<&[Rc<PodSummary>]>, usage: 
         let [machine, pods] = usage.map(|report| report.nodes.iter().find(|usage| usage.node == node.name));
         let whole = machine.and_then(|machine| machine.capacity);
 
-        // The nodes of `minictl up` offer only a small part of their machine, so the machine's use says little.
+        // The nodes of `minictl up` offer only a small part of their machine, so the machine's usage says little.
         let is_use_of_pods = whole.is_some_and(|whole| node.allocatable.memory_bytes < whole.memory_bytes / 2);
         let (capacity, used) = match whole {
             None => (node.allocatable, None),
@@ -179,7 +179,7 @@ fn boxes(nodes: &[Rc<NodeSummary>], all_pods: Option<&[Rc<PodSummary>]>, usage: 
     boxes.collect()
 }
 
-/// The use of a node's pods.
+/// The resource usage of a node's pods.
 fn use_of_pods(pods: Option<&NodeUsage>, is_empty: bool) -> Option<Amounts> {
     let mut sum = Amounts::default();
     if !is_empty {

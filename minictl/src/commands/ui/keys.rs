@@ -1,5 +1,5 @@
-//! The secrets of the page. The *key* stands in the printed address, and works once. The browser gets the *token* for
-//! it, and sends the token with each request for data.
+//! Authentication for the dashboard. The printed URL contains a single-use *key*. The browser exchanges it for a
+//! session *token*, which it sends with every data request.
 
 use std::cell::RefCell;
 
@@ -8,14 +8,14 @@ use subtle::ConstantTimeEq;
 
 use crate::error::CliError;
 
-/// The time in which a key can be used. It leaves time to set up a tunnel.
+/// How long a key is valid: long enough to set up an SSH tunnel.
 pub const LIFETIME_MS: u64 = 15 * 60_000;
 const SECRET_BYTES: usize = 16;
 
 /// The token of this process, and the newest key.
 pub struct AccessKeys {
     token: String,
-    /// The unused key, and the end of its life on the clock of `boot_ms`.
+    /// The unused key, and its expiry on the `boot_ms` clock.
     key: RefCell<Option<(String, u64)>>,
 }
 
@@ -24,7 +24,7 @@ impl AccessKeys {
         Ok(AccessKeys { token: secret()?, key: RefCell::default() })
     }
 
-    /// Makes a key, which replaces the earlier one.
+    /// Generates a key, which replaces the earlier one.
     pub fn renew(&self, now_ms: u64) -> Result<String, CliError> {
         let key = secret()?;
         self.key.replace(Some((key.clone(), now_ms + LIFETIME_MS)));

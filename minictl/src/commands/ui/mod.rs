@@ -1,15 +1,15 @@
-//! `ui`: serves a page on loopback that shows the cluster, and only reads. `docs/design/page.md` has the reasons.
+//! `minictl ui`: serves a read-only dashboard on loopback. See `docs/design/page.md` for the design.
 //!
 //! ```text
-//! server     connections, and the answer to each request
-//! guard      the users, sites and host names that get an answer
-//! keys       the key of an address, and the token of the browser
-//! route      reads the address of a view
+//! server     accepts connections and responds to requests
+//! access     which local users, origins and hostnames are served
+//! keys       the single-use key in the URL, and the session token
+//! route      parses the URL of a view
 //!
-//! cluster, app, pod               gather the facts of one view; `minipod_page` makes its HTML
+//! cluster, app, pod               collect the data of one view; `minipod_page` renders its HTML
 //! sources    everything that the views read from the API server
-//! board      runs the calls in the background, and keeps their last answers
-//! pods, workloads, release, addresses, problems   turn objects into the facts of the page
+//! cache      runs API calls in the background, and caches their responses
+//! pods, workloads, rollout, addresses, problems   convert API objects into view data
 //! ```
 //!
 //! All tasks run on one thread, so they share their data without locks.
@@ -50,19 +50,19 @@ use keys::AccessKeys;
 use server::DashboardServer;
 use sources::DashboardSources;
 
-/// How often minictl ends the watches that no tab needs any more.
+/// How often minictl stops the watches that no tab needs any more.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// How often minictl looks whether its terminal has a line for it.
+/// How often minictl polls its terminal for input.
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct UiArgs {
-    /// The port on 127.0.0.1 [default: any free port].
+    /// Port to listen on at 127.0.0.1 [default: any free port].
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     pub port: u16,
 }
 
-/// Prints the address of the page, and serves it until Ctrl-C.
+/// Prints the dashboard URL, and serves it until Ctrl-C.
 pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArgs) -> Result<(), CliError> {
     let sources = DashboardSources::connect(connection, flags_note(args)).await?;
     let (listener, address) = listen(options.port).await.map_err(|error| {
@@ -95,7 +95,7 @@ pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArg
     LocalSet::new().run_until(serving).await
 }
 
-/// Names the flags that have chosen the cluster. Without them, a copied command would act on another cluster.
+/// Lists the flags that selected the cluster. Without them, a copied command would act on another cluster.
 fn flags_note(args: &ConnectionArgs) -> Option<String> {
     let from_variable = |name: &str, path: &&PathBuf| std::env::var_os(name).is_some_and(|value| value == **path);
     let file = |path: &Option<PathBuf>, variable: &str| {
@@ -119,7 +119,7 @@ async fn listen(port: u16) -> std::io::Result<(TcpListener, SocketAddr)> {
 
 /// Reports each line of standard input.
 fn read_enters() -> mpsc::Receiver<()> {
-    // The thread waits until minictl has answered a line.
+    // The thread waits until minictl has handled a line.
     let (sender, enters) = mpsc::channel(1);
     std::thread::spawn(move || {
         loop {

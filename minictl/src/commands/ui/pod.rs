@@ -1,4 +1,4 @@
-//! Gathers the facts of a pod's view.
+//! Collects the data for the dashboard view of one pod.
 
 use std::rc::Rc;
 
@@ -22,7 +22,7 @@ use crate::container_states::status_of;
 use crate::error::CliError;
 use crate::view::{age, injected_sidecars, timeline};
 
-/// The page shows the end of a log: at most so many lines and bytes.
+/// The dashboard shows the tail of a log, limited to this many lines and bytes.
 const LOG_LINES: i64 = 200;
 const LOG_BYTES: usize = 64 << 10;
 
@@ -149,7 +149,7 @@ async fn sample(connection: Connection, pod: Rc<Pod>, histories: Rc<UsageHistori
     Ok(())
 }
 
-/// Takes nothing from the container's command and variables, because they may have passwords.
+/// Omits the container's command and environment variables, because they may contain passwords.
 fn card(pod: &Pod, container: &Container, histories: &UsageHistories) -> ContainerCard {
     let status = status_of(pod, &container.name);
     let limits = NodeAmounts::from(resources::container_limits(container).unwrap_or_default());
@@ -188,7 +188,7 @@ async fn log(
     LogExcerpt { container: request.container.clone(), is_previous: request.previous, text }
 }
 
-/// The request's own limit of bytes would cut off the newest lines.
+/// Keeps the tail of a log. The request's own byte limit would cut off the newest lines instead.
 async fn log_tail(logs: Result<Logs, ClientError>) -> Result<String, CliError> {
     let mut logs = logs?;
     let mut end = Vec::new();

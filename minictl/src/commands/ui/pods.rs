@@ -1,4 +1,4 @@
-//! The facts of pods and nodes that the page keeps.
+//! The compact pod and node summaries that the dashboard caches.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ use super::workloads::WorkloadName;
 use crate::container_states::{terminated_state, waiting_state};
 use crate::view::{age, injected_sidecars, pod_status};
 
-/// The page keeps the use of this many containers.
+/// The dashboard keeps usage history for this many containers.
 const MAX_HISTORIES: usize = 64;
 /// Half an hour with a sample every two seconds.
 const MAX_SAMPLES: usize = 900;
@@ -30,7 +30,7 @@ pub struct PodSummary {
     pub helpers: Vec<SidecarSummary>,
 }
 
-/// A helper of a running pod.
+/// An injected sidecar of a running pod.
 pub struct SidecarSummary {
     pub name: String,
     pub origin: String,
@@ -95,7 +95,7 @@ fn pod_state(pod: &Pod, word: String) -> StateText {
     let has_fault = containers.any(|container| container_state(container).health == Health::Failing);
     let health = match pod.phase() {
         Phase::Succeeded => Health::Done,
-        // The signal of a deletion makes most programs fail.
+        // Most processes exit with an error on the termination signal.
         _ if pod.is_terminating() => Health::Changing,
         Phase::Failed => Health::Failing,
         _ if node_loss::has_stale_status(pod) => Health::Failing,
@@ -126,7 +126,7 @@ pub fn container_state(status: &ContainerStatus) -> StateText {
     }
 }
 
-/// How a deleted pod has ended.
+/// How a deleted pod terminated.
 pub fn deleted_state(pod: &GonePod) -> StateText {
     StateText::new(if pod.has_failed { Health::Failing } else { Health::Done }, pod.ending())
 }
@@ -154,7 +154,7 @@ impl ObjectSummary for NodeSummary {
     }
 }
 
-/// The use of the containers whose pods were on the page, the one that was measured last at the end.
+/// Usage history of the containers that were viewed in the dashboard, most recently sampled last.
 #[derive(Default)]
 pub struct UsageHistories(RefCell<VecDeque<(String, VecDeque<UsageSample>)>>);
 

@@ -1,4 +1,4 @@
-//! Turns the list of problems into the rows of the page, and finds the app of each problem.
+//! Converts the output of `minictl problems` into dashboard rows, and finds the app (top-level workload) of each.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use minipod_proto::v1::{Problem, ProblemList};
 use super::workloads::{AppIndex, WorkloadName};
 use crate::view::age;
 
-/// The rows in the order of the list. The problem of a workload or of a claim leads to its app.
+/// The rows in the order of the list. The problem of a workload or of a PVC links to its app.
 pub fn rows(list: &ProblemList, apps: &AppIndex<'_>) -> Vec<ProblemRow> {
     let now = list.now.unwrap_or_default();
     let claim_users = apps.claim_users();
@@ -46,7 +46,7 @@ pub fn rows(list: &ProblemList, apps: &AppIndex<'_>) -> Vec<ProblemRow> {
     rows
 }
 
-/// The app to which a row leads.
+/// The app to which a row links.
 pub fn app_of(row: &ProblemRow) -> Option<&AppName> {
     if let Some(PageRoute::App(app)) = &row.route { Some(app) } else { None }
 }
@@ -63,7 +63,7 @@ pub fn worst_by_app(rows: &[ProblemRow]) -> BTreeMap<&AppName, &ProblemRow> {
     worst
 }
 
-/// An app is no better than its worst problem. If the app's own words tell of no trouble, they get the problem's.
+/// An app is no healthier than its worst problem. If its own status text looks healthy, it gets the problem's text.
 pub fn app_state(own: &StateText, worst: Option<&ProblemRow>) -> StateText {
     let Some(problem) = worst else { return own.clone() };
     let health = own.health.min(if problem.is_critical { Health::Failing } else { Health::Warning });

@@ -1,4 +1,4 @@
-//! The facts of an app's release: the revisions that its pods have, and the revision that they shall get.
+//! Rollout details for the dashboard: the revisions that an app's pods run, and the desired revision.
 
 use minipod_api_types::ReplicaSet;
 use minipod_page::{Health, LabeledValue};
@@ -44,7 +44,7 @@ impl RevisionSummary {
     }
 }
 
-/// The earlier revisions that still serve come first. The cause of a failure is in the answer of `why`.
+/// The earlier revisions that still serve come first. The cause of a failure is in the output of `why`.
 pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledValue> {
     let newest = RevisionSummary::new(app);
     let verdict = ReleaseVerdict::of(app.meta());
@@ -63,7 +63,7 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
     facts.extend(match &progress {
         _ if failure.is_some() => newest.facts("Failed revision", "Its image", ""),
         _ if !revisions.is_empty() => newest.facts("New revision", "Its image", ""),
-        // Without ReplicaSets, the page does not know the images of the pods that are not updated yet.
+        // Without ReplicaSets, the dashboard does not know the images of the pods that are not updated yet.
         Some(UpdateProgress::InProgress(_) | UpdateProgress::Stuck(_)) if app.kind_of() != Some(Kind::Deployment) => {
             newest.facts("Revision", "Wanted image", "")
         }

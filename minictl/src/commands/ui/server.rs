@@ -1,11 +1,11 @@
-//! The HTTP server of the page.
+//! The dashboard's HTTP server.
 //!
-//! | path | needs | answer |
+//! | path | requires | response |
 //! |---|---|---|
-//! | `/`, `/app`, `/pod` | | the same document without data |
+//! | `/`, `/app`, `/pod` | | the same HTML shell, without data |
 //! | `/style.css`, `/script.js` | | the file |
-//! | `/session` | the key | the token |
-//! | `/view` and the address of a view | the token | the HTML of the view |
+//! | `/session` | the single-use key | the session token |
+//! | `/view` followed by a view's URL | the session token | the HTML of the view |
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -32,19 +32,20 @@ use super::{app, cluster, pod, route};
 
 /// A browser opens at most six connections to one address.
 const OWN_CONNECTIONS: usize = 64;
-/// The connections of other users get only a refusal. They have their own limit, so they cannot keep the user out.
+/// Connections from other local users are always rejected. They have a separate limit, so they cannot lock the user
+/// out.
 const OTHER_CONNECTIONS: usize = 4;
-/// A connection has one request. This is the time for sending it and for reading the answer.
+/// Each connection serves one request. This is the timeout for sending it and reading the response.
 const CONNECTION_TIME: Duration = Duration::from_secs(20);
-/// The limit of a request's head. Browsers add the cookies of all other ports of loopback to it.
+/// Size limit for request headers. Browsers include the cookies of all other loopback ports.
 const HEAD_BYTES: usize = 64 << 10;
-/// The pause after a failed `accept`, which mostly means that the process has no free descriptor.
+/// The delay after a failed `accept`, which mostly means that the process has no free descriptor.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The headers of every answer.
+/// The headers of every response.
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
@@ -61,7 +62,7 @@ const HEADERS: [(&str, &str); 6] = [
 /// The state that all connections share.
 pub struct DashboardServer {
     pub keys: AccessKeys,
-    /// `None` if the kernel does not name the owner of a connection.
+    /// `None` if the kernel does not report the owner of a connection.
     pub users: Option<LocalUsers>,
     pub sources: DashboardSources,
 }

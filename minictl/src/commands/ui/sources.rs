@@ -1,4 +1,4 @@
-//! Everything that the views read from the API server, and the rules for answers that are missing or old.
+//! Everything that the dashboard's views read from the API server, and how missing or stale responses are handled.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -24,14 +24,15 @@ use crate::error::CliError;
 use crate::local::SitePorts;
 use crate::view::age;
 
-/// The most namespaces that are read one by one, for a login that may not read all. Each takes eleven watches.
+/// The maximum number of namespaces that are read individually for a user without cluster-wide access. Each needs
+/// eleven watches.
 const MAX_NAMESPACES: usize = 8;
 
 pub type WatchCache<T> = ResponseCache<SummaryTable<T>>;
 /// The objects of one or several watches.
 pub type Watched<T> = ViewPart<Vec<Rc<T>>>;
 
-/// The last answers of all calls.
+/// The cached responses of all API calls.
 #[derive(Default)]
 pub struct DashboardCaches {
     pub nodes: WatchCache<NodeSummary>,
@@ -58,31 +59,31 @@ pub struct DashboardCaches {
 /// The state that outlasts a request.
 pub struct DashboardSources {
     pub connection: Connection,
-    /// The ports of a cluster on this machine.
+    /// The gateway ports of a local cluster.
     pub site_ports: Option<SitePorts>,
     pub caches: DashboardCaches,
     pub histories: Rc<UsageHistories>,
     first_user: String,
     /// A footnote of every view.
     flags_note: Option<String>,
-    /// The time of the API server's last answer, on the clock of `boot_ms`.
+    /// The time of the API server's last response, on the clock of `boot_ms`.
     answered_ms: Rc<Cell<u64>>,
-    /// The namespaces in which a login without rights for all has read something.
+    /// The namespaces in which a user without cluster-wide access has successfully read something.
     readable: RefCell<BTreeSet<String>>,
 }
 
-/// The sources during one request.
+/// The data sources and state of one request.
 pub struct ViewContext<'a> {
     pub sources: &'a DashboardSources,
     pub caches: &'a DashboardCaches,
     pub frame: PageFrame,
     pub problems: ViewPart<Rc<ProblemList>>,
     pub now: Time,
-    /// The namespaces to read if the login may not read all.
+    /// The namespaces to read if the user may not read all.
     namespaces: Vec<String>,
     /// Whether `namespaces` lacks some, because of their limit.
     has_more_namespaces: bool,
-    /// Sentences about the facts that the view lacks, and for which it has no part of their own.
+    /// Messages about missing data that has no section of its own in the view.
     gaps: RefCell<BTreeSet<String>>,
 }
 
@@ -92,7 +93,7 @@ impl ObjectSummary for PersistentVolumeClaim {
     }
 }
 
-/// The name of the login. Every valid login may ask for it, so a denial means that the login has ended.
+/// The authenticated username. Any valid credentials may request it, so a denial means that they are no longer valid.
 async fn user_name(client: &Client) -> Result<String, CliError> {
     match client.who_am_i().await {
         Ok(who) => Ok(who.user),
@@ -102,7 +103,7 @@ async fn user_name(client: &Client) -> Result<String, CliError> {
 }
 
 impl DashboardSources {
-    /// Fails if no API server accepts the login.
+    /// Fails if no API server accepts the credentials.
     pub async fn connect(connection: &Connection, flags_note: Option<String>) -> Result<DashboardSources, CliError> {
         Ok(DashboardSources {
             first_user: user_name(&connection.client).await?,
@@ -127,7 +128,7 @@ impl DashboardSources {
         claims.drop_unused(now_ms);
     }
 
-    /// Begins a request: asks for the problems, and whether the API server still answers.
+    /// Begins a request: fetches the problems, and checks that the API server is still reachable.
     pub async fn begin_request(&self, route: Option<&PageRoute>) -> ViewContext<'_> {
         let client = self.connection.client.clone();
         let problems = async move { client.problems("").await.map_err(CliError::from) };
@@ -149,7 +150,8 @@ impl DashboardSources {
         }
     }
 
-    /// A watch stays open and silent when its login expires or its server hangs. So each view makes one small call.
+    /// A watch stays open and silent when its credentials expire or its server hangs. So each view makes one small
+    /// call.
     async fn frame(&self) -> PageFrame {
         let client = self.connection.client.clone();
         let answered_ms = Rc::clone(&self.answered_ms);
@@ -169,7 +171,7 @@ impl DashboardSources {
         PageFrame { cluster: self.connection.client.servers(), user: self.first_user.clone(), outage, footnotes }
     }
 
-    /// A team may not list namespaces. So the page tries that of the context, and those that it has met.
+    /// A namespace-scoped user may not list namespaces, so the dashboard tries the context's and those it has seen.
     fn namespaces(&self, route: Option<&PageRoute>, problems: Option<&ProblemList>) -> Vec<String> {
         let mut namespaces = match route {
             Some(PageRoute::App(app)) => return vec![app.namespace.clone()],
@@ -192,13 +194,14 @@ impl DashboardSources {
 
 const REFUSED: &str = "the API server has refused the call";
 
-/// During an outage the page shows the old answers under its warning. Otherwise a failure replaces the old answer.
+/// During an outage the dashboard shows stale responses under a warning. Otherwise a failure replaces the stale
+/// response.
 fn part_of<T>(response: CachedResponse<T>, has_outage: bool) -> ViewPart<Rc<T>> {
     match (response.value, response.failure) {
         (None, None) => ViewPart::Loading,
         (Some(value), failure) if failure.is_none() || has_outage => ViewPart::Shown(value),
         (_, Some(failure)) if failure.is_denied && !has_outage => ViewPart::NotAllowed,
-        // The denial may come from a login that has ended. Its advice about roles would then mislead.
+        // The denial may be due to expired credentials, in which case its hint about roles would mislead.
         (_, Some(failure)) if failure.is_denied => ViewPart::Failed(REFUSED.to_owned()),
         (_, failure) => ViewPart::Failed(failure.map(|failure| failure.reason).unwrap_or_default()),
     }
@@ -209,7 +212,7 @@ impl ViewContext<'_> {
         part_of(response, self.frame.outage.is_some())
     }
 
-    /// Notes that the view lacks some facts. `subject` is such as `ingresses`.
+    /// Records that some data is missing from the view. `subject` is, for example, `ingresses`.
     pub fn note_gap<T>(&self, subject: &str, part: &ViewPart<T>) {
         self.gaps.borrow_mut().extend(match part {
             ViewPart::NotAllowed => Some(format!("Your login may not read {subject}.")),
@@ -228,17 +231,17 @@ impl ViewContext<'_> {
         frame
     }
 
-    /// The objects of a kind that the login may read.
+    /// The objects of a kind that the user may read.
     pub async fn objects<T: ObjectSummary>(&self, cache: &WatchCache<T>, kind: Kind) -> Watched<T> {
         let objects = self.objects_and_namespaces(cache, kind).await.0;
-        // The views have their own words for missing nodes and pods.
+        // The views have their own messages for missing nodes and pods.
         if !matches!(kind, Kind::Node | Kind::Pod) {
             self.note_gap(kind.plural(), &objects);
         }
         objects
     }
 
-    /// As [`Self::objects`]. The second value has the namespaces that were read, unless the login may read all.
+    /// As [`Self::objects`]. The second value has the namespaces that were read, unless the user may read all.
     pub async fn objects_and_namespaces<T: ObjectSummary>(
         &self,
         cache: &WatchCache<T>,
@@ -274,8 +277,8 @@ impl ViewContext<'_> {
         join_all(each).await
     }
 
-    /// The deleted pods whose logs the nodes keep. An empty list counts only if all nodes have answered. A view
-    /// that needs a certain `uid` gets an answer of its own, because an earlier one may lack that pod.
+    /// The deleted pods whose logs the nodes retain. An empty list counts only if all nodes have responded. A view that
+    /// needs a specific `uid` gets its own cache entry, because an earlier response may lack that pod.
     pub async fn gone_pods(&self, request: FindGonePodsRequest, uid: &str) -> ViewPart<Rc<GonePodList>> {
         let key = format!("{uid} {} {} {}", request.namespace, request.pod, request.workload);
         let client = self.sources.connection.client.clone();
@@ -287,7 +290,7 @@ impl ViewContext<'_> {
         }
     }
 
-    /// The answer of `why`, followed by the notes that the command prints on standard error.
+    /// The output of `why`, followed by the notes that the command prints on standard error.
     pub async fn why(
         &self,
         key: String,
@@ -302,7 +305,7 @@ impl ViewContext<'_> {
     }
 }
 
-/// Joins lists. A list that the login may not read is left out, unless that holds for all.
+/// Concatenates lists, skipping those that the user may not read, unless all are denied.
 pub fn merged<T>(parts: impl IntoIterator<Item = ViewPart<Vec<T>>>) -> ViewPart<Vec<T>> {
     parts.into_iter().fold(ViewPart::NotAllowed, |joined, part| match (joined, part) {
         (ViewPart::NotAllowed, other) | (other, ViewPart::NotAllowed) => other,
@@ -315,7 +318,7 @@ pub fn merged<T>(parts: impl IntoIterator<Item = ViewPart<Vec<T>>>) -> ViewPart<
     })
 }
 
-/// Converts the answer of a part, or passes on why there is none.
+/// Converts the value of a part, or passes on why there is none.
 pub fn map_part<T, U>(part: &ViewPart<T>, convert: impl FnOnce(&T) -> U) -> ViewPart<U> {
     match part {
         ViewPart::Shown(value) => ViewPart::Shown(convert(value)),
@@ -330,7 +333,7 @@ pub fn items_of<T>(part: &ViewPart<Vec<T>>) -> &[T] {
     part.shown().map_or(&[], Vec::as_slice)
 }
 
-/// The answer without which there is no view of `subject`.
+/// Unwraps a part without which `subject` cannot be shown.
 pub fn required<T>(part: ViewPart<T>, subject: &str) -> Result<T, PageNotice> {
     match part {
         ViewPart::Shown(value) => Ok(value),

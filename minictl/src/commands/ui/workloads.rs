@@ -1,4 +1,4 @@
-//! The facts of workloads that the page keeps. An *app* is a workload that no other workload owns.
+//! The workload summaries that the dashboard caches. An *app* is a workload that no other workload owns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use crate::view::progress::{self, UpdateProgress};
 /// The kinds that replace their pods when their template changes.
 pub const ROLLING_KINDS: [Kind; 3] = [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet];
 
-/// Names a workload.
+/// Identifies a workload.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WorkloadName {
     pub namespace: String,
@@ -113,7 +113,7 @@ fn state(kind: Kind, object: &Object) -> StateText {
     }
 }
 
-/// The ready and the wanted pods. `None` for a kind whose pods end.
+/// The ready and desired pod counts. `None` for kinds whose pods run to completion.
 fn pod_counts(kind: Kind, object: &Object) -> Option<(i64, i64)> {
     macro_rules! replicas {
         ($kind:ident) => {{

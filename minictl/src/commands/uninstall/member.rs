@@ -1,4 +1,5 @@
-//! Takes this machine's API server out of its cluster, or finds that the cluster would stop without it.
+//! For `minictl uninstall`: removes this machine's API server from the datastore membership, or detects that the
+//! cluster would lose quorum without it.
 
 use futures_util::future::join_all;
 use minipod_client::Client;
@@ -15,7 +16,7 @@ use crate::services::store_dir::StoreDir;
 const REMEDY: &str = "nothing was removed; start the other API servers, remove dead ones with `minictl node remove \
     NAME`, or go on all the same: minictl uninstall --force";
 
-/// The change of the cluster's store that must come before this machine's API server stops.
+/// The datastore membership change that must precede stopping this machine's API server.
 pub enum MemberRemoval {
     /// The machine has no member, or its member stays.
     Nothing,
@@ -25,7 +26,7 @@ pub enum MemberRemoval {
     Remove { member: Box<StoreMember>, servers: Vec<Client> },
 }
 
-/// The URLs of the store's members, as this machine's files have them.
+/// The peer URLs of the datastore members, according to local files.
 struct PeerUrls {
     own: String,
     others: Vec<String>,
@@ -45,8 +46,8 @@ impl PeerUrls {
 }
 
 impl MemberRemoval {
-    /// Asks the API servers for the store's members, and changes nothing. Fails if the cluster would stop, or if that
-    /// is not known.
+    /// Queries the datastore members, and changes nothing. Fails if the cluster would lose quorum, or if that is
+    /// unknown.
     pub async fn plan(absence: MemberDeparture) -> Result<MemberRemoval, CliError> {
         let options = OptionsFile::read(Service::ApiServer)?;
         let dir = StoreDir::of(&options);
@@ -63,7 +64,7 @@ impl MemberRemoval {
         let mut asked =
             clients(urls.others.iter().filter_map(|url| members::server_address(url, &own_server)).collect())?;
 
-        // The own server comes last, because it does not learn of changes while it is cut off.
+        // The local server comes last, because it does not learn of changes while it is cut off.
         asked.push(own_server.clone());
         let answers = join_all(asked.iter().map(Client::store_status)).await;
         let Some(all) = answers.into_iter().flatten().next().map(|status| status.members) else {

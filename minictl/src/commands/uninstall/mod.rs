@@ -1,4 +1,4 @@
-//! `uninstall`: removes minipod from this machine: services, pods, network, data and programs.
+//! `uninstall`: removes minipod from this machine: services, pods, network, data and binaries.
 
 mod files;
 mod member;
@@ -29,19 +29,19 @@ const FILE_LIST: &str = "share/minipod/files";
 
 #[derive(Debug, Args)]
 pub struct UninstallArgs {
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(short, long)]
     yes: bool,
-    /// Keep the store, the images, the volumes and the options, for a later installation.
+    /// Keep the datastore, images, volumes and configuration for a later installation.
     #[arg(long)]
     keep_data: bool,
-    /// Keep the programs, so that the machine can join a cluster again.
+    /// Keep the binaries, so that the machine can join a cluster again.
     #[arg(long)]
     keep_programs: bool,
-    /// With --keep-data: take this machine's API server out of the cluster all the same.
+    /// With --keep-data, still remove this machine's API server from the cluster.
     #[arg(long)]
     leave: bool,
-    /// Go on although the cluster may stop without this machine's API server.
+    /// Continue even if the cluster may lose quorum without this machine's API server.
     #[arg(long)]
     force: bool,
 }
@@ -77,7 +77,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     let programs = bin_dir(None)?;
     let (agent, arguments) = local::find_daemon(&programs, "minipod-nodeagent")?;
 
-    // The mounts end first, so that no removal walks into them. A pod keeps its own mount until it is killed.
+    // Unmount first, so that no removal walks into them. A pod keeps its own mount until it is killed.
     let claim_disks = agent_options.agent_data_dir().join(local::CLAIM_DISKS);
     let mounts = local::unmount(std::slice::from_ref(&claim_disks));
     if !mounts.is_empty() {
@@ -97,7 +97,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
         let server_options = OptionsFile::read(Service::ApiServer)?;
         let StoreDir(store) = StoreDir::of(&server_options);
         if store == Path::new(DATA_DIR).join("store") {
-            // The store and the cluster's keys go even if they have a disk of their own.
+            // The datastore and the cluster's keys are deleted even if they are on a separate disk.
             remove_dir(&store)?;
         } else if !store.starts_with(DATA_DIR) {
             print_note!("the store in {} stays, because you chose that directory", store.display());
@@ -117,7 +117,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     if options.keep_programs { Ok(()) } else { remove_binaries(&programs, options.keep_data) }
 }
 
-/// Names the data that exists only on this machine.
+/// Warns about the data that exists only on this machine.
 fn warn_of_losses(member_removal: &MemberRemoval, agent_options: &OptionsFile) {
     if matches!(member_removal, MemberRemoval::LastServer) {
         print_warning!("this machine has the only API server, and its store is the whole cluster");
@@ -132,7 +132,7 @@ fn warn_of_losses(member_removal: &MemberRemoval, agent_options: &OptionsFile) {
     }
 }
 
-/// The `namespace/name` of the claim whose directory has the name `NAMESPACE_NAME_UID`.
+/// The `namespace/name` of the PVC whose directory has the name `NAMESPACE_NAME_UID`.
 fn claim_of(directory: &str) -> Option<String> {
     let [namespace, name, _] = directory.split('_').collect::<Vec<_>>()[..] else { return None };
     // Directories that the agent is creating or removing begin with a dot.
@@ -154,7 +154,7 @@ fn ask(options: &UninstallArgs, member_removal: &MemberRemoval) -> Result<(), Cl
     if confirm("Go on? [y/N]") { Ok(()) } else { Err(CliError::usage("nothing was removed", "answer y to go on")) }
 }
 
-/// Removes the programs in the way that fits their installation: with dpkg, or by the file list of the release archive.
+/// Removes the binaries in the way that fits their installation: with dpkg, or by the file list of the release archive.
 /// For any other installation, such as by cargo, it only prints a message.
 fn remove_binaries(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
     let prefix = programs.parent().unwrap_or(programs);
@@ -162,7 +162,7 @@ fn remove_binaries(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
     let of_cargo = fs::read_to_string(prefix.join(".crates.toml")).unwrap_or_default();
     if owner.starts_with("minipod:") {
         let action = if keeps_data { "--remove" } else { "--purge" };
-        // The variable tells the package's script `prerm` that its work is done.
+        // The environment variable tells the package's script `prerm` that its work is done.
         let mut dpkg = Command::new("dpkg");
         local::run(
             dpkg.args([action, "minipod"]).env("MINIPOD_IS_UNINSTALLED", "1"),

@@ -1,4 +1,5 @@
-//! `volume move` and `volume promote`: both give a claim another node, by a VolumeMove.
+//! `minictl volume move` and `volume promote`. Both create a VolumeMove that relocates a PersistentVolumeClaim (PVC):
+//! one copies its data, the other fails over to its standby copy (a replica on another node).
 
 use std::time::Duration;
 
@@ -17,24 +18,24 @@ use crate::view::claim_data::standby_age;
 
 #[derive(Debug, Args)]
 pub struct MoveArgs {
-    /// The PersistentVolumeClaim.
+    /// Name of the PersistentVolumeClaim.
     claim: String,
-    /// The next node [default: one that fits the pods].
+    /// Destination node [default: a node that fits the pods].
     #[arg(long = "to", value_name = "NODE")]
     node: Option<String>,
-    /// How long to wait at most, such as 30s or 2m; 0: without end. The move goes on after that, and after Ctrl-C.
+    /// Maximum time to wait, such as 30s or 2m; 0 waits forever. The move continues after a timeout or Ctrl-C.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     timeout: Duration,
-    /// Stop the claim's running move. The claim stays on its node.
+    /// Cancel the move in progress. The PVC stays on its current node.
     #[arg(long, conflicts_with = "node")]
     cancel: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct PromoteArgs {
-    /// The PersistentVolumeClaim.
+    /// Name of the PersistentVolumeClaim.
     claim: String,
-    /// How long to wait at most, such as 30s or 2m; 0: without end.
+    /// Maximum time to wait, such as 30s or 2m; 0 waits forever.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     timeout: Duration,
 }
@@ -66,7 +67,7 @@ pub async fn move_claim(connection: &Connection, options: &MoveArgs) -> Result<(
     print_escaped(&outcome(name, &perform(connection, &spec, options.timeout).await?))
 }
 
-/// The sentence about a move that has succeeded.
+/// The message for a successful move.
 fn outcome(claim: &str, status: &Progress) -> String {
     let Progress { from_node, to_node, .. } = status;
     if from_node == to_node || from_node.is_empty() {
@@ -129,7 +130,8 @@ async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) ->
     Ok(operations::progress(&operations::follow(connection, Kind::VolumeMove, &running.metadata, limit).await?))
 }
 
-/// A move may wait for the lost node for any time, and has the name that the promotion would get.
+/// Promotes despite a pending move, which may wait for the lost node indefinitely and occupies the promotion's usual
+/// name.
 async fn promote_beside_move(connection: &Connection, spec: &MoveSpec) -> Result<VolumeMove, CliError> {
     let moves = operations::moves_of(connection, &connection.namespace, &spec.claim).await?;
     if let Some(promotion) = moves.into_iter().find(|running| running.spec.promote) {

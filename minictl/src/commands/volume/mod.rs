@@ -1,4 +1,5 @@
-//! `volume`: shows the data of claims, moves it, and promotes, brings back or discards its copies.
+//! `minictl volume`: lists and moves the data of PersistentVolumeClaims (PVCs), and promotes, reverts to or discards
+//! copies of it.
 
 mod change;
 mod undo;
@@ -20,32 +21,32 @@ use undo::UndoArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
-    /// List the claims with their nodes, the size of their data, and the age of their standby copy and last backup.
+    /// List PVCs with their node, data size, and the age of their standby copy and last backup.
     #[command(visible_alias = "ls")]
     List(ListArgs),
-    /// Take a claim to another node, with its pods and all their claims. The pods stop only for the last changes.
+    /// Move a PVC to another node, with its pods and their other PVCs. The pods stop only for the final sync.
     Move(MoveArgs),
-    /// Go on with a claim's standby copy after the loss of its node. The writes since that copy are then missing.
+    /// Fail over to a PVC's standby copy (its replica) after losing its node. Writes since the last sync are missing.
     Promote(PromoteArgs),
-    /// Get back the data that the last restore has replaced, in all claims of that restore. Their pods restart.
+    /// Revert the last restore, for all PVCs that it overwrote. Their pods restart.
     Undo(UndoArgs),
-    /// Delete the old copies that a move, a restore or a promotion has left of a claim.
+    /// Delete the old copies of a PVC left by a move, restore or promotion.
     Discard(DiscardArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// The claims of all namespaces.
+    /// List PVCs across all namespaces.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// wide: also the class and the spare copies.
+    /// Output format: wide adds the StorageClass and the spare copies.
     #[arg(short, long, value_enum)]
     output: Option<WideFormat>,
 }
 
 #[derive(Debug, Args)]
 pub struct DiscardArgs {
-    /// The PersistentVolumeClaim.
+    /// Name of the PersistentVolumeClaim.
     claim: String,
 }
 

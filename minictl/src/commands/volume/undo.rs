@@ -1,4 +1,4 @@
-//! `volume undo`: gives claims back the data that their last restore has replaced, by a VolumeRestore.
+//! `minictl volume undo`: creates a VolumeRestore that reverts PVCs to the data that their last restore overwrote.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ use crate::operations::{self, TimeLimit};
 
 #[derive(Debug, Args)]
 pub struct UndoArgs {
-    /// The PersistentVolumeClaim.
+    /// Name of the PersistentVolumeClaim.
     claim: String,
-    /// How long to wait at most, such as 30s or 2m; 0: without end. The undo goes on after that, and after Ctrl-C.
+    /// Maximum time to wait, such as 30s or 2m; 0 waits forever. The undo continues after a timeout or Ctrl-C.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     timeout: Duration,
 }
@@ -37,7 +37,7 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
     ))
 }
 
-/// Creates an undo, unless one of the claim runs already: a second one would undo the first.
+/// Starts an undo, unless one is already running for the PVC: a second one would revert the first.
 async fn start(connection: &Connection, claim: &str) -> Result<ObjectMeta, CliError> {
     let namespace = &connection.namespace;
     let all = connection.client.list_objects(Kind::VolumeRestore, &Query::namespace(namespace)).await?.items;
@@ -49,7 +49,7 @@ async fn start(connection: &Connection, claim: &str) -> Result<ObjectMeta, CliEr
         if !status.phase.is_finished() {
             return Ok(metadata);
         }
-        // Finished requests count in a quota for a day.
+        // Finished requests count against a quota for a day.
         operations::delete(connection, Kind::VolumeRestore, &metadata).await?;
     }
 

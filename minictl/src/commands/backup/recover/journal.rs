@@ -1,4 +1,4 @@
-//! The progress of a recovery, in a file of the API server's data directory. A second run continues from there.
+//! Records the progress of `minictl backup recover` in the API server's data directory, so that a rerun can resume.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -30,16 +30,16 @@ pub struct RecoveryJournal {
     #[serde(skip)]
     dir: PathBuf,
     pub stage: RecoveryStage,
-    /// The backup with the store, and its time.
+    /// The backup that the datastore is restored from, and its time.
     pub backup: String,
     pub time: Option<Time>,
     /// The name of this machine's node.
     pub own_node: String,
-    /// The old nodes whose name no machine has taken yet.
+    /// The old nodes that have not rejoined yet.
     pub absent_nodes: Vec<Node>,
     /// The workloads and pods that were ready in the backup, as `NAMESPACE/NAME`.
     pub were_ready: BTreeSet<String>,
-    /// The pods without a controller that have ended with the old nodes, as JSON.
+    /// The standalone pods (without a controller) that were deleted with the old nodes, as JSON.
     pub lost_pods: Vec<String>,
 }
 
@@ -59,7 +59,7 @@ impl RecoveryJournal {
         self.dir.join("journal.json")
     }
 
-    /// The file for the fetched store.
+    /// The path of the fetched datastore snapshot.
     pub fn snapshot(&self) -> PathBuf {
         self.dir.join("store.db")
     }

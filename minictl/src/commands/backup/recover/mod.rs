@@ -1,4 +1,5 @@
-//! `backup recover`: brings a lost cluster back on this machine, from a destination and its password.
+//! `minictl backup recover`: disaster recovery. Rebuilds a lost cluster on this machine from a backup destination and
+//! its password.
 
 mod journal;
 mod nodes;
@@ -37,14 +38,14 @@ minictl join TOKEN --name NAME         # on that machine, with an old name or a 
 pub struct RecoverArgs {
     #[command(flatten)]
     source: BackupSourceArgs,
-    /// The backup with the cluster's objects. latest is the newest one that can be read. Each claim comes from its
-    /// newest good copy in any case.
+    /// Backup to restore the cluster's resources from, or latest for the newest readable one. Each PVC is always
+    /// restored from its newest intact copy.
     #[arg(long, value_name = "NAME", default_value = LATEST)]
     backup: String,
-    /// Ask nothing. With this option you confirm that the old cluster is off.
+    /// Skip all prompts. This confirms that the old cluster is shut down.
     #[arg(long)]
     yes: bool,
-    /// Restore the claims only when this node has joined; may be given several times.
+    /// Wait for this node to join before restoring PVCs. Can be repeated.
     #[arg(long, value_name = "NODE", value_parser = join::machine_name)]
     wait_for: Vec<String>,
     #[command(flatten)]
@@ -53,7 +54,7 @@ pub struct RecoverArgs {
     common: CommonRestoreArgs,
 }
 
-/// Performs the steps that earlier runs have not completed. No step replaces the data of a claim.
+/// Performs the steps that earlier runs have not completed. No step replaces the data of a PVC.
 pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     // This comes first, because the advice of the later checks would not help a user without a cluster backup.
     options.source.refuse_namespace_backups().await?;
@@ -98,7 +99,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     network::warn_if_unencrypted(&connection.client).await;
     alarms::warn_of_recovered_targets(connection).await;
     let destination = point_destination(connection, options, &journal.own_node, &password).await?;
-    // Pods without claims can start now. The restore below tries again with all machines, and reports the failures.
+    // Pods without PVCs can start now. The restore below tries again with all machines, and reports the failures.
     RestoreRun::new(connection, &destination, &options.common).images().await;
     await_machines(connection, options, &mut journal).await?;
 
@@ -119,7 +120,7 @@ fn start_over_hint(store: &StoreDir) -> String {
     format!("to give up that cluster: systemctl stop minipod-apiserver, move {dir} away, and run the command again")
 }
 
-/// Changes the machine only after the backup is read and the user has answered.
+/// Restores the datastore. The machine is modified only after the backup has been read and the user has confirmed.
 async fn restore_store(
     options: &RecoverArgs,
     server_options: &mut OptionsFile,
@@ -159,7 +160,7 @@ fn confirm_that_old_is_off(options: &RecoverArgs) -> Result<(), CliError> {
     Err(CliError::usage("nothing was restored, because the old cluster may still run", hint))
 }
 
-/// Finds the destination that has this password, and gives it the place of the command line. Returns its name.
+/// Finds the destination with this password and points it at the location given on the command line. Returns its name.
 async fn point_destination(
     connection: &Connection,
     options: &RecoverArgs,
@@ -175,7 +176,7 @@ async fn point_destination(
     let all = connection.client.list_objects(Kind::BackupDestination, &Query::all()).await?.items;
     let mut all = Vec::from_iter(all.iter().filter_map(BackupDestination::read));
 
-    // Several destinations may have one password.
+    // Several destinations may share a password.
     all.sort_by_key(|stored| (path_of(&stored.spec) != path_of(&spec), stored.spec.s3.is_some() != spec.s3.is_some()));
     for stored in all {
         let repository = BackupName { destination: stored.metadata.name, ..BackupName::default() };
@@ -196,7 +197,7 @@ fn path_of(spec: &DestinationSpec) -> Option<String> {
     in_bucket.or_else(|| spec.directory.as_ref().map(|directory| directory.path.clone()))
 }
 
-/// Lets other machines join before any claim is restored, because they may still have newer data.
+/// Waits for other machines to join before any PVC is restored, because they may still have newer data.
 async fn await_machines(
     connection: &Connection,
     options: &RecoverArgs,

@@ -1,5 +1,5 @@
-//! Removes the nodes of a restored store, and gives back what would end with them: labels, taints, and the pods that no
-//! controller makes again.
+//! Part of `minictl backup recover`: removes the old nodes from the restored datastore, and later restores what is lost
+//! with them: labels, taints, and standalone pods, which no controller recreates.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ use crate::error::CliError;
 use crate::resources::ResourceCatalog;
 use crate::{operations, waiting};
 
-/// How long the API server may take to mark the claims of the deleted nodes as Lost.
+/// How long the API server may take to mark the PVCs of the deleted nodes as Lost.
 const LOST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The beginnings of the labels and taints that describe a machine or its state. The cluster sets them itself.
+/// Prefixes of the labels and taints that describe a machine or its state. The cluster sets them itself.
 const SYSTEM_KEY_PREFIXES: [&str; 4] = ["kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "minipod.dev/"];
 /// The label of the nodes that have an API server.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
@@ -48,7 +48,7 @@ pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) 
         print_progress!("the old node {} is removed", node.name());
     }
 
-    // A machine that joins under an old name must find neither that node's pods nor its claims as they were.
+    // A machine that rejoins under an old name must not inherit that node's stale pods and PVC state.
     for pod in &pods {
         let at_once = DeleteOptions { grace_seconds: Some(0), uid: pod.uid().to_owned(), ..DeleteOptions::default() };
         match client.delete_object(Kind::Pod, pod.namespace(), pod.name(), &at_once).await {
@@ -69,7 +69,7 @@ pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) 
     journal.save_stage(RecoveryStage::NodesRemoved)
 }
 
-/// Gives each node with an old name the old labels and taints, once.
+/// Restores the old labels and taints, once, on each node that has rejoined under its old name.
 pub async fn restore_labels_and_taints(connection: &Connection, journal: &mut RecoveryJournal) -> Result<(), CliError> {
     for node in connection.client.list::<Node>(&Query::all()).await?.items {
         let Some(position) = journal.absent_nodes.iter().position(|old| old.name() == node.name()) else { continue };

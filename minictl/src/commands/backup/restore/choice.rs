@@ -1,4 +1,5 @@
-//! Decides which claims and objects a restore takes, and in which order. No I/O.
+//! Decides which PersistentVolumeClaims (PVCs) and objects `minictl backup restore` restores, and in which order. To
+//! *fill* a PVC is to restore its data. No I/O.
 
 use std::collections::BTreeSet;
 
@@ -13,41 +14,41 @@ use minipod_volume_binding::volume::Volume;
 
 /// The ConfigMap with the cluster's CA, which the API server creates in each namespace.
 const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
-/// The labels of the Endpoints and EndpointSlices that the API server makes for Services.
+/// The labels of the Endpoints and EndpointSlices that the API server generates for Services.
 const MANAGED: [(&str, &str); 3] = [
     ("endpoints.kubernetes.io/managed-by", "endpoint-controller"),
     ("endpointslice.kubernetes.io/managed-by", "endpointslice-controller.k8s.io"),
     ("endpointslice.kubernetes.io/managed-by", "endpointslicemirroring-controller.k8s.io"),
 ];
 
-/// The knowledge about one claim.
+/// The inputs that decide how one PVC is restored.
 #[derive(Clone, Copy)]
 pub struct ClaimRestoreInputs<'a> {
     /// The object in the backup.
     pub saved: Option<&'a PersistentVolumeClaim>,
-    /// Whether the backup has the claim's files.
+    /// Whether the backup has the PVC's files.
     pub has_data: bool,
-    /// Whether no backup has saved the claim, although none has failed on it.
+    /// Whether the PVC was excluded: no backup has saved it, and none has failed on it.
     pub is_excluded: bool,
     /// The object in the cluster.
     pub existing: Option<&'a PersistentVolumeClaim>,
     pub overwrites: bool,
 }
 
-/// A restore's action for one claim.
+/// What a restore does with one PVC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClaimStep {
     CreateAndFill,
     Fill,
     /// The claim never had data.
     CreateEmpty,
-    /// The plan has left out the claim's data on purpose.
+    /// The backup plan deliberately excluded the PVC's data.
     CreateExcluded,
     /// The data is on a PersistentVolume, which may still exist.
     BindAgain,
     /// The claim exists, and needs no data or may not be overwritten.
     Keep,
-    /// The claim is part of a pod, and ends with it.
+    /// The PVC is an ephemeral volume, which is deleted with its pod.
     Ephemeral,
     /// The claim had data that the backup lacks. An empty claim would hide that loss.
     LacksData,
@@ -75,7 +76,7 @@ pub fn claim_step(inputs: ClaimRestoreInputs<'_>) -> ClaimStep {
     }
 }
 
-/// Whether a PersistentVolume keeps its data, and no claim of another name has had it since the backup.
+/// Whether a PersistentVolume retains its data and has not been bound to a different PVC since the backup.
 pub fn is_retained_for(volume: &Volume, saved: &PersistentVolumeClaim) -> bool {
     let keeps_data = volume.spec.persistent_volume_reclaim_policy == ReclaimPolicy::Retain;
     volume.spec.claim_ref.as_ref().is_none_or(|last| {
@@ -100,18 +101,19 @@ fn had_data(claim: &PersistentVolumeClaim) -> bool {
     needs_data(claim) || (has_place && claim.directory() != Directory::NotMade)
 }
 
-/// Whether a restore creates this object after the namespace and the claims. It leaves out the objects that controllers
-/// make again, and those whose work is done.
+/// Whether a restore creates this object after the namespace and the PVCs. It skips objects that controllers recreate,
+/// and those that have completed.
 pub fn is_wanted(object: &Object) -> bool {
     let meta = object.meta();
-    // An operator would make a new password, which would not fit the restored data.
+    // An operator would generate a new password, which would not match the restored data.
     let has_own_content = matches!(object.kind_of(), Some(Kind::Secret | Kind::ConfigMap));
     if (meta.controller().is_some() && !has_own_content) || meta.deletion_timestamp.is_some() {
         return false;
     }
 
     match object.kind_of() {
-        // The copy belongs to a ReplicaSet, and would have no owner to go with.
+        // This per-revision copy of a ConfigMap or Secret belongs to a ReplicaSet. Without that owner, it would never
+        // be garbage-collected.
         _ if SourceName::of_copy(object).is_some() && !meta.owner_references.is_empty() => false,
         Some(Kind::Namespace | Kind::PersistentVolumeClaim) => false,
         Some(Kind::Event | Kind::Lease | Kind::VolumeMove | Kind::VolumeRestore) => false,
@@ -131,7 +133,7 @@ pub fn is_wanted(object: &Object) -> bool {
     }
 }
 
-/// Whether this is the account `default` as the API server creates it in each namespace.
+/// Whether this is the ServiceAccount `default` as the API server creates it in each namespace.
 pub fn is_unmodified_default_account(object: &Object) -> bool {
     let meta = object.meta();
     object.kind_of() == Some(Kind::ServiceAccount)
@@ -152,7 +154,7 @@ pub fn would_create_empty_claim<'a>(object: &Object, missing: &'a BTreeSet<Strin
     })
 }
 
-/// The object's place in the order of creation. Everything that shapes or guards a pod comes before the pods.
+/// The object's position in the creation order. Everything that configures or restricts pods comes before the pods.
 pub fn rank(object: &Object) -> u8 {
     match object.kind_of() {
         Some(Kind::ServiceAccount | Kind::Secret | Kind::ConfigMap | Kind::Role) => 0,

@@ -1,4 +1,5 @@
-//! Creates the claims of a restore, and finds those that need data.
+//! Creates the PersistentVolumeClaims (PVCs) during `minictl backup restore`, and determines which of them need data
+//! from a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,23 +27,23 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The restore of the claims of one namespace.
 pub struct NamespaceClaims<'a> {
     pub run: &'a RestoreRun<'a>,
-    /// The namespace of the backups.
+    /// The namespace that was backed up.
     pub from: &'a str,
-    /// The namespace of the claims.
+    /// The namespace to restore into.
     pub target: &'a str,
     pub all: &'a [BackupSummary],
     /// A backup whose objects are read already.
     pub base: Option<(&'a BackupSummary, &'a [Object])>,
 }
 
-/// A claim of the restore, and the copy for it.
+/// A PVC to restore, and the backup copy to restore it from.
 #[derive(Clone, Copy)]
 pub struct WantedClaim<'a> {
     pub name: &'a str,
     pub source: Option<ClaimSource<'a>>,
 }
 
-/// A claim with its decision.
+/// A PVC with the action chosen for it.
 struct DecidedClaim<'a> {
     wanted: WantedClaim<'a>,
     saved: Option<PersistentVolumeClaim>,
@@ -54,7 +55,7 @@ struct DecidedClaim<'a> {
 #[derive(Default)]
 pub struct PreparedClaims {
     pub fills: Vec<GroupRestore>,
-    /// The claims that had data, and get none.
+    /// The PVCs that had data which cannot be restored.
     pub missing: BTreeSet<String>,
     /// The claims that exist, and stay as they are.
     pub kept: BTreeSet<String>,
@@ -165,7 +166,7 @@ impl<'a> NamespaceClaims<'a> {
         Ok(DecidedClaim { wanted, saved, existing, step })
     }
 
-    /// The claim's object, at best from the backup with its data, because the claim may have had another size then.
+    /// The saved PVC object, preferably from the backup that has its data, because its size may have changed since.
     async fn saved(&self, wanted: WantedClaim<'_>) -> Option<PersistentVolumeClaim> {
         let mut own = Vec::new();
         if let Some(source) = wanted.source
@@ -180,8 +181,8 @@ impl<'a> NamespaceClaims<'a> {
         objects.filter_map(Object::as_claim).find(|claim| claim.name() == name).cloned()
     }
 
-    /// The claim in the cluster, after its phase has followed a node that has just left or returned. Fails for a claim
-    /// that would be kept although its data is out of reach.
+    /// The live PVC, once its phase reflects a node that has just left or returned. Fails if the PVC would be kept
+    /// although its data is unreachable.
     async fn existing(&self, wanted: WantedClaim<'_>) -> Result<Option<PersistentVolumeClaim>, CliError> {
         let connection = self.run.connection;
         let kind = Kind::PersistentVolumeClaim;
@@ -195,7 +196,8 @@ impl<'a> NamespaceClaims<'a> {
             _ if is_replaced => Some(claim.is_lost()),
             Ok(node) if node_loss::is_marked_silent(&node) => None,
             _ if wanted.source.is_none() || claim.may_get_directory() => Some(claim.is_lost()),
-            // A team may not read nodes, and the nodes of a restored store are ready for some seconds.
+            // A namespace-scoped user may not read nodes, and the nodes in a restored datastore appear ready for a few
+            // seconds.
             _ => match connection.client.measure_claims(self.target, wanted.name).await {
                 Ok(measured) => (!measured.is_empty()).then_some(false),
                 Err(_) => Some(claim.is_lost()),
@@ -215,7 +217,8 @@ impl<'a> NamespaceClaims<'a> {
         Ok(noticed.await?.or_else(|| Some(claim.clone())))
     }
 
-    /// `mixed_with` is a claim of the same pod whose data would be of another time.
+    /// Performs the chosen action. `mixed_with` is a PVC of the same pod whose data would be from a different point in
+    /// time.
     async fn perform(&self, claim: &DecidedClaim<'_>, mixed_with: Option<&str>) -> Result<(), CliError> {
         let DecidedClaim { wanted, saved, step, .. } = claim;
         let key = self.key(wanted.name);
@@ -250,7 +253,7 @@ impl<'a> NamespaceClaims<'a> {
         Ok(())
     }
 
-    /// The backup that the user expects, if `source` only stands in for it.
+    /// The backup that the user expects, if `source` is only a fallback for it.
     fn skipped_backup(&self, source: ClaimSource<'_>) -> Option<&str> {
         let recent = sources::since_last_full(self.all).iter().map(|backup| backup.name.as_str());
         let expected = self.run.backup.map_or_else(|| recent.collect(), |name| vec![name]);
@@ -329,7 +332,7 @@ impl<'a> NamespaceClaims<'a> {
         ))
     }
 
-    /// Lets a claim of the saved one's name have its PersistentVolume again.
+    /// Makes the saved PVC's PersistentVolume available to a new PVC of the same name.
     async fn free_volume(&self, saved: &PersistentVolumeClaim) -> Result<(), CliError> {
         let connection = self.run.connection;
         let name = saved.volume_name();

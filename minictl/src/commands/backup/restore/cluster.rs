@@ -1,4 +1,5 @@
-//! Brings back the loaded images, and fills the claims of all namespaces. Their objects have come with the store.
+//! `minictl backup restore --cluster`: restores the images from `image load` and the PVC data of all namespaces. The
+//! API objects have already been restored with the datastore.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +20,8 @@ use crate::view::age;
 use crate::view::table::Table;
 
 impl RestoreRun<'_> {
-    /// Ends with a table of all claims. Returns the names of the backups that it has used. `were_ready` is for the
-    /// recovery of a cluster, see [`WatchedApps::Cluster`].
+    /// Restores the cluster's data and prints a table of all PVCs. Returns the names of the backups that it has used.
+    /// `were_ready` is for the recovery of a cluster, see [`WatchedApps::Cluster`].
     pub async fn cluster(
         &self,
         were_ready: Option<&BTreeSet<String>>,
@@ -79,7 +80,7 @@ impl RestoreRun<'_> {
         Ok(claims)
     }
 
-    /// Another backup stands in for the named one, if that lacks the claim.
+    /// Chooses the source of a PVC. Falls back to another backup if the requested one lacks it.
     fn wanted<'a>(&self, all: &'a [BackupSummary], claim: &'a PersistentVolumeClaim) -> WantedClaim<'a> {
         let name = claim.name();
         let other = ClaimSource::newest(all, name, self.allows_mixed);
@@ -102,7 +103,7 @@ impl RestoreRun<'_> {
         let mut table = Table::new(&["NAMESPACE", "CLAIM", "DATA", "NODE", "BACKUP", "AGE"]);
 
         for claim in self.persistent_claims().await? {
-            // A promotion takes along only those claims of a pod that have a standby copy.
+            // A promotion covers only those PVCs of a pod that have a standby copy.
             if claim.is_directory() && choice::needs_data(&claim) && failures.result().is_ok() {
                 failures.fail(format!("claim {} has no data yet", claim.key()), "run the same command again");
             }
@@ -140,7 +141,8 @@ impl RestoreRun<'_> {
     }
 }
 
-/// The backups of a namespace may be newer than the store.
+/// Warns about backed-up PVCs that the cluster does not know. Namespace backups may be newer than the datastore
+/// snapshot.
 fn warn_of_unknown_claims(namespace: &str, all: &[BackupSummary], known: &[WantedClaim<'_>]) {
     let saved = sources::since_last_full(all).iter().flat_map(|backup| &backup.claims).map(|copy| copy.name.as_str());
     let unknown: BTreeSet<&str> = saved.filter(|name| known.iter().all(|claim| claim.name != *name)).collect();

@@ -1,4 +1,4 @@
-//! Brings back the loaded images that have no copy any more.
+//! Restores images that were loaded with `minictl image load` and have no replica left in the cluster.
 
 use minipod_client::ClientError;
 
@@ -9,7 +9,7 @@ use crate::loaded_images;
 use crate::view::text;
 
 impl RestoreRun<'_> {
-    /// Returns an error for each image that is not back. Each image comes from the newest backup that has it.
+    /// Returns an error for each image that could not be restored. Each image comes from the newest backup that has it.
     pub async fn images(&self) -> Vec<CliError> {
         let client = &self.connection.client;
         if loaded_images::visible(client).await.is_empty() {

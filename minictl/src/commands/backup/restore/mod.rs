@@ -1,15 +1,15 @@
-//! `backup restore`: brings back the claims and objects of a backup. Each step leaves alone what exists already, so a
-//! second run continues an interrupted one.
+//! `minictl backup restore`: restores the PersistentVolumeClaims (PVCs) and objects of a backup. Every step is
+//! idempotent, so a rerun resumes an interrupted restore.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `namespace.rs`, `cluster.rs` | the order of the steps |
-//! | `sources.rs`, `choice.rs` | decide the backup of each claim, and the action for each claim and object |
-//! | `claims.rs`, `filling.rs` | create the claims, and let the API server fill them |
-//! | `cleaning.rs`, `objects.rs`, `plans.rs` | create the other objects |
-//! | `images.rs` | brings back the loaded images of a cluster |
-//! | `rehearsal/` | keeps a copy in another namespace away from the original |
-//! | `workloads.rs`, `startup.rs` | find out whether the applications run again |
+//! | `sources.rs`, `choice.rs` | choose the backup for each PVC, and the action for each PVC and object |
+//! | `claims.rs`, `volume_data.rs` | create the PVCs, and have the API server restore their data |
+//! | `sanitize.rs`, `revisions.rs`, `objects.rs`, `plans.rs` | create the other objects |
+//! | `images.rs` | restores the cluster's loaded images |
+//! | `test_restore/` | isolates a restore into another namespace from the original |
+//! | `workloads.rs`, `startup.rs` | check that the applications run again |
 
 mod choice;
 mod claims;
@@ -43,24 +43,24 @@ use objects::FailureCounter;
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The name of the backup. With latest, each claim comes from its newest good copy.
+    /// Name of the backup, or latest to restore each PVC from its newest intact copy.
     backup: String,
     #[command(flatten)]
     repository: RepositoryArgs,
-    /// Only this claim and the other claims of its pods, and no other objects; may be given several times.
+    /// Restore only this PVC and the other PVCs of its pods, and no other resources. Can be repeated.
     #[arg(long = "claim", value_name = "CLAIM", conflicts_with = "cluster")]
     claims: Vec<String>,
-    /// Put the data of the one --claim into a claim of this name.
-    #[arg(long, value_name = "NEW", requires = "claims", conflicts_with = "cluster")]
+    /// Restore the data of a single --claim into a PVC with this name.
+    #[arg(long, value_name = "CLAIM", requires = "claims", conflicts_with = "cluster")]
     into: Option<String>,
-    /// Rehearse: restore into this new namespace. The copy takes no host name, address, port or volume from the
-    /// original, its pods reach no other namespace, and its jobs and plans are suspended.
-    #[arg(long, value_name = "NEW", conflicts_with = "cluster", value_parser = namespace_name)]
+    /// Run a test restore into this new namespace. The copy takes over no hostname, IP, port or volume from the
+    /// original, its pods cannot reach other namespaces, and its jobs and backup plans are suspended.
+    #[arg(long, value_name = "NAMESPACE", conflicts_with = "cluster", value_parser = namespace_name)]
     into_namespace: Option<String>,
-    /// Also replace the data of claims that have some. Their pods restart. `volume undo` takes that back for a day.
+    /// Overwrite PVCs that already have data, restarting their pods. `volume undo` can revert this for one day.
     #[arg(long)]
     overwrite: bool,
-    /// The node for the data [default: one that fits the pods].
+    /// Node to restore the data to [default: a node that fits the pods].
     #[arg(long)]
     node: Option<String>,
     #[command(flatten)]
@@ -70,11 +70,11 @@ pub struct RestoreArgs {
 /// The options that `restore` and `recover` have in common.
 #[derive(Debug, Args)]
 pub struct CommonRestoreArgs {
-    /// Restore a claim even if another claim of its pod then has data of another time.
+    /// Allow the PVCs of one pod to end up with data from different points in time.
     #[arg(long)]
     allow_mixed: bool,
-    /// How long to wait for data and pods, such as 30s or 2m; 0: for data without end, and 2m for pods. The restore
-    /// goes on after that.
+    /// Maximum time to wait for data and pods, such as 30s or 2m; 0 waits forever for data and 2m for pods. The restore
+    /// continues after a timeout.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     timeout: Duration,
 }
@@ -87,20 +87,20 @@ fn namespace_name(text: &str) -> Result<String, String> {
 pub struct RestoreRun<'a> {
     connection: &'a Connection,
     destination: &'a str,
-    /// `None` takes the newest good copies.
+    /// `None` selects the newest intact copy of each PVC.
     backup: Option<&'a str>,
     node: &'a str,
     overwrites: bool,
     allows_mixed: bool,
-    /// Whether the user has named the claims.
+    /// Whether the user has selected specific PVCs.
     has_chosen: bool,
-    /// Whether a standby copy counts among the good copies.
+    /// Whether a standby copy (a replica on another node) may be promoted instead of restoring a backup.
     promotes: bool,
     limit: TimeLimit,
 }
 
 impl<'a> RestoreRun<'a> {
-    /// A restore of the newest good copies, which replaces no data.
+    /// A restore of the newest intact copies, which replaces no data.
     pub fn new(connection: &'a Connection, destination: &'a str, options: &CommonRestoreArgs) -> RestoreRun<'a> {
         RestoreRun {
             connection,

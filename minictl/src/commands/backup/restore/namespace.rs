@@ -1,5 +1,5 @@
-//! Restores a namespace, or chosen claims of it. The backups are those of the connection's namespace, and `target` is
-//! the namespace that gets the objects. Both restores return the names of the backups that they have used.
+//! Restores a namespace, or selected PVCs in it. The backups are those of the connection's namespace, and `target` is
+//! the namespace to restore into. Both functions return the names of the backups that they used.
 
 use std::collections::BTreeSet;
 
@@ -76,7 +76,8 @@ impl RestoreRun<'_> {
             }
         }
         let apps = WatchedApps::Of { namespace: target, objects: &others, claims: prepared.filled() };
-        // A plan comes after the data. Its backups of a namespace without data would replace the good ones.
+        // Backup plans are created after the data. Otherwise backups of the empty namespace would displace the good
+        // ones.
         if self.fill(&prepared.fills, failures).await {
             let is_whole = failures.result().is_ok();
             for plan in &plans {
@@ -154,7 +155,7 @@ impl RestoreRun<'_> {
         Ok(volume_data::backups(&prepared.fills).collect())
     }
 
-    /// The copy that the command line means.
+    /// The backup copy of a PVC that the command line selects.
     pub(super) fn source<'a>(&self, all: &'a [BackupSummary], claim: &str) -> Option<ClaimSource<'a>> {
         match self.backup {
             Some(name) => ClaimSource::within(all.iter().find(|backup| backup.name == name)?, claim),

@@ -1,5 +1,4 @@
-//! Reads the objects of a backup, and creates them with the user's own login. So a restore gives nobody an object that
-//! their role could not create.
+//! Reads the objects of a backup and creates them with the user's own credentials, so a restore cannot bypass RBAC.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +37,7 @@ impl FailureCounter {
     }
 }
 
-/// The objects of a backup that the user may read. Names the kinds of the others.
+/// The objects of a backup that the user may read. Reports the kinds of the others.
 pub async fn read(
     connection: &Connection,
     backup: &BackupName,
@@ -92,7 +91,7 @@ pub async fn ensure_namespace(connection: &Connection, meta: ObjectMeta) -> Resu
     print_escaped(&line)
 }
 
-/// Fails for an object that exists, but will soon be gone.
+/// Fails if the object is being deleted.
 pub fn require_not_terminating(existing: &Object) -> Result<(), CliError> {
     if existing.meta().deletion_timestamp.is_none() {
         return Ok(());
@@ -105,7 +104,8 @@ pub async fn create(connection: &Connection, catalog: &mut ResourceCatalog, save
     let object = sanitize::object(saved);
     let meta = object.meta();
 
-    // The API server may refuse an object before it notices that the name is taken. So a refusal is followed by a read.
+    // The API server may reject an object before it notices that the name is taken, so a rejection is followed by a
+    // read.
     let refusal = match object.kind_of() {
         Some(kind) => match connection.client.create_object(object.clone(), false).await {
             Ok(_) => None,

@@ -1,4 +1,4 @@
-//! Creates the BackupPlans of a restore. A plan has the rights of its creator, so that of another user is suspended.
+//! Restores BackupPlans. A plan runs with its creator's permissions, so another user's plan is restored as suspended.
 
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{
@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::operations;
 use crate::resources::ResourceCatalog;
 
-/// Creates a plan, unless one of its name exists. `is_whole` says that the rest of the namespace is back.
+/// Creates a plan, unless one of its name exists. `is_whole` says that the rest of the namespace was restored.
 pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> Result<(), CliError> {
     let client = &connection.client;
     let name = crate::objects::name(saved);
@@ -46,8 +46,8 @@ pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> 
     Ok(())
 }
 
-/// The spec within the limits for new plans, and the reasons for which it is suspended. A lowered number is such a
-/// reason, because the plan could now delete backups that it has kept.
+/// The spec clamped to the limits for new plans, and the reasons to suspend it. A lowered retention count is one,
+/// because the plan could then delete backups that it has been keeping.
 fn restored_spec(plan: &BackupPlan, restorer: Option<&str>, is_whole: bool) -> (PlanSpec, Vec<String>) {
     let mut spec = plan.spec.clone();
     let mut reasons = Vec::new();

@@ -1,4 +1,5 @@
-//! The first revision of a new Sidecar or Deployment has no way back. So a restore takes a proven one.
+//! Chooses which revision of a Sidecar or Deployment `minictl backup restore` creates. A newly created object has
+//! nothing to roll back to, so the restore uses a known-good revision.
 
 use minipod_api_types::rollout_sources::pinned_images;
 use minipod_api_types::{Deployment, KindContent, ReplicaSet};
@@ -18,7 +19,7 @@ use crate::view::images::{is_kept, short_digest};
 /// The label that the controller adds to the template of a ReplicaSet.
 const HASH: &str = "pod-template-hash";
 
-/// The object that a restore creates. It differs only for a Sidecar whose last release had failed or not ended.
+/// The object that a restore creates. It differs only for a Sidecar whose last rollout had failed or was incomplete.
 pub fn with_last_good_revision(saved: &Object) -> Option<Object> {
     let unfinished = saved.as_document().and_then(Sidecar::read).filter(|it| it.status.phase != Phase::Complete);
     let Some(Sidecar { spec, status, .. }) = unfinished else { return Some(saved.clone()) };
@@ -38,8 +39,8 @@ pub fn with_last_good_revision(saved: &Object) -> Option<Object> {
     }
 }
 
-/// Gives each Deployment whose release had gone back the template that its pods had, and its ConfigMaps the content
-/// that these pods had. `saved` has all objects of the backup.
+/// For each Deployment that had been rolled back, uses the template and ConfigMap contents that its pods were running.
+/// `saved` has all objects of the backup.
 pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
     let find = |kind: Kind, name: &str| {
         saved.iter().find(|object| object.kind_of() == Some(kind) && object.meta().name == name)
@@ -83,8 +84,8 @@ fn has_rolled_back(phase: ReleasePhase) -> bool {
     matches!(phase, ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting)
 }
 
-/// Gives each guarded Deployment the versions of the loaded images that its restored revision had. A new ReplicaSet
-/// takes the last load of a tag, so the template gets the digest if that is another version.
+/// Pins each Deployment with guarded rollouts (automatic rollback) to the loaded image versions of its restored
+/// revision. A new ReplicaSet resolves a tag to its latest load, so the template gets the digest if that differs.
 pub fn keep_image_versions(created: &mut [Object], saved: &[Object], loaded: &[ClusterImage]) {
     let find = |name: &str| saved.iter().find(|set| set.kind_of() == Some(Kind::ReplicaSet) && set.meta().name == name);
     for object in created.iter_mut().filter(|object| object.kind_of() == Some(Kind::Deployment)) {

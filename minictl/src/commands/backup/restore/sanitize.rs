@@ -1,4 +1,5 @@
-//! Turns the objects of a backup into objects that a user can create. No I/O.
+//! Strips server-assigned fields from the objects of a backup, so that `minictl backup restore` can create them again.
+//! No I/O.
 
 use minipod_api_types::service_traffic::{self, SOURCE_RANGES};
 use minipod_api_types::{Job, JsonField, KindContent, Service, ServiceType};
@@ -7,7 +8,7 @@ use minipod_proto::{Kind, Resource, claim_data, claims, data_kinds, helpers, man
 
 use crate::objects::remove_field;
 
-/// The beginnings of the annotations that the API server and its controllers write.
+/// Prefixes of the annotations that the API server and its controllers write.
 const SERVERS_ANNOTATIONS: [&str; 10] = [
     "pv.kubernetes.io/",
     "volume.kubernetes.io/",
@@ -23,7 +24,7 @@ const SERVERS_ANNOTATIONS: [&str; 10] = [
 /// The labels with the uid of a Job.
 const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
 
-/// Reads an object of a backup. A pod loses the volume with its token.
+/// Parses an object from a backup. For a pod, removes the ServiceAccount token volume.
 pub fn parse(json: &str) -> Result<Object, String> {
     let json: serde_json::Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
     let document = Document::from_json(json.clone()).map_err(|error| error.to_string())?;
@@ -37,7 +38,7 @@ pub fn parse(json: &str) -> Result<Object, String> {
     }
 }
 
-/// The object without the fields that belong to its former life.
+/// The object without the fields that were specific to its previous incarnation.
 pub fn object(saved: &Object) -> Object {
     let mut object = manifest::for_creation(saved.clone());
     let kind = object.kind_of();
@@ -60,7 +61,7 @@ pub fn object(saved: &Object) -> Object {
     object
 }
 
-/// The claim without its place and its volume. With `awaits_restore` it gets no empty directory.
+/// The PVC without its node placement and volume binding. With `awaits_restore`, no empty directory is provisioned.
 pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) -> PersistentVolumeClaim {
     let mut claim = PersistentVolumeClaim { status: None, ..saved.clone() };
     let spec = claim.spec.get_or_insert_default();
@@ -85,7 +86,7 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
     claim
 }
 
-/// The Service without the node port that the API server has refused as taken, and that port.
+/// Removes the node port that the API server rejected as already allocated. Returns the Service and that port.
 pub fn without_taken_port(service: &Object, refusal: &str) -> Option<(Object, i64)> {
     let (before, _) = refusal.split_once("already allocated").filter(|_| service.kind_of() == Some(Kind::Service))?;
     let taken: i64 = before.rsplit(|letter: char| !letter.is_ascii_digit()).find_map(|word| word.parse().ok())?;
@@ -130,8 +131,8 @@ fn clean_service(document: &mut Document) {
     document.set_content(Service { spec, other_fields, ..Service::default() }.write());
 }
 
-/// An earlier release stored the annotation with source ranges unchecked and without effect. The API server would
-/// refuse a wrong range now, and all ranges of a Service that is no LoadBalancer.
+/// An older version stored the source ranges annotation without validating or enforcing it. The API server rejects an
+/// invalid range, and any range on a Service that is not a LoadBalancer.
 fn keep_valid_ranges(service: &mut ObjectMeta, is_balancer: bool) {
     let mut ranges = service_traffic::annotated_ranges(service);
     let saved_count = ranges.len();

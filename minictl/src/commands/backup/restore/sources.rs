@@ -1,4 +1,5 @@
-//! Decides from which backup each claim comes. Lists have the API server's order, and no time counts. No I/O.
+//! Chooses the backup from which each PVC is restored. A *group* is the set of PVCs that were saved at the same
+//! instant. Recency follows the API server's list order, never timestamps. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ impl<'a> ClaimSource<'a> {
         Some(ClaimSource { backup, copy })
     }
 
-    /// The claim's newest good copy. Without `allows_mixed`, one whose whole group is good comes first.
+    /// The PVC's newest intact copy. Without `allows_mixed`, prefers one whose whole group is intact.
     pub fn newest(all: &'a [BackupSummary], claim: &str, allows_mixed: bool) -> Option<ClaimSource<'a>> {
         let sources = all.iter().filter_map(|backup| ClaimSource::within(backup, claim));
         let whole = sources.filter(|source| !allows_mixed && source.group().all(|copy| copy.damage.is_empty()));
@@ -27,7 +28,7 @@ impl<'a> ClaimSource<'a> {
         whole.max_by_key(|source| source.copy.sequence).or(alone)
     }
 
-    /// The copies of the same instant, with this one.
+    /// The copies taken at the same instant, including this one.
     pub fn group(self) -> impl Iterator<Item = &'a backup_summary::Claim> {
         self.backup.claims.iter().filter(move |copy| copy.group == self.copy.group)
     }
@@ -46,19 +47,19 @@ pub fn since_last_full(all: &[BackupSummary]) -> &[BackupSummary] {
     &all[first.unwrap_or(0)..]
 }
 
-/// The newest backup with all kinds of objects, if the author of `taken` had no right to some kinds.
+/// The newest backup with all kinds of objects, if the author of `taken` lacked permission for some kinds.
 pub fn fuller<'a>(all: &'a [BackupSummary], taken: &BackupSummary) -> Option<&'a BackupSummary> {
     let found = all.iter().rfind(|backup| !backup.is_partial && backup.damage.is_empty() && !backup.lacks_kinds);
     found.filter(|_| taken.lacks_kinds)
 }
 
-/// Whether the backup's plan has asked for a claim's data.
+/// Whether the backup's plan included the PVC's data.
 pub fn was_meant_to_have(backup: &BackupSummary, claim: &str) -> bool {
     backup.claims.iter().map(|copy| &copy.name).chain(&backup.missing).any(|name| name == claim)
 }
 
-/// Finds the claims that would get data of another time than a second claim of their pod. `filled` has the claims that
-/// get data, and `others` the remaining claims of the restore. The result has the second claim for each.
+/// Finds the PVCs whose data would be from a different time than that of another PVC of their pod, and maps each to
+/// that other PVC. `filled` has the PVCs that get data, and `others` the remaining PVCs of the restore.
 pub fn mixed<'a>(filled: &[ClaimSource<'a>], others: &BTreeSet<&str>) -> BTreeMap<&'a str, &'a str> {
     let mut torn = BTreeMap::new();
     for source in filled {
@@ -78,8 +79,8 @@ pub fn mixed<'a>(filled: &[ClaimSource<'a>], others: &BTreeSet<&str>) -> BTreeMa
 mod tests {
     use super::*;
 
-    /// Backups with the names 0, 1 and so on, whose times run backwards. `|` separates backups, a blank groups, and `+`
-    /// the claims of a group. `!` marks damage, and `*` a copy that a retry has added last.
+    /// Backups with the names 0, 1 and so on, whose times run backwards. `|` separates backups, a space separates
+    /// groups, and `+` the claims of a group. `!` marks damage, and `*` a copy that a retry has added last.
     fn backups(text: &str) -> Vec<BackupSummary> {
         let mut all = Vec::new();
         for (number, groups) in (0..).zip(text.split('|')) {

@@ -1,4 +1,4 @@
-//! Waits until the restored applications run, and says why they do not.
+//! The last step of `minictl backup restore`: waits until the restored applications run, or reports why they do not.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,12 +21,12 @@ use crate::{loaded_images, objects};
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long controllers may take to create pods, and nodes to report the first failure of a pod.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The shortest pause between two lists of the pods. It grows with the length of the wait.
+/// The minimum interval between pod listings. The interval grows the longer the wait lasts.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The reasons of a container whose node has not got the image. A single failed pull is none of them.
+/// Container waiting reasons that mean the image is unavailable. A single failed pull does not count.
 const NO_IMAGE: [&str; 3] = ["ErrImageNeverPull", "ImagePullBackOff", "InvalidImageName"];
 
-/// The applications that a restore answers for.
+/// The applications that must start for the restore to succeed.
 pub enum WatchedApps<'a> {
     /// The pods with one of the claims, which are `NAMESPACE/NAME`. A recovery also has the [`workloads::owner_key`] of
     /// each pod that was ready in the backup. A pod that was broken before then counts only if it lacks its image.
@@ -125,20 +125,20 @@ fn blockers_of(pod: &Pod) -> Vec<StartupBlocker> {
     found
 }
 
-/// Waits until all watched pods are ready, and counts a failure for each remaining obstacle.
+/// Waits until all watched pods are ready, and counts a failure for each remaining blocker.
 pub async fn check(
     run: &RestoreRun<'_>,
     watched: &WatchedApps<'_>,
     failures: &mut FailureCounter,
 ) -> Result<(), CliError> {
     let apps = watched.applications(run.connection).await?;
-    // A node that has failed to get an image before its restore tries again after a pause.
+    // A node that failed to get an image before it was restored retries after a back-off.
     let kept = loaded_images::visible(&run.connection.client).await;
     let is_lasting = |blocker: &StartupBlocker| matches!(blocker, StartupBlocker::NoImage { image, .. } if !images::is_kept(&kept, image));
     let begun = Instant::now();
     let deadline = run.limit.deadline_or(START_TIMEOUT);
 
-    // Pods may wait for each other. So after any lasting failure, the wait only collects the further ones.
+    // Pods may depend on each other, so after a persistent failure, wait only long enough to collect other failures.
     let mut last_without_failure = begun;
     let mut blockers = watched.poll_blockers(run.connection, &apps).await?;
     if !blockers.is_empty() {

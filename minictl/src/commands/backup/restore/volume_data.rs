@@ -1,4 +1,5 @@
-//! Lets VolumeRestores fill claims.
+//! Restores the data of PVCs ("fills" them) for `minictl backup restore`, by creating VolumeRestore objects and waiting
+//! for them.
 
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{MoveSpec, Phase, RestoreSpec, VolumeRestore, new_object};
@@ -11,7 +12,7 @@ use crate::error::CliError;
 use crate::operations;
 use crate::view::text;
 
-/// The restore of the claims that were saved at one instant.
+/// The restore of a group of PVCs that were backed up at the same instant.
 pub struct GroupRestore {
     pub namespace: String,
     pub spec: RestoreSpec,
@@ -57,14 +58,15 @@ impl RestoreRun<'_> {
         succeeded == fills.len()
     }
 
-    /// The claim whose standby copy has made the API server refuse a restore. Only the copy's node knows its real age.
+    /// The PVC whose restore the API server rejected because its standby copy (a replica on another node) is newer.
+    /// Only that node knows the copy's real age.
     async fn with_newer_standby(&self, restore: &ObjectMeta) -> Option<String> {
         let found = operations::find(self.connection, Kind::VolumeRestore, restore).await.ok()??;
         let status = operations::progress(&found);
         status.newer_standby.filter(|_| status.phase == Phase::Failed && found.meta().uid == restore.uid)
     }
 
-    /// Deletes a claim that has got no data, unless its restore goes on. Returns whether it has done so.
+    /// Deletes a PVC that received no data, unless its restore is still running. Returns whether it was deleted.
     pub(super) async fn delete_unfilled(&self, claim: &ObjectMeta) -> Result<bool, CliError> {
         let restore = operations::find(self.connection, Kind::VolumeRestore, claim).await?;
         if restore.is_some_and(|restore| !operations::progress(&restore).phase.is_finished()) {

@@ -1,4 +1,4 @@
-//! Reads workloads: their pods, and the images that they need.
+//! Reads workloads for `minictl backup restore`: which pods belong to them, and which images they need.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +55,7 @@ impl Application {
     }
 }
 
-/// `NAMESPACE/NAME` of a pod's workload, or of a pod without one. The pod's successors have the same.
+/// `NAMESPACE/NAME` of a pod's workload, or of a pod without one. Replacement pods have the same key.
 pub fn owner_key(pod: &Pod) -> String {
     let owner = pod.meta().controller().map_or(pod.name(), |owner| &owner.name);
     let deployment =
@@ -71,7 +71,7 @@ pub async fn visible(connection: &Connection, kind: Kind, namespace: &str) -> Re
     }
 }
 
-/// The applications that have not ended. The empty namespace stands for all.
+/// The applications that have not finished. The empty namespace stands for all.
 pub async fn list(connection: &Connection, namespace: &str) -> Result<Vec<Application>, CliError> {
     let mut all = Vec::new();
     for (kind, _) in POD_SPECS {
@@ -81,7 +81,7 @@ pub async fn list(connection: &Connection, namespace: &str) -> Result<Vec<Applic
     Ok(all)
 }
 
-/// Names the images that no node has or keeps. Says nothing to a user who may not list images.
+/// Warns about images that no node has. Prints nothing if the user may not list images.
 pub async fn warn_of_absent_images(connection: &Connection, applications: &[Application]) {
     if applications.is_empty() {
         return;

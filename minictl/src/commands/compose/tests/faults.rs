@@ -1,4 +1,4 @@
-//! Tables for all that must not happen out of turn, or go wrong in silence.
+//! Tests that `minictl compose up` keeps the dependency order and reports failures instead of hiding them.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Sequences of `up` and `down` in which something that resembles the files' own objects must survive, and the ports
-//! and warnings of `up`.
+//! Tests that sequences of `compose up` and `down` spare objects that only resemble the project's own. Also covers port
+//! closing and the warnings of `up`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -28,7 +28,7 @@ const TESTS: &str = "services: {tests: {image: a}}";
 const WEB_AND_DB: &str = "services: {web: {image: a}, db: {image: a, volumes: ['data:/d']}}\nvolumes: {data: {}}";
 const BACKUP: &str = "x-minipod: {backup: {destination: nas, schedule: '0 3 * * *'}}";
 
-/// The project `shop` from paths and texts. A file `.env` is no compose file.
+/// Loads the project `shop` from (path, content) pairs. `.env` is not treated as a Compose file.
 fn load(files: &[(&str, &str)]) -> ComposeProject {
     let contents = files.iter().map(|(path, text)| (path.into(), text.as_bytes().to_vec()));
     let inputs = InputsInMemory { files: contents.collect(), ..InputsInMemory::default() };
@@ -295,7 +295,7 @@ fn up_refuses_to_harm_an_orphan() {
     }
 }
 
-/// What an object still lets in after its closing.
+/// The traffic that an object still accepts after its ports are closed.
 fn left_open(closing: &PortClosing) -> String {
     let Some(patch) = &closing.patch else { return "nothing".to_owned() };
     let object = patched(closing.stored, patch);

@@ -1,4 +1,5 @@
-//! Decides how the objects of a rehearsal differ from the saved ones. No I/O.
+//! Rewrites the objects of a test restore (`backup restore --into-namespace`) so that they cannot interfere with the
+//! original namespace. No I/O.
 
 use minipod_api_types::{
     JsonField, NetworkPolicy, NetworkPolicyPeer, NetworkPolicySpec, NetworkPolicyType, ServiceSpec, ServiceType,
@@ -16,14 +17,14 @@ use super::super::workloads::POD_SPECS;
 use super::{ORIGINAL, POLICY, TestRestore};
 use crate::{objects, operations};
 
-/// The beginnings of the labels and annotations that the namespace keeps. Policies and Gateways of other namespaces
-/// may select any other label.
+/// Prefixes of the labels and annotations that the namespace keeps. Policies and Gateways of other namespaces may
+/// select any other label.
 const NAMESPACE_KEYS: [&str; 2] = ["pod-security.kubernetes.io/", "minipod.dev/service-links"];
 pub const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
 /// The label of each namespace with its name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
-/// Why a rehearsal leaves an object out.
+/// Why a test restore skips an object.
 #[derive(Debug, thiserror::Error)]
 pub enum SkipReason {
     #[error("it would take the original's host names")]
@@ -48,14 +49,14 @@ impl TestRestore<'_> {
         ObjectMeta { labels, annotations, ..operations::named("", self.to) }
     }
 
-    /// DNS needs no rule, because a pod always reaches its node.
+    /// The NetworkPolicy that isolates the namespace. DNS needs no rule, because a pod can always reach its node.
     pub(super) fn policy(self) -> Object {
         let annotations = [(ORIGINAL.to_owned(), self.from.to_owned())].into();
         let spec = json!({"podSelector": {}, "policyTypes": ["Egress"], "egress": [{"to": [{"podSelector": {}}]}]});
         new_object(Kind::NetworkPolicy, &ObjectMeta { annotations, ..operations::named(self.to, POLICY) }, &spec)
     }
 
-    /// The object for the new namespace, and a phrase for each change. A kind that is not named here stays out.
+    /// The object for the new namespace, and a description of each change. Kinds not listed here are skipped.
     /// `original` is the saved namespace.
     pub(super) fn copy(self, saved: Object, original: &ObjectMeta) -> Result<(Object, Vec<String>), SkipReason> {
         let kind = saved.kind_of().ok_or(SkipReason::UnknownEffect)?;
@@ -106,8 +107,8 @@ impl TestRestore<'_> {
         Ok((Object::from_json(kind, json)?, changes))
     }
 
-    /// Turns an account of the original into one of the copy, and returns false for any other subject. A team must get
-    /// no rights in a namespace that the admission policies for its own one do not select.
+    /// Maps a ServiceAccount of the original namespace to the new one, and returns false for any other subject. A
+    /// tenant must not gain permissions in a namespace that its admission policies do not cover.
     fn adopt(self, subject: &mut Subject) -> bool {
         let TestRestore { from, to } = self;
         if subject.kind == Kind::ServiceAccount.name() && ["", from].contains(&subject.namespace.as_str()) {
@@ -123,7 +124,7 @@ impl TestRestore<'_> {
         true
     }
 
-    /// Policies add up, so no rule for egress may stay.
+    /// NetworkPolicies are additive, so every egress rule must be removed.
     fn change_policy(
         self,
         spec: &mut NetworkPolicySpec,
@@ -156,7 +157,7 @@ impl TestRestore<'_> {
     }
 }
 
-/// The original's level of pod security, if the other namespace has a weaker one or none.
+/// The original's Pod Security level, if the other namespace has a weaker one or none.
 pub fn lost_level<'a>(original: &'a ObjectMeta, other: &ObjectMeta) -> Option<&'a str> {
     let level = original.labels.get(ENFORCE_LABEL).filter(|level| *level != "privileged")?;
     other.labels.get(ENFORCE_LABEL).is_none_or(|own| own != level && own != "restricted").then_some(level)
@@ -168,7 +169,7 @@ pub fn opens_egress(policy: &Object) -> bool {
     NetworkPolicy::of(policy).spec.egress.iter().any(|rule| rule.to.is_empty() || rule.to.iter().any(is_outside))
 }
 
-/// Lets a claim get a new directory, and no PersistentVolume.
+/// Makes a PVC use a new node-local directory instead of a PersistentVolume.
 pub fn use_directory(spec: &mut PersistentVolumeClaimSpec) {
     let mode = if spec.access_modes == [claims::ONE_POD] { claims::ONE_POD } else { claims::ONE_NODE };
     *spec = PersistentVolumeClaimSpec {
@@ -261,7 +262,7 @@ fn change_service(spec: &mut ServiceSpec, changes: &mut Vec<String>) -> Result<(
     Ok(())
 }
 
-/// Changes the spec of a document in the type of its kind.
+/// Edits the spec of a JSON-encoded object through its typed representation.
 fn edit_spec<T: JsonField + Default>(
     json: &mut Value,
     change: impl FnOnce(&mut T) -> Result<(), SkipReason>,
@@ -274,7 +275,7 @@ fn edit_spec<T: JsonField + Default>(
     Ok(())
 }
 
-/// Changes the part of a document at a JSON pointer, if the document has it.
+/// Edits the value at a JSON pointer, if it exists.
 fn edit<T: Serialize + DeserializeOwned>(
     json: &mut Value,
     pointer: &str,

@@ -1,5 +1,5 @@
-//! A *rehearsal* is a restore into another namespace, beside the original. This file prepares that namespace, and
-//! `changes.rs` decides how each object differs from the saved one.
+//! A test restore (`rehearsal` in messages and annotations) restores into another namespace while the original keeps
+//! running. This file prepares that namespace, and `changes.rs` rewrites each object for it.
 
 mod changes;
 
@@ -19,7 +19,7 @@ const POLICY: &str = "minipod-rehearsal";
 /// The annotation of that policy with the original namespace.
 const ORIGINAL: &str = "minipod.dev/rehearsal-of";
 
-/// The two namespaces.
+/// The source and target namespaces of a test restore.
 #[derive(Clone, Copy)]
 pub struct TestRestore<'a> {
     pub from: &'a str,
@@ -67,7 +67,8 @@ impl TestRestore<'_> {
         Ok(copies)
     }
 
-    /// Creates the policy. It would cut off a namespace that is in use, and any other policy could open it.
+    /// Creates the isolating NetworkPolicy. Fails if it would cut off a namespace that is in use, or if another policy
+    /// would undermine it.
     async fn isolate(self, connection: &Connection) -> Result<(), CliError> {
         let client = &connection.client;
         let policies = client.list_objects(Kind::NetworkPolicy, &Query::namespace(self.to)).await?.items;
