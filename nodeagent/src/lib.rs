@@ -1,4 +1,5 @@
-//! The node agent of minipod.
+//! The node agent, minipod's equivalent of the kubelet. It registers its machine as a Node, runs the pods that are
+//! bound to it, and reports their status over a long-lived gRPC stream to an API server, the *session*.
 //!
 //! # Tasks and channels
 //!
@@ -23,31 +24,31 @@
 //!
 //! # Modules
 //!
-//! A module uses only modules that are listed in lines below its own line. `tests/tests/floors.rs` checks that no two
-//! modules use each other.
+//! A module depends only on modules in the rows below its own. A workspace test checks that no two modules depend on
+//! each other.
 //!
 //! ```text
-//!  program                  the process: starts the agent, and ends it
-//!  reset                    removes the pods, the network and the files of an agent that does not run
-//!  agent                    puts the parts together, and handles the messages of the API server
-//!  config                   the command-line flags
-//!  housekeeping, streams    evictions and the removal of images; the requests of users
-//!  claim_data               moves, saves and restores the data of claims
-//!  kubelet_port             the optional port 10250
-//!  pages                    the kubelet's metrics and summary
-//!  warnings                 nearly full disks and claims, a wrong clock, a login that is not renewed
+//!  program                  process startup and shutdown
+//!  reset                    removes the pods, network and files of a stopped agent
+//!  agent                    assembles the components, and handles messages from the API server
+//!  config                   command-line flags
+//!  housekeeping, streams    eviction and image garbage collection; user requests such as logs and exec
+//!  claim_data               moves, backs up and restores the data of PersistentVolumeClaims
+//!  kubelet_port             the optional kubelet API on port 10250
+//!  pages                    kubelet-compatible metrics and stats summary endpoints
+//!  warnings                 detects nearly full disks and volumes, clock skew, and overdue certificate renewal
 //!  stats                    measures cgroups, network interfaces and volumes
-//!  pod                      plans and performs the steps of pods
-//!  volumes, security        the pods' volumes; their user ids and kernel parameters
-//!  devices                  device plugins and CDI
-//!  node, pod_facts          the machine, its network and its status; the values that manifests can refer to
-//!  api                      the session, reports, ConfigMaps and Secrets
+//!  pod                      the pod lifecycle: planner, workers and steps
+//!  volumes, security        pod volumes; user namespaces and sysctls
+//!  devices                  device plugins and the Container Device Interface (CDI)
+//!  node, pod_context        the machine, its network and its status; downward API values
+//!  api                      the session, status reports, ConfigMaps and Secrets
 //!  kubelet_dirs             /var/lib/kubelet and /var/log, as this node's pods see them
-//!  paths                    the agent's files
-//!  freezer                  stops the processes of pods
-//!  connections              limits the connections of ports that need no login
+//!  paths                    the agent's directory layout
+//!  freezer                  pauses pods with the cgroup freezer
+//!  connections              connection limits for unauthenticated ports
 //!  free_memory              returns freed memory to the kernel
-//!  manifest, metrics
+//!  manifest, metrics        accessors for pod specs; the agent's own metrics
 //! ```
 #![deny(unsafe_code)]
 

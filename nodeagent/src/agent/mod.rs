@@ -1,7 +1,7 @@
-//! Puts the parts of the agent together.
+//! Assembles the node agent, minipod's equivalent of the kubelet, from its components.
 //!
-//! The *session* is the agent's permanent stream to an API server. Each pod has a *worker*, a task that runs *steps*
-//! such as starting a container, and a *supervisor*, the parent process of its containers.
+//! The *session* is the agent's long-lived gRPC stream to an API server. Each pod has a *worker*, a task that runs
+//! *steps* such as starting a container, and a *supervisor* (shim), the parent process of its containers.
 
 mod devices;
 mod session;
@@ -83,7 +83,7 @@ use minipod_fs::{FileError, file_error};
 /// The reason why the agent cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// A flag has a value that the agent cannot use, or the program podshim or pause is missing.
+    /// A flag has an invalid value, or the podshim or pause binary is missing.
     #[error("{0}")]
     Settings(String),
     /// The agent cannot create a directory or its lock file.
@@ -103,13 +103,13 @@ pub enum AgentError {
     InUse(PathBuf),
 }
 
-/// All parts of the agent. No other module uses this type: each part gets the parts that it needs.
+/// All components of the agent. They do not depend on this type: each is handed only the components that it needs.
 pub struct Agent {
     /// The process that serves Ingresses.
     pub gateway: Arc<NodeGateway>,
-    /// The node's part in the addresses that move between the nodes.
+    /// Manages the virtual IPs that this node may own.
     addresses: Arc<NodeVirtualIps>,
-    /// Finds the faults that only this node can see.
+    /// Detects problems that are only visible on this node.
     pub warnings: Arc<WarningMonitor>,
     /// The node's pods.
     pods: Arc<Pods>,
@@ -130,7 +130,7 @@ pub struct Agent {
 /// final zero), and the supervisors' sockets are `<run-dir>/pods/<uid>/shim.sock`. A uid has 36 bytes.
 const MAX_RUN_DIR_BYTES: usize = 107 - "/pods/".len() - 36 - "/shim.sock".len();
 
-/// How often the agent checks a machine again that lacks what containers need.
+/// How often to recheck a machine that does not meet the requirements for running containers.
 const CHECK_MACHINE_EVERY: Duration = Duration::from_secs(10);
 
 impl Agent {
@@ -280,7 +280,7 @@ impl Agent {
         }
     }
 
-    /// Opens the kubelet's port, if the flags ask for it.
+    /// Opens the kubelet API port, if the flags enable it.
     ///
     /// # Errors
     /// When the address or the certificate cannot be used.
@@ -293,7 +293,7 @@ impl Agent {
         adopt_pods(&self.host.paths, &self.pods)
     }
 
-    /// Keeps a session with one of the API servers, and renews the pods' service account tokens. Never returns.
+    /// Maintains a session with one of the API servers, and renews the pods' service account tokens. Never returns.
     pub async fn run_sessions(&self) {
         tokio::join!(self.sessions.run(self), self.run_token_renewal());
     }
@@ -303,7 +303,7 @@ impl Agent {
         self.gateway.keep_access_log(&self.host.paths, &self.host.kubelet_dirs).await;
     }
 
-    /// Lets the node hold moving addresses. Never returns.
+    /// Manages this node's virtual IPs. Never returns.
     pub async fn run_virtual_ips(&self) {
         let is_connected = || self.is_connected.load(Ordering::Relaxed);
         self.addresses
@@ -311,7 +311,7 @@ impl Agent {
             .await;
     }
 
-    /// Registers CSI drivers, and looks after the mounted volumes. Never returns.
+    /// Registers CSI drivers, and maintains the mounted volumes. Never returns.
     pub async fn run_volume_manager(&self) {
         let is_gone = |uid: &str| self.host.states.has_snapshot() && !self.pods.has(&Uid(uid.to_owned()));
         self.host.mounter.run(self.host.kubelet_dirs.until_prepared(), is_gone).await;
@@ -323,17 +323,17 @@ impl Agent {
         self.sessions.known.urls()
     }
 
-    /// Keeps a spare supervisor ready, so that the next pod starts faster. Never returns.
+    /// Keeps a spare (pre-started) supervisor ready, so that the next pod starts faster. Never returns.
     pub async fn maintain_spare(&self) {
         self.host.supervisors.maintain_spare(&self.host.paths.pods_run(), &self.host.steps).await;
     }
 
-    /// Allows no new steps, and waits until the running steps have ended, for at most `patience`. Thaws the pods that
-    /// sleep. Returns the number of pods that stay on the node.
+    /// Stops admitting steps, and waits up to `time_limit` for the running ones to finish. Thaws pods that were frozen
+    /// for being idle. Returns the number of pods that stay on the node.
     pub async fn drain(&self, time_limit: Duration) -> usize {
         self.host.steps.drain(time_limit).await;
         let sleep = self.host.sleep.clone();
-        // An error means that the runtime has ended. The next agent then thaws the pods.
+        // An error means that the runtime has shut down. The next agent then thaws the pods.
         let _ = tokio::task::spawn_blocking(move || sleep.end()).await;
         self.pods.count()
     }
@@ -357,7 +357,7 @@ impl Agent {
     }
 }
 
-/// Mounts the disks of claims, and thaws the pods that an earlier agent has frozen.
+/// Mounts the disks that back PersistentVolumeClaims, and thaws pods that a previous agent process left frozen.
 fn recover_claims(paths: &Paths, config: &Config) -> Freezer {
     let freezer = Freezer::new(&config.cgroup_root);
     freezer.thaw_all();
@@ -454,7 +454,7 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
     Ok(())
 }
 
-/// A failure does not end the agent, because most pods run without these directories.
+/// A failure is not fatal, because most pods run without these directories.
 fn open_kubelet_dirs(config: &Config, paths: &Paths) -> KubeletDirs {
     let dirs = KubeletDirs::choose(config.kubelet_view(), paths);
     match dirs.open(paths) {

@@ -31,8 +31,8 @@ impl SessionHandler for Agent {
         self.warnings.recheck_certificate();
         let saved = self.host.network.saved_ranges().map(|ranges| ranges.node.to_string()).unwrap_or_default();
 
-        // The request names the cluster that the node's pods came from. A node without pods may join any cluster, so
-        // its request names no cluster.
+        // The request carries the id of the cluster that the node's pods came from. A node without pods may join any
+        // cluster, so it sends none.
         let own = self.sessions.cluster.own().filter(|_| has_pods(&self.host.paths, &self.pods)).unwrap_or_default();
         RegisterRequest {
             node: Some(self.host.node.object()),
@@ -45,7 +45,7 @@ impl SessionHandler for Agent {
     }
 
     async fn use_registration(&self, server: &str, response: &RegisterResponse) -> Result<(), String> {
-        // The stage comes first, because pods can send as soon as the network is open.
+        // Apply the encryption stage first, because pods can send packets as soon as the network is up.
         if let Some(stage) = Stage::from_api(response.encryption()) {
             self.host.network.use_stage(stage).await;
         }
@@ -56,7 +56,8 @@ impl SessionHandler for Agent {
         let ranges = PodCidrs::parse(&response.pod_cidr, &response.cluster_cidr).map_err(|error| error.to_string())?;
         self.host.network.use_ranges(ranges).await?;
 
-        // A new node learns only now that it encrypts. It must give up a VPN's address before it gets pods.
+        // A new node only learns here that the pod network is encrypted. It must stop using a VPN address as its node
+        // IP before it gets pods.
         if self.host.node.is_ip_of_other_stage() {
             self.host.node.refresh_ip(Some(server));
         }
@@ -227,7 +228,7 @@ impl Agent {
         }
     }
 
-    /// Updates the volumes of the pods that refer to a ConfigMap, Secret or claim.
+    /// Updates the volumes of the pods that refer to a ConfigMap, Secret or PersistentVolumeClaim (PVC).
     async fn refresh_users_of(&self, namespace: String, reference: Reference) {
         // Before the session's snapshot the agent does not have all ConfigMaps and Secrets yet. The snapshot refreshes
         // all volumes.
@@ -237,12 +238,13 @@ impl Agent {
         }
     }
 
-    /// Tells the mounter about the volumes that have this claim, because it has no records of plain directories.
+    /// Queues an expansion for each volume that uses this PVC. The mounter cannot find them itself, because it does not
+    /// track directory-backed volumes.
     fn grow_volumes_of(&self, claim: &PersistentVolumeClaim) {
         let pods = self.pods.uids().into_iter().filter_map(|uid| self.pods.get(&uid));
         for pod in pods.filter(|pod| pod.namespace() == claim.namespace() && !pod.is_terminal()) {
             let has_claim = |volume: &&Volume| claims::of_volume(&pod, volume).as_deref() == Some(claim.name());
-            // A pod that names a claim twice has one mount.
+            // A pod that lists a PVC twice has only one mount.
             if let Some(volume) = pod.spec().volumes.iter().find(has_claim) {
                 self.host.mounter.queue_expansion(PodVolumeName {
                     namespace: pod.namespace().to_owned(),
@@ -258,7 +260,7 @@ impl Agent {
     pub(super) async fn refresh_volumes(&self, concerns: impl Fn(&Pod) -> bool + Send + 'static) {
         let host = Arc::clone(&self.host);
         let pods = Arc::clone(&self.pods);
-        // An error means that the agent is ending.
+        // An error means that the agent is exiting.
         let _ = spawn_blocking(move || host.refresh_volumes(&pods, concerns)).await;
     }
 
@@ -271,12 +273,12 @@ impl Agent {
         self.host.network.use_api(self.sessions.known.forward()).await;
     }
 
-    /// Keeps Services away from the ports of all API servers that the agent may connect to.
+    /// Prevents Services from taking over the port of any API server that the agent may connect to.
     pub fn reserve_servers(&self) {
         self.host.services.reserve_servers([self.sessions.servers.as_slice(), &self.known_servers()].concat());
     }
 
-    /// Sets the stage of encryption, and the routes to the pods of the other nodes.
+    /// Applies the pod network's encryption stage and the routes to the other nodes' pods.
     async fn use_routes(&self, message: Routes) {
         let stage = Stage::from_api(message.encryption());
         let holders = message.moving_addresses.iter();

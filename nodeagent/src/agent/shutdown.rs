@@ -1,4 +1,5 @@
-//! Ends the node's pods in order when its machine shuts down. `docs/design/node.md` has the reasons.
+//! Graceful node shutdown: stops the node's pods in order when the machine shuts down. See `docs/design/node.md` for
+//! the rationale.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Agent {
-    /// Marks the node as not ready, ends the ordinary pods and then the critical pods, and reports the result to an API
-    /// server. This agent starts no pod afterwards. [`Agent::keep_session`] must keep running during this call.
+    /// Marks the node as not ready, stops the ordinary pods and then the critical pods, and reports the result to an
+    /// API server. This agent starts no pod afterwards. [`Agent::keep_session`] must keep running during this call.
     pub async fn shut_down(&self, periods: ShutdownPeriods) {
         tracing::info!(pods = self.pods.count(), ?periods, "the machine shuts down: the agent ends its pods");
         self.host.node.announce_shutdown();
@@ -37,8 +38,8 @@ impl Agent {
         }
     }
 
-    /// Ends the selected pods within `period_ms`, and waits until all their processes have ended. Stops waiting a few
-    /// seconds after the period is over.
+    /// Stops the selected pods within `period_ms`, and waits for their processes to exit. Gives up a few seconds after
+    /// the period is over.
     async fn stop_pods(&self, period_ms: u64, selects: impl Fn(&Pod) -> bool) {
         let deadline_ms = boot_ms().saturating_add(period_ms);
         let mut left = self.pods.shut_down(deadline_ms, selects);

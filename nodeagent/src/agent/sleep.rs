@@ -1,4 +1,5 @@
-//! Runs the node's part in the sleep of workloads, and tells the API server who waits for a stopped one.
+//! Runs the node's side of the sleep feature, which freezes idle workloads or scales them to zero. Sends the API server
+//! a wake-up request when a client connects to a workload that is scaled to zero.
 
 use std::net::Ipv4Addr;
 
@@ -25,7 +26,7 @@ impl Agent {
         match network.holder(client) {
             Some(uid) if uid == GATEWAY_UID => request.is_gateway = true,
             Some(uid) => {
-                // A pod must not be judged as a client from outside.
+                // A client that is a pod must not be mistaken for an external client.
                 let Some(state) = self.host.states.get(&Uid(uid)) else { return };
                 request.pod = state.pod.key();
             }

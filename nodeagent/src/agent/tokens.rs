@@ -1,4 +1,4 @@
-//! Renews the service account tokens with which pods log in. A pod reads its tokens from files in its volumes.
+//! Renews the service account tokens with which pods authenticate. A pod reads its tokens from files in its volumes.
 
 use minipod_proto::v1::Pod;
 

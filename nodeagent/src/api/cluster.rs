@@ -1,7 +1,8 @@
-//! Remembers to which cluster this node's pods belong. Usually the agent ends pods that the API server does not have.
-//! But an API server may run with a wrong store, for example with an empty one because a disk is not mounted. In that
-//! case the agent must keep the pods running. So it sends the id of its cluster when it registers, and the API server
-//! answers whether its store belongs to the same cluster.
+//! Tracks which cluster this node's pods belong to.
+//!
+//! Normally the agent terminates pods that the API server does not know. But an API server may be running on the wrong
+//! datastore, such as an empty one because a disk is not mounted, and then the pods must keep running. So the agent
+//! sends its cluster id when it registers, and the API server replies whether its datastore belongs to that cluster.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,10 +16,10 @@ use tokio::sync::Notify;
 /// A cluster in which this node has registered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Registration {
-    /// The cluster's id, which its store holds.
+    /// The cluster id, as saved in the datastore.
     pub cluster: String,
-    /// `metadata.uid` of the Node object. A store snapshot from minipod 0.1.0 has no cluster id, so a store that is
-    /// restored from it gets a new id. But the restored Node object still has this uid, and so the API server
+    /// `metadata.uid` of the Node object. A datastore snapshot from minipod 0.1.0 has no cluster id, so a datastore
+    /// that is restored from it gets a new id. But the restored Node object still has this uid, and so the API server
     /// recognises the node.
     pub node_uid: String,
 }
@@ -68,8 +69,8 @@ impl Membership {
         lock(&self.state).own.clone()
     }
 
-    /// Records the API server's answer to a registration. Returns whether the API server belongs to a different cluster
-    /// than the node's pods.
+    /// Records the API server's response to a registration. Returns whether the API server belongs to a different
+    /// cluster than the node's pods.
     pub fn registered(&self, response: &RegisterResponse) -> bool {
         let registration = Registration::of(response);
         let mut state = lock(&self.state);

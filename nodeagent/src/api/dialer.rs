@@ -9,16 +9,16 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Time limit for opening a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The agent sends an HTTP/2 ping after this time of silence, to detect a half-open connection or a stopped server.
-/// This time is longer than the 5 s between two heartbeats, so a working session needs no pings.
+/// The agent sends an HTTP/2 ping after this long without traffic, to detect a half-open connection or a stopped
+/// server. This time is longer than the 5 s between two heartbeats, so a working session needs no pings.
 const PING_AFTER: Duration = Duration::from_millis(5_500);
-/// Time limit for the answer to a ping.
+/// Timeout for the reply to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to API servers.
 #[derive(Debug, Clone, Default)]
 pub struct Dialer {
-    /// The node's TLS credentials (its "login"). `None` if the node has none and uses the API servers' plain port.
+    /// The node's TLS client credentials. `None` if the node uses the API servers' plaintext port.
     pub credentials: Option<Credentials>,
 }
 
@@ -31,7 +31,7 @@ pub enum DialError {
     /// The API server does not answer.
     #[error("connect to the API server")]
     Connect(#[source] tonic::transport::Error),
-    /// The node's login cannot be used.
+    /// The node's credentials cannot be used.
     #[error("use the node's login")]
     Credentials(#[source] TlsError),
 }

@@ -1,4 +1,4 @@
-//! Makes the events that users see for a pod. Their reasons are those of Kubernetes.
+//! Builds the Kubernetes Events that the node agent records for pods, with the kubelet's reasons.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, EventReport, Pod};
@@ -43,7 +43,7 @@ pub fn container_event(
     severity: Severity,
     (reason, message): (&str, String),
 ) -> EventReport {
-    // Users do not know the run name of a helper.
+    // Users know an injected sidecar by its plain name, not by its versioned container name (`run_name`).
     let message = match pod.spec().helper_run_as(container).filter(|injected| injected.name() != container) {
         Some(injected) => format!("{} (revision {})", message.replace(container, injected.name()), injected.revision),
         None => message,
@@ -67,7 +67,7 @@ fn field_path(pod: &Pod, name: &str) -> String {
     format!("spec.{list}{{{}}}", public_name(spec, name))
 }
 
-/// The text of an event about a failed step. Alerts match the kubelet's words, so they come first.
+/// The event message for a failed step. It starts with the kubelet's wording, which alerting rules match.
 #[must_use]
 pub fn step_failure(reason: &str, why: String) -> String {
     match reason {
@@ -77,7 +77,7 @@ pub fn step_failure(reason: &str, why: String) -> String {
     }
 }
 
-/// The text of an event about a container that waits with this reason. The kubelet's words come first.
+/// The event message for a container with this waiting reason. It starts with the kubelet's wording.
 #[must_use]
 pub fn start_failure(waiting_reason: &str, image: &str, why: &str) -> String {
     match waiting_reason {
@@ -91,7 +91,7 @@ pub fn start_failure(waiting_reason: &str, image: &str, why: &str) -> String {
 
 /// Why a pull from a registry may not know its size yet.
 pub const PULL_WAITS: &str = "the registry has not said yet what there is to fetch";
-/// The same for a fetch from the cluster.
+/// The same for an image that is fetched from other nodes.
 pub const FETCH_WAITS: &str = "the node is fetching its layers for another pod or for a load";
 
 /// The progress of a slow image pull, as an event's text. `wait` explains a pull that does not know its size yet.

@@ -1,4 +1,5 @@
-//! Finds the way from pods, which have only IPv4, to the API server of the agent's session.
+//! Chooses where the node forwards API requests from pods. Pods only have IPv4, but the agent may reach its API server
+//! over IPv6.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
@@ -11,17 +12,19 @@ use tokio::time::timeout;
 /// Time limit for resolving a host name. It is short, because the agent handles no message of the API server meanwhile.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The way from pods to an API server.
+/// The network path from pods to an API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ApiPath {
-    /// The node has a route to the TLS port at this address. The agent's URL may lead there too.
+    /// The node has a route to the TLS port at `server`. `is_way_of_agent` is set if the agent's own connection uses
+    /// that address too.
     Direct { server: SocketAddrV4, is_way_of_agent: bool },
-    /// The node has no IPv4 route to the server. The pod network leads to the node that has one of these addresses.
+    /// The node has no IPv4 route to the server, so traffic crosses the pod network to the node with one of these
+    /// addresses.
     ThroughNode(Vec<SocketAddr>),
 }
 
-/// The way to the first of the `running` servers, which the agent calls at the URL `server`. That URL is preferred,
-/// because it is known to work. `node_ip` is this node's address.
+/// Finds the path to the first of the `running` servers, which the agent calls at the URL `server`. That URL is
+/// preferred, because it is known to work. `node_ip` is this node's address.
 pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) -> ApiPath {
     let advertised = running.addresses.first();
     let second = advertised.and_then(|first| running.second_addresses.get(first));
@@ -51,7 +54,7 @@ pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) ->
         }
         Some(direct) => ApiPath::Direct { server: direct, is_way_of_agent: of_url.contains(&direct.into()) },
         None => {
-            // The machine of this server may be no node, and that of another server may be one.
+            // This server's machine may not be a node, while another server's is.
             addresses.extend(running.addresses.iter().filter_map(|other| other.parse::<SocketAddr>().ok()));
             ApiPath::ThroughNode(addresses)
         }
@@ -62,8 +65,8 @@ fn has_route(address: IpAddr) -> bool {
     ip::address_towards(address).is_some()
 }
 
-/// The first IPv4 address of a server that has a route. A server of this machine without such an address is reached at
-/// loopback, because its port takes both IP families.
+/// The first IPv4 address of a server that has a route. A server on this machine without such an address is reached at
+/// loopback, because its port accepts both IP families.
 fn choose(
     addresses: &[SocketAddr],
     has_route: impl Fn(IpAddr) -> bool,

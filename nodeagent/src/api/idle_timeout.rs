@@ -1,4 +1,5 @@
-//! Decides when the API server has been silent for too long.
+//! The idle timeout of the node agent's stream to an API server: detects a server that has stopped responding to
+//! heartbeats.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ pub(super) struct IdleTimeout {
 }
 
 impl IdleTimeout {
-    /// Time alone proves nothing, because an agent that stood still has asked for no answer.
+    /// Elapsed time alone proves nothing: if the agent itself was stalled, it sent no heartbeats to respond to.
     const MIN_UNANSWERED: u32 = 2;
 
     pub(super) fn new(period: Duration, now: Instant) -> Self {
@@ -24,7 +25,7 @@ impl IdleTimeout {
         (self.since, self.unanswered) = (now, 0);
     }
 
-    /// Counts a heartbeat that is due. Returns the length of the silence if the session should end instead.
+    /// Counts a heartbeat that is due. Returns the idle time if the session should be closed instead.
     pub(super) fn count_heartbeat(&mut self, now: Instant) -> Option<Duration> {
         let length = now - self.since;
         let is_too_long = length > self.time_limit && self.unanswered >= Self::MIN_UNANSWERED;

@@ -1,4 +1,5 @@
-//! The agent's calls for the cluster's images: it reads blobs that other nodes keep, and reports the loss of its own.
+//! The agent's gRPC client for cluster images, which users load into the cluster and nodes replicate among themselves.
+//! It reads blobs (layers and configs) from other nodes through the API server, and reports lost local replicas.
 
 use std::time::Duration;
 
@@ -16,12 +17,12 @@ use super::dialer::Dialer;
 use crate::image::Digest;
 use crate::image::cluster::BlobSource;
 
-/// How long a call waits for a session. After a boot, pods start before the first session.
+/// How long a call waits for a session with an API server. After a boot, pods start before the first session.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The API server may ask the node for its blobs before it answers a report.
+/// Generous, because the API server may query the node's blobs before it responds to a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Calls the service ImageBlobs.
+/// A client of the `ImageBlobs` service.
 #[derive(Debug)]
 pub struct BlobClient {
     node: String,
@@ -36,7 +37,7 @@ impl BlobClient {
         Self { node, dialer, server: watch::Sender::new(None) }
     }
 
-    /// Sets the API server whose session has brought the table of images. `None` means that the session has ended.
+    /// Sets the API server that sent the cluster image table. `None` means that the session has closed.
     pub fn use_server(&self, server: Option<&str>) {
         self.server.send_replace(server.map(str::to_owned));
     }
@@ -52,10 +53,10 @@ impl BlobClient {
         connected.map(ImageBlobsClient::new).map_err(|error| Status::unavailable(crate::report::chain(&error)))
     }
 
-    /// Says that the node lacks a blob that it should keep.
+    /// Reports that the node has lost a blob of which it should hold a replica.
     ///
     /// # Errors
-    /// When the API server has not taken the report.
+    /// When the API server does not accept the report.
     pub async fn report_loss(&self) -> Result<(), Status> {
         let mut client = self.client().await?;
         let response = timeout(REPORT_TIMEOUT, client.report_loss(BlobLossReport { node: self.node.clone() })).await;

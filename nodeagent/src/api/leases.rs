@@ -1,9 +1,8 @@
-//! Asks the API server for the leases of the movable pods, and hands each pod its deadline. A node without such pods
-//! asks for nothing.
+//! Renews the leases of movable pods, and passes each pod its deadline. A node without such pods sends no requests.
 //!
-//! A *movable* pod starts on another node when its node is lost. It must never run twice, so it needs a *lease*: the
+//! A *movable* pod is restarted on another node when its node is lost. It must never run twice, so it needs a *lease*:
 //! permission to run until a deadline. With each heartbeat the agent sends a request on its *session*, the stream to an
-//! API server. The server answers with a *grant*, which names the pods that may keep running and their new deadline.
+//! API server. The server responds with a *grant*, which lists the pods that may keep running and their new deadline.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Mutex;
@@ -15,7 +14,7 @@ use minipod_proto::{Resource, node_loss};
 use tokio::sync::watch;
 
 /// The agent tries another API server when a request has had no grant for this long. The time is long enough for the
-/// cluster's store to elect a leader, and short enough to reach another server before the leases expire.
+/// datastore to elect a leader, and short enough to reach another server before the leases expire.
 const GRANT_TIMEOUT_MS: u64 = 8_000;
 
 /// The leases of the node's pods.

@@ -1,5 +1,5 @@
-//! The agent's side of the API. Over one long stream, the *session*, the agent receives pods and other objects from an
-//! API server and sends status reports back.
+//! The node agent's client side of the API. Over one long-lived gRPC stream, the *session*, it receives pods and other
+//! objects from an API server and sends back status reports.
 
 pub mod cluster;
 pub mod dialer;

@@ -1,14 +1,12 @@
-//! The agent's messages to the API server that wait to be sent: pod statuses, the node's status and events. The
-//! session, the agent's stream to an API server, takes them from here.
+//! The node agent's queue of outgoing messages: pod statuses, the node status, events, and requests to wake workloads
+//! that are scaled to zero. The session, the agent's stream to an API server, drains it.
 //!
-//! Only the newest status of each pod waits here, until the API server has acknowledged it. So the number of statuses
-//! is limited by the number of pods on the node, however long the API server is unreachable. Events wait in a short
-//! queue. When it is full, the oldest events are dropped and counted.
+//! Only the latest status of each pod is kept, until the API server acknowledges it. So the queue is bounded by the
+//! number of pods, however long the API server is unreachable. As an exception, one unsent status that reports a
+//! restart of all containers is kept alongside the latest.
 //!
-//! As an exception, one unsent status that reports a restart of all containers waits beside the newest.
-//!
-//! Events are less urgent than statuses. The agent sends them a moment later, several together, so that they do not
-//! slow down the start of a pod.
+//! Events are less urgent. They are sent in batches after a short delay, so that they do not slow down pod startup.
+//! When their short queue is full, the oldest are dropped and counted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -28,7 +26,7 @@ pub const MAX_EVENTS: usize = 512;
 const EVENTS_DELAY: Duration = Duration::from_millis(100);
 /// When this many events wait, the agent sends them at once.
 const MANY_EVENTS: usize = 64;
-/// Maximum number of waiting requests to wake a workload. The node repeats a dropped one after a second.
+/// Maximum number of queued wake-up requests. The node retries a dropped one after a second.
 const MAX_WAKES: usize = 1_024;
 
 /// The waiting messages. All pod workers add to them; the session sends them.
@@ -70,12 +68,12 @@ impl PendingStatus {
     }
 }
 
-/// The API server's answer to a pod's status: stored or refused.
+/// The API server's response to a pod status: stored or rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AcknowledgedStatus {
     /// The pod.
     pub uid: Uid,
-    /// Whether the status has reported that nothing of the pod is left.
+    /// Whether the status reported that the pod is completely removed from the node.
     pub finished: bool,
     /// Why the API server has refused the status. Empty if the server has stored the status.
     pub error: String,
@@ -131,7 +129,7 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// Replaces the node's status if one waits. An older status must not follow a registration.
+    /// Replaces the queued node status, if there is one, so that a stale status is not sent after a registration.
     pub fn renew_node_status(&self, status: &NodeStatus) {
         if let Some(waiting) = &mut lock(&self.inner).node {
             waiting.clone_from(status);
@@ -147,8 +145,8 @@ impl Outbox {
         }
     }
 
-    /// Marks all statuses as not sent, so that a new session sends the unacknowledged statuses again. The
-    /// clients of old requests to wake may have given up.
+    /// Marks all unacknowledged statuses as unsent, so that a new session resends them. Drops queued wake-up requests,
+    /// whose clients may have given up.
     pub fn rewind(&self) {
         lock(&self.inner).wakes.clear();
         for entry in lock(&self.inner).statuses.values_mut() {
@@ -160,8 +158,8 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// Takes the next message to send: requests to wake first, then pod statuses, the node's status, and events that
-    /// are due. A pod's status stays until the API server has acknowledged it. All else leaves the outbox.
+    /// Takes the next message to send: wake-up requests first, then pod statuses, the node's status, and events that
+    /// are due. A pod's status stays until the API server has acknowledged it. Other messages are removed at once.
     pub fn next(&self) -> Option<agent_message::Message> {
         let mut inner = lock(&self.inner);
         if let Some(request) = inner.wakes.pop_front() {

@@ -1,5 +1,6 @@
-//! Decides with which API server the agent begins its next session (its stream to a server), and when. The agent tries
-//! the servers in turn. When all have failed it pauses, longer each time. A long session resets the pauses.
+//! API server failover for the node agent: chooses the server for the next session (the agent's stream to a server),
+//! and when to connect. Servers are tried round-robin, with exponential back-off once all have failed. A long-lived
+//! session resets the back-off.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -13,8 +14,8 @@ use super::dialer::CONNECT_TIMEOUT;
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const MAX_RETRY: Duration = Duration::from_secs(5);
 
-/// Time limit for an answer if the agent knows only one API server. After a restart of that server, thousands of nodes
-/// connect at once. An agent that gave up early would only add another TLS handshake to the server's work.
+/// Response timeout if the agent knows only one API server. After a restart of that server, thousands of nodes connect
+/// at once. An agent that gave up early would only add another TLS handshake to the server's work.
 const ONLY_SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Decides which API server is next, and how long to wait before that.
@@ -26,7 +27,7 @@ pub(super) struct Rotation {
     configured_count: usize,
     /// Index of the current server.
     index: usize,
-    /// The number of servers that have failed since the last long session or the last pause.
+    /// The number of servers that have failed since the last long session or the last back-off.
     failed: usize,
     backoff: Backoff,
 }
@@ -67,18 +68,18 @@ impl Rotation {
         &self.servers[self.index]
     }
 
-    /// How long the agent waits for each answer while a session begins.
+    /// The timeout for each response while a session is being established.
     pub(super) fn response_timeout(&self) -> Duration {
         if self.servers.len() == 1 { ONLY_SERVER_TIMEOUT } else { CONNECT_TIMEOUT }
     }
 
-    /// Whether all other servers have failed since the last long session or the last pause.
+    /// Whether all other servers have failed since the last long session or the last back-off.
     pub(super) fn is_last(&self) -> bool {
         self.failed + 1 >= self.servers.len()
     }
 
-    /// Moves on to the next server, because the session with the current server has ended or could not begin. Returns
-    /// how long to wait before connecting. `lived` says whether the session lasted long.
+    /// Moves on to the next server after a session has closed or failed to open. Returns how long to wait before
+    /// connecting. A long-lived session resets the back-off.
     pub(super) fn leave(&mut self, was_long_lived: bool) -> Duration {
         if was_long_lived {
             self.failed = 0;
@@ -114,8 +115,8 @@ mod tests {
         let order: Vec<String> = (0..3).map(|index| rotation.servers[index].clone()).collect();
         let first = FIRST_RETRY;
 
-        // The longest wait after each failure: two short ones before the other servers, then the pause, which doubles
-        // each time.
+        // The longest wait after each failure: two short ones before the other servers, then the back-off, which
+        // doubles each time.
         for (step, longest) in
             [first, first, first, first, first, first * 2, first, first, first * 4].into_iter().enumerate()
         {

@@ -50,12 +50,12 @@ impl KnownRoutes {
         Some(table.by_node.values().cloned().collect())
     }
 
-    /// The address in the pod network of the node on an API server's machine, which has the address `server`.
+    /// The pod network gateway address of the node that runs on the machine of the API server at `server`.
     #[must_use]
     pub fn gateway_at(&self, server: IpAddr) -> Option<Ipv4Addr> {
         let table = lock(&self.0);
         let named = table.by_node.values().filter_map(other_node).find(|node| node.address == Some(server));
-        // Other nodes behind the server's router have an endpoint at its address too, but are no relays.
+        // Other nodes behind the same NAT router also have an endpoint at this address, but they do not relay traffic.
         let mut relays = table.by_node.values().filter_map(peer).filter(|peer| peer.is_relay);
         let is_there = |peer: &Peer| peer.endpoints.iter().map(SocketAddr::ip).any(|address| address == server);
         Some(named.map(|node| node.pod_cidr).or_else(|| Some(relays.find(is_there)?.pod_cidr))?.gateway())

@@ -27,7 +27,7 @@ struct ServerRecord {
     addresses: Vec<String>,
     /// The service address that pods call, and the server to which the node forwards these calls.
     forward: Option<(SocketAddrV4, SocketAddrV4)>,
-    /// See [`ApiForward::is_way_of_agent`].
+    /// Whether the agent's own connection uses the forwarding target too. See [`ApiForward::is_way_of_agent`].
     #[serde(default)]
     is_way_of_agent: bool,
 }
@@ -37,7 +37,7 @@ struct ServerRecord {
 pub struct KnownServers {
     file: PathBuf,
     record: Mutex<ServerRecord>,
-    /// The service address and the addresses of [`ApiPath::ThroughNode`], while that is the way.
+    /// The service address and the addresses of [`ApiPath::ThroughNode`], while that path is in use.
     through_node: Mutex<Option<(SocketAddrV4, Vec<SocketAddr>)>>,
 }
 
@@ -86,7 +86,7 @@ impl KnownServers {
         self.keep(ServerRecord { addresses, forward, is_way_of_agent });
     }
 
-    /// Leads the API calls of pods to the node of an API server, if this machine has no IPv4 route to the server.
+    /// Forwards the pods' API requests to the node of an API server, if this machine has no IPv4 route to the server.
     /// Returns whether [`KnownServers::forward`] has changed.
     pub fn update_from_routes(&self, routes: &KnownRoutes) -> bool {
         let Some((service, addresses)) = lock(&self.through_node).clone() else { return false };
@@ -117,8 +117,8 @@ impl KnownServers {
     }
 }
 
-/// One address for each running server. Of a server with IPv4 and IPv6, it is the address in the family of the URL
-/// `server`, which is known to work on this machine.
+/// One address for each running server. For a dual-stack server it is the one in the IP family of the URL `server`,
+/// which is known to work on this machine.
 fn in_family_of(server: &str, running: &ApiServers) -> Vec<String> {
     let family = is_ipv4(server.trim_start_matches("https://"));
     let choose = |address: &String| {

@@ -1,6 +1,6 @@
-//! Keeps a session with an API server: one long stream in both directions. The agent registers the node and opens the
-//! stream. The API server sends a snapshot of the node's pods and then all changes; the agent sends reports. When a
-//! session ends, the agent begins another one.
+//! Maintains the node agent's session with an API server: one long-lived bidirectional gRPC stream. The agent registers
+//! the node and opens the stream. The API server sends a snapshot of the node's pods and then all changes; the agent
+//! sends reports. When a session closes, the agent opens another one.
 //!
 //! The session only transfers messages. A [`SessionHandler`] handles the messages from the API server, and the
 //! [`Outbox`] holds the agent's reports until the API server has acknowledged them. So the node's pods never wait for
@@ -38,11 +38,11 @@ const SEND_QUEUE: usize = 16;
 /// A session that has lasted this long shows that the API server works.
 const LONG_SESSION: Duration = Duration::from_secs(10);
 /// Size of the largest message that the agent accepts from the API server: there is no limit. The snapshot contains all
-/// pods of the node, and pods that have ended stay until somebody deletes them. A node that runs jobs can have tens of
+/// pods of the node, and finished pods stay until somebody deletes them. A node that runs jobs can have tens of
 /// thousands of them.
 const MAX_MESSAGE_BYTES: usize = usize::MAX;
 /// How long the agent stays with an API server of another cluster before it tries the next server. "Another cluster"
-/// means that the server's store is not the one from which this node got its pods.
+/// means that the server's datastore is not the one from which this node got its pods.
 const OTHER_CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a session ended.
@@ -56,7 +56,7 @@ pub enum SessionError {
     Call {
         /// The operation, such as `register node`.
         operation: &'static str,
-        /// The API server's answer.
+        /// The gRPC status.
         status: Box<tonic::Status>,
     },
     /// The API server has sent nothing for too long.
@@ -65,10 +65,10 @@ pub enum SessionError {
     /// The API server does not renew the leases, without which movable pods (see `leases.rs`) may not run.
     #[error("the API server confirms no heartbeats, which the pods with minipod.dev/on-node-loss need")]
     NoLease,
-    /// The API server's store does not have this node's pods. Another API server may have the right store.
+    /// The API server's datastore does not have this node's pods. Another API server may have the right datastore.
     #[error("the API server's store is of another cluster than this node's pods")]
     OtherCluster,
-    /// The API server would keep no key of this node, so the other nodes would drop its packets.
+    /// The API server is too old to store this node's WireGuard key, so the other nodes would drop its packets.
     #[error("the API server is too old for the cluster's encrypted network: upgrade it")]
     WithoutEncryption,
     /// The operator lets the node join the API server's cluster, so the node must register again.
@@ -92,16 +92,16 @@ fn call(operation: &'static str) -> impl FnOnce(tonic::Status) -> SessionError {
 
 /// The part of the agent that registers the node and handles the messages of a session.
 pub trait SessionHandler {
-    /// Makes the request that registers this node. `server` is the API server's URL, if a new session follows.
+    /// Builds the request that registers this node. `server` is the API server's URL if a new session is about to open.
     fn registration(&self, server: Option<&str>) -> RegisterRequest;
 
-    /// Uses the answer of an API server that belongs to the node's cluster.
+    /// Applies the response of an API server that belongs to the node's cluster.
     ///
     /// # Errors
-    /// When the node cannot use the address ranges in the answer.
+    /// When the node cannot use the address ranges in the response.
     fn use_registration(&self, server: &str, response: &RegisterResponse) -> impl Future<Output = Result<(), String>>;
 
-    /// Whether the node follows another stage of encryption than Off.
+    /// Whether the node's encryption stage for the pod network is anything other than `Off`.
     fn uses_encryption(&self) -> bool;
 
     /// Called when a session begins (`true`), and when it has ended or could not begin (`false`).
@@ -117,8 +117,8 @@ pub trait SessionHandler {
     /// Called before each heartbeat.
     fn heartbeat(&self);
 
-    /// Ends all pods, because somebody has deleted the Node object. The API server has removed the pods too, and does
-    /// not accept the node's certificate any more.
+    /// Terminates all pods, because somebody has deleted the Node object. The API server has removed the pods too, and
+    /// does not accept the node's certificate any more.
     fn node_removed(&self) -> impl Future<Output = ()>;
 }
 
@@ -150,7 +150,7 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Keeps a session with one of the API servers until the future is dropped.
+    /// Maintains a session with one of the API servers until the future is dropped.
     pub async fn run(&self, handler: &impl SessionHandler) {
         let mut rotation = Rotation::new(&self.servers, &self.node);
         let mut last_error = String::new();
@@ -269,7 +269,7 @@ impl Sessions {
             .map_err(call("register node"))?
             .into_inner();
 
-        // Such a server has just dropped the node's key from the store. The next registration brings it back.
+        // Such a server has just dropped the node's key from the datastore. The next registration restores it.
         if registered.encryption() == EncryptionStage::Unspecified && handler.uses_encryption() && !rotation.is_last() {
             return Err(SessionError::WithoutEncryption);
         }
@@ -308,7 +308,7 @@ impl Sessions {
 
                     handler.receive(server, message.ok_or_else(ended).map_err(call("session"))?).await;
                 }
-                // Cancel safe, as the trait demands.
+                // Cancel safe, as the trait requires.
                 () = handler.report_network() => {}
                 // Cancel safe: `Notify` keeps a wake-up.
                 () = self.cluster.accepted() => return Err(SessionError::Accepted),
@@ -335,8 +335,7 @@ impl Sessions {
                     sequence += 1;
                     handler.heartbeat();
 
-                    // A full queue means that the connection stalls. Then the API server is silent too, and that ends
-                    // the session.
+                    // A full queue means that the connection has stalled. The idle timeout will then close the session.
                     let _ = sender.try_send(wrap(Message::Heartbeat(Heartbeat { sequence, server_time_ms: 0 })));
                 }
             }

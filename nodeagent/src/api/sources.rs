@@ -1,5 +1,5 @@
-//! The ConfigMaps, Secrets and volume claims that the node's pods refer to. The agent keeps them in memory and in files
-//! below the run directory, so that it can start pods without the API server after a restart.
+//! The ConfigMaps, Secrets and PersistentVolumeClaims (PVCs) that the node's pods refer to. The agent keeps them in
+//! memory and in files below the run directory, so that it can start pods without the API server after a restart.
 //!
 //! The objects arrive on the session, the agent's stream to an API server. A new session first sends all objects, and
 //! then the "snapshot": the list of the node's pods. So the snapshot also marks the end of the initial objects.
@@ -107,8 +107,8 @@ impl Sources {
         self.put(key, secret_content(secret), &secret.encode_to_vec());
     }
 
-    /// Stores a new or changed volume claim. The stored content is the claim's uid, which is a part of the name of the
-    /// claim's directory, and whether the claim has had a directory.
+    /// Stores a new or changed PVC. The content is its uid, which is part of the name of its data directory, and
+    /// whether it has ever had such a directory.
     pub fn claim(&self, claim: &PersistentVolumeClaim) {
         let key = (claim.namespace().to_owned(), Reference::Claim(claim.name().to_owned()));
         self.put(key, claim_content(claim), &claim.encode_to_vec());
@@ -189,17 +189,19 @@ fn secret_content(secret: &Secret) -> Content {
     Content { data, binary: BTreeMap::new() }
 }
 
-/// The key of the id of a claim's directory in its content: the claim's uid, after a move with its epoch.
+/// PVC content key: the id of its data directory. This is the PVC's uid, plus the epoch (the directory's generation
+/// number) after a move.
 pub const CLAIM_UID: &str = "uid";
-/// A key that the content of a claim has if the agent must not make a directory for the claim.
+/// PVC content key: present if the agent must not create a data directory for the PVC.
 pub const CLAIM_HAD_DIRECTORY: &str = "had-directory";
-/// A key that the content of a claim has if the claim is no directory. The value is its PersistentVolume, once bound.
+/// PVC content key: present if the PVC is not backed by a directory. The value is its PersistentVolume, once bound.
 pub const CLAIM_VOLUME: &str = "volume";
-/// The key of the uid of the claim's controller, if it has one.
+/// PVC content key: the uid of its controller, if it has one.
 pub const CLAIM_OWNER: &str = "owner";
-/// A key that the content of a claim has if no pod may begin to use the claim now. The value is the reason.
+/// PVC content key: present while the PVC is locked, so that no pod may start using it. The value is the reason.
 pub const CLAIM_LOCKED: &str = "held";
-/// A key that the content of a claim with a standby copy has. The value is the enforced size in bytes.
+/// PVC content key: present if it has a standby copy (a replica on another node). The value is the enforced size in
+/// bytes.
 pub const CLAIM_DISK_BYTES: &str = "disk-bytes";
 
 fn claim_content(claim: &PersistentVolumeClaim) -> Content {

@@ -1,13 +1,13 @@
-//! Gives each start of the agent a random id, and saves the ids of former starts. If a machine is copied, the copy has
-//! the same machine ids as the original. But the later starts of the two agents have different ids. So the API server
-//! can distinguish a restarted agent from an agent on a copy.
+//! Gives each start of the node agent a random id, and saves the ids of previous starts. A cloned machine has the same
+//! machine ids as the original, but their start ids diverge. This lets the API server distinguish a restarted agent
+//! from an agent on a clone.
 
 use std::io;
 use std::path::Path;
 
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 
-/// The maximum number of former starts whose ids are saved. An API server that was unreachable, or whose store was
+/// The maximum number of former starts whose ids are saved. An API server that was unreachable, or whose datastore was
 /// restored, may know only an old id.
 const MAX_FORMER_STARTS: usize = 16;
 /// Each read returns another random UUID (random(4)).
@@ -23,7 +23,7 @@ pub struct StartIds {
 }
 
 impl StartIds {
-    /// Makes the id of this start, and saves it in `file` for the next start.
+    /// Generates the id of this start, and saves it in `file` for the next start.
     #[must_use]
     pub fn begin(file: &Path) -> Self {
         let former = parse(&std::fs::read_to_string(file).unwrap_or_default());

@@ -1,6 +1,7 @@
-//! Fetches the service account tokens with which pods log in, and keeps them in memory. The requests use the connection
-//! of the *session*, the agent's permanent stream to an API server. A token is *due* when it is missing or old enough
-//! to be renewed. A restarted agent fetches all tokens again; meanwhile the old ones stay in the pods' volumes.
+//! Fetches the service account tokens with which pods authenticate, and keeps them in memory. The requests use the
+//! connection of the *session*, the agent's permanent stream to an API server. A token is *due* when it is missing or
+//! old enough to be renewed. A restarted agent fetches all tokens again; meanwhile the old ones stay in the pods'
+//! volumes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -21,13 +22,13 @@ use crate::manifest::Uid;
 
 /// Time limit for fetching one token, including the wait for a session.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest pause between two searches for due tokens, in milliseconds. This is short enough, because a token is still
+/// Longest interval between checks for due tokens, in milliseconds. This is short enough, because a token is still
 /// valid for at least five minutes when it becomes due.
 const CHECK_INTERVAL_MS: u64 = 10_000;
-/// The least age of a token that is renewed for its dates, in milliseconds. It bounds the requests of a node whose
-/// clock stays wrong.
+/// The minimum age, in milliseconds, at which a token is renewed because the wall clock is outside its validity period.
+/// This limits the request rate of a node whose clock stays wrong.
 const WRONG_DATES_AGE_MS: u64 = 30_000;
-/// The node's clock may be behind the API server's by this time without such a renewal, in seconds.
+/// How many seconds the node's clock may lag behind the API server's without triggering such a renewal.
 const CLOCK_LAG_S: i64 = 300;
 
 /// A token of a pod.
@@ -41,12 +42,13 @@ pub struct Token {
     renew_at_ms: u64,
     /// The time of its arrival, in milliseconds since the node's boot.
     arrived_ms: u64,
-    /// The times of the wall clock that fit the token's dates, in seconds since 1970.
+    /// The token's validity period on the wall clock, in Unix seconds.
     dates_s: Option<Range<i64>>,
 }
 
 impl Token {
-    /// A token is also due if its dates do not fit the wall clock: a clock has jumped, or was wrong at the issue.
+    /// A token is also due if the wall clock is outside its validity period: a clock has jumped, or was wrong when the
+    /// token was issued.
     fn is_due(&self, boot_ms: u64, wall_s: i64) -> bool {
         let has_wrong_dates = self.dates_s.as_ref().is_some_and(|dates| !dates.contains(&wall_s));
         self.renew_at_ms <= boot_ms || (has_wrong_dates && self.arrived_ms + WRONG_DATES_AGE_MS <= boot_ms)
@@ -71,8 +73,8 @@ pub struct TokenError {
 }
 
 impl TokenError {
-    /// Whether the pod may start without a token and get its token later. Some API servers cannot make tokens: those of
-    /// version 0.1.0, and those without the cluster's keys. They must not block pods that only have the default
+    /// Whether the pod may start without a token and get its token later. Some API servers cannot issue tokens: those
+    /// of version 0.1.0, and those without the cluster's keys. They must not block pods that only have the default
     /// account.
     #[must_use]
     pub fn allows_start(&self) -> bool {
@@ -89,7 +91,8 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Creates an empty set of tokens. A token is due after half of its life, or after `max_age_ms` if that is earlier.
+    /// Creates an empty set of tokens. A token is due after half of its lifetime, or after `max_age_ms` if that is
+    /// earlier.
     #[must_use]
     pub fn new(max_age_ms: u64) -> Self {
         Self { max_age_ms, session: watch::Sender::new(None), pods: Mutex::default() }
@@ -137,10 +140,10 @@ impl Tokens {
         accounts::tokens(pod.spec()).into_iter().filter(is_due).collect()
     }
 
-    /// Asks the API server for the tokens of a pod that are due.
+    /// Requests the tokens of a pod that are due.
     ///
     /// # Errors
-    /// When the API server refuses or does not answer. The agent then keeps the pod's old tokens.
+    /// When the API server refuses or does not respond. The agent then keeps the pod's old tokens.
     pub async fn fetch(&self, pod: &Pod, uid: &Uid) -> Result<(), TokenError> {
         let failed = |status| TokenError { account: pod.spec().service_account_name.clone(), status: Box::new(status) };
         let mut fresh = PodTokens::new();

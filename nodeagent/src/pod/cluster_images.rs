@@ -1,5 +1,6 @@
-//! Connects the images that belong to the cluster with the rest of the agent: the session, the pods, and the disk's
-//! thresholds. `image::cluster` does the work.
+//! Connects cluster images to the agent's API session, its pods and its eviction thresholds. Cluster images are loaded
+//! with `minictl image load`, and nodes hold replicas of their blobs (layers and configs). `image::cluster` has the
+//! implementation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +15,12 @@ use crate::image::{ImageError, ImageRecord};
 use crate::node::machine::FileSystem;
 use crate::node::pressure::thresholds::Signal;
 
-/// The longest pause of the upkeep on a node that has blobs. Each round checks at most one blob, and repeats the report
-/// of a loss.
+/// The longest interval between maintenance passes on a node that has blobs. Each pass verifies at most one blob, and
+/// reports any loss again.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Images {
-    /// Takes a message of the session with `server`. Pods that come after it get the new versions.
+    /// Applies changes to the cluster image table from `server`. Pods that arrive later get the new image versions.
     pub fn apply_table(&self, server: &str, changes: &ClusterImageChanges) {
         self.blob_client.use_server(Some(server));
         if self.cluster.apply_changes(changes) {
@@ -27,21 +28,21 @@ impl Images {
         }
     }
 
-    /// Notes the end of a session.
+    /// Call this when a session has closed.
     pub fn end_session(&self) {
         self.blob_client.use_server(None);
         self.cluster.end_session();
     }
 
-    /// Unpacks a version for a pod.
+    /// Unpacks an image version for a pod.
     ///
     /// # Errors
-    /// When no keeper gives it, or the node cannot unpack it.
+    /// When no replica holder provides it, or the node cannot unpack it.
     pub async fn fetch(&self, wanted: &NamedVersion, progress: &Progress) -> Result<Arc<ImageRecord>, ImageError> {
         self.cluster.fetch(wanted, &self.blob_client, progress).await.inspect(|_| self.notify_loaded())
     }
 
-    /// The bytes that blobs can take before the node evicts pods. Blocks.
+    /// How many more bytes of blobs fit on the disk before the node evicts pods. Blocks.
     #[must_use]
     pub fn available_bytes(&self) -> u64 {
         let Some(disk) = FileSystem::of(&self.dir) else { return 0 };
@@ -51,8 +52,8 @@ impl Images {
         disk.available_bytes.saturating_sub(reserved_bytes.unwrap_or(0))
     }
 
-    /// Follows the table on the disk, checks the kept blobs, and reports their loss. Returns only when the runtime
-    /// shuts down.
+    /// Reconciles the disk with the image table, verifies the local blobs, and reports lost ones. Returns only when the
+    /// runtime shuts down.
     pub async fn maintain_cluster_images(&self) {
         let mut is_idle = true;
         loop {

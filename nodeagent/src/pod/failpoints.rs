@@ -83,7 +83,7 @@ pub fn failpoint(name: &str) {
     fail::fail_point!(name, |_| die(name));
 }
 
-/// Ends the process like `kill -9`: it flushes no buffers and runs no destructors.
+/// Terminates the process like `kill -9`: it flushes no buffers and runs no destructors.
 #[cfg(feature = "failpoints")]
 fn die(name: &str) {
     use nix::sys::signal::{Signal, kill};

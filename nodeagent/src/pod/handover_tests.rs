@@ -1,4 +1,5 @@
-//! A table of the hand-overs between two versions of a helper, in a pod whose app runs.
+//! Table-driven tests of the node agent's handover between two versions of an injected sidecar, in a pod whose app is
+//! running.
 
 use minipod_proto::helpers::Role;
 use minipod_proto::v1::{Container, Pod, PodHelper};
@@ -11,8 +12,9 @@ use super::plan::plan;
 use crate::manifest::sidecars::use_versioned_names;
 use crate::pod::spec_view::pod_spec_view;
 
-/// Each row has the words for the versions `v1` and `v2`, and the result. That has the versions to end, the steps,
-/// the versions that are gone, the version in the container's status, and whether the pod is unready.
+/// Each row has keywords for the states of versions `v1` and `v2`, and the expected result: the versions to stop, the
+/// planned steps, the versions that have terminated for good (`gone`), the version shown in the container status, and
+/// whether the pod is unready.
 const CASES: &str = "
     predecessor runs           | current                              | PrepareImage v2, shows v1
     predecessor runs           | current no-image                     | shows v1

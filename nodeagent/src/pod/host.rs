@@ -40,7 +40,7 @@ use crate::security::Security;
 pub struct PodSettings {
     /// Maximum number of processes and threads in one pod. `None`: the node's maximum.
     pub pids_limit: Option<u64>,
-    /// Longest delay before a container that ends again and again is restarted.
+    /// The maximum restart back-off of a crash-looping container.
     pub max_restart_backoff_ms: u64,
     /// The file with the node's DNS settings.
     pub resolv_conf: PathBuf,
@@ -57,7 +57,7 @@ pub struct PodSettings {
 pub struct PodHost {
     /// Knows the pods that are frozen.
     pub freezer: Freezer,
-    /// Lets unused pods rest.
+    /// Detects idle pods and puts them to sleep.
     pub sleep: Arc<NodeSleep>,
     /// The settings for pods.
     pub settings: PodSettings,
@@ -65,7 +65,7 @@ pub struct PodHost {
     pub paths: Paths,
     /// The node's view of `/var/lib/kubelet` and `/var/log`.
     pub kubelet_dirs: KubeletDirs,
-    /// The logs of pods that are gone.
+    /// The retained logs of deleted pods.
     pub kept_logs: RetainedLogs,
     /// This node.
     pub node: Arc<LocalNode>,
@@ -73,7 +73,7 @@ pub struct PodHost {
     pub network: Arc<NodeNetwork>,
     /// The cluster's Services, and the nameserver for them.
     pub services: Arc<NodeServices>,
-    /// The NetworkPolicies, which must hold before a pod gets its network.
+    /// The NetworkPolicies, which must be enforced before a pod gets its network.
     pub policies: Arc<NodePolicies>,
     /// The ConfigMaps, Secrets and volume claims that the pods refer to.
     pub sources: Arc<Sources>,
@@ -102,7 +102,7 @@ pub struct PodHost {
     /// Signals that images were loaded or that ConfigMaps or Secrets have changed. Pods whose start failed then check
     /// whether another attempt makes sense.
     pub start_inputs: watch::Sender<()>,
-    /// Grows when a volume has got its first content.
+    /// Incremented whenever a volume is populated with its initial content.
     pub fills: AtomicU64,
     /// The agent's metrics.
     pub metrics: Arc<Metrics>,
@@ -118,7 +118,7 @@ impl PodHost {
         &self.supervisors.cgroup_root
     }
 
-    /// Lets the pods that wait for the first content of a volume look again.
+    /// Wakes the pods that are waiting for a volume's initial content.
     pub fn notify_volume_filled(&self) {
         self.fills.fetch_add(1, Ordering::SeqCst);
         self.start_inputs.send_replace(());
@@ -179,8 +179,8 @@ pub(super) mod tests {
     use crate::security::users::{IdPool, UserRanges};
     use crate::volumes::external::mounter;
 
-    /// A `PodHost` whose directories are below `dir`. Pods cannot start, because `/bin/true` stands in for the helper
-    /// programs.
+    /// A `PodHost` whose directories are below `dir`. Pods cannot start, because `/bin/true` replaces the podshim and
+    /// pause binaries.
     pub(in crate::pod) fn host_in(dir: &Path) -> Arc<PodHost> {
         let data_dir = dir.join("data-dir");
         let paths = Paths::new(&dir.join("run-dir"), &data_dir);

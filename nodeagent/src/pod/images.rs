@@ -20,7 +20,7 @@ use crate::image::{Digest, ImageError, ImageRecord, ImageStore};
 use crate::node::local::LocalNode;
 use crate::node::pressure::thresholds::Threshold;
 
-/// Pause between two checks whether the state of all pods is known.
+/// How often to poll whether the state of all pods is known.
 const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The cause of an image's removal.
@@ -39,11 +39,11 @@ pub struct Images {
     pub store: Arc<ImageStore>,
     /// Pulls images from registries.
     pub puller: Puller,
-    /// The images that belong to the cluster.
+    /// The cluster images, which were loaded with `minictl image load` and are replicated among nodes.
     pub cluster: Arc<ClusterImageStore>,
-    /// Reads the blobs that other nodes keep.
+    /// Reads image blobs from other nodes.
     pub blob_client: BlobClient,
-    /// Kept blobs never go for a full disk, so the node takes none beyond these thresholds.
+    /// Blob replicas are never deleted to free disk space, so the node accepts none beyond these thresholds.
     pub eviction_thresholds: Vec<Threshold>,
     /// The directory of the image store.
     pub dir: PathBuf,
@@ -124,7 +124,8 @@ impl Images {
     ///
     /// # Errors
     /// [`ImageError::InUse`] when the whole image would be removed but a pod uses it. Also when the agent cannot find
-    /// out which images the pods use. [`ImageError::Needed`] when one of the names and digests in `needed` would go.
+    /// out which images the pods use. [`ImageError::Needed`] when one of the names and digests in `needed` would be
+    /// removed.
     pub fn remove(&self, reference: &str, needed: &HashSet<String>) -> Result<Option<(ImageRecord, u64)>, ImageError> {
         let checked_at_ms = self.store.now_ms();
         let Some(image) = self.store.get(reference) else { return Ok(None) };
@@ -150,7 +151,7 @@ impl Images {
         Ok(Some(removed))
     }
 
-    /// Whether neither a registry nor the cluster may be able to give the image back.
+    /// Whether the image might be unavailable from both registries and other nodes.
     pub(super) fn may_be_last_copy(&self, image: &ImageRecord) -> bool {
         image.may_be_loaded() && !self.cluster.can_refetch(image)
     }
@@ -172,7 +173,7 @@ impl Images {
         });
     }
 
-    /// Tells waiting pods and the API server about new images.
+    /// Notifies waiting pods and the API server about new images.
     pub fn notify_loaded(&self) {
         self.start_inputs.send_replace(());
         self.node.report_status();

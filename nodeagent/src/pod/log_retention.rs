@@ -1,4 +1,6 @@
-//! Describes a pod for the node's [kept logs](crate::logs::kept), which outlive the pod.
+//! Describes a pod for the node's retained logs, which stay readable after the pod is deleted. The description
+//! (`GonePod` in the API) says how each container last exited and whether the pod failed. A *run* is one execution of a
+//! container.
 
 use minipod_proto::disruption::DISRUPTION_TARGET;
 use minipod_proto::helpers::Role;
@@ -12,27 +14,27 @@ use super::record::Record;
 use crate::clock::wall_ms;
 use crate::manifest::Uid;
 
-/// The reason of a run that the agent has ended.
+/// The reason of a run that the agent has stopped.
 const STOPPED: &str = "Stopped";
-/// The reason of a run that the agent has ended because of a probe or a postStart hook.
+/// The reason of a run that the agent has killed because of a probe or a postStart hook.
 const UNHEALTHY: &str = "Unhealthy";
 /// A pod has failed if it was not ready for this long before its deletion. The initial delays of probes do not count.
 const UNREADY_SECONDS: i64 = 10;
 /// A failure before the last restart marks a pod as failed for this long.
 const RECENT_MS: u64 = 24 * 3_600_000;
 
-/// Saves the facts about a pod beside its logs, because a reboot deletes its spec and its record. Blocks.
+/// Saves the pod's description next to its logs, because a reboot deletes the agent's other state for the pod. Blocks.
 pub fn save_checkpoint(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
     host.kept_logs.save_checkpoint(&host.paths.logs_of(pod, uid), describe(pod, record, wall_ms()));
 }
 
-/// Keeps the ends of a pod's logs. Call this before they are removed. Blocks.
+/// Retains the tails of a pod's logs. Call this before they are removed. Blocks.
 pub fn retain_logs(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
     let now_ms = wall_ms();
     host.kept_logs.keep(&host.paths.logs_of(pod, uid), Some(describe(pod, record, now_ms)), now_ms.cast_signed());
 }
 
-/// Writes the notes of the pods that have started under an agent or an API server of an earlier release. Blocks.
+/// Writes the checkpoints of pods that started under an older version of the agent or API server. Blocks.
 pub fn add_missing_checkpoints(host: &PodHost, pods: &Pods) {
     for uid in pods.uids() {
         if let Some(pod) = pods.get(&uid).filter(|pod| !pod.is_terminating())
@@ -43,7 +45,7 @@ pub fn add_missing_checkpoints(host: &PodHost, pods: &Pods) {
     }
 }
 
-/// `pod` has the run names of its helpers.
+/// Injected sidecars in `pod` have their versioned container names (`run_name`).
 fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
     let spec = pod.spec();
     let has_succeeded = record.terminal.as_ref().is_some_and(|terminal| terminal.succeeded);
@@ -62,14 +64,14 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
         let earlier_version = injected.map(|injected| &injected.previous_run_name).filter(|name| !name.is_empty());
         let mut previous = previous.or_else(|| Some(runs_of(record, earlier_version?, now_ms).0));
 
-        // The exit codes of sidecars say nothing about a pod that has done its work. A hung container that answers TERM
-        // with 0 gives its pod the phase Succeeded too.
+        // Sidecar exit codes are irrelevant if the pod has completed its work. But a hung container that exits with 0
+        // on SIGTERM also gives its pod the phase Succeeded.
         last.has_failed &= can_fail && (!has_succeeded || last.reason == UNHEALTHY);
         previous.iter_mut().for_each(|run| run.has_failed &= can_fail);
         containers.push(GoneContainer { name: name.to_owned(), last: Some(last), previous });
     }
 
-    // A deleted pod has the phase Failed too, if a container answers TERM with an exit code. It has no reason.
+    // A deleted pod is also Failed if a container exits non-zero on SIGTERM, but then the reason is empty.
     let failure = record.terminal.as_ref().filter(|terminal| !terminal.succeeded && !terminal.reason.is_empty());
     let failure = failure.map(|terminal| (terminal.reason.as_str(), terminal.message.as_str()));
     let failure = failure.or_else(|| failure_without_crash(pod, record));
@@ -131,7 +133,7 @@ fn unready_seconds(pod: &Pod, started_at: Time) -> Option<i64> {
     Some(deleted.saturating_sub(unready.last_transition_time?.seconds.max(due.seconds)))
 }
 
-/// The last run of a container, and the one before it. Without any run, the first has only the run name.
+/// The last run of a container, and the one before it. Without any run, the first has only `run_name` set.
 fn runs_of(record: &Record, run_name: &str, now_ms: u64) -> (KeptRun, Option<KeptRun>) {
     let unknown = KeptRun { run_name: run_name.to_owned(), ..KeptRun::default() };
     let container = record.containers.get(run_name);
@@ -146,7 +148,7 @@ fn runs_of(record: &Record, run_name: &str, now_ms: u64) -> (KeptRun, Option<Kep
 }
 
 fn ended_run(run_name: &str, attempt: u32, ended: &Ended) -> KeptRun {
-    // After a reboot the ends come from the pod's status, which has only the reason.
+    // After a reboot the exits come from the pod's status, which has only the reason.
     let is_stopped = ended.is_stopped || ended.reason == node_loss::SHUTDOWN;
     let has_plain_reason = matches!(ended.reason.as_str(), "Completed" | "Error");
     let reason = match ended.reason.as_str() {

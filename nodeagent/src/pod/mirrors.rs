@@ -1,8 +1,9 @@
-//! Shows the claims and emptyDirs of all pods below `/var/lib/kubelet/pods`, where backup programs look for them.
+//! Bind-mounts the PersistentVolumeClaims (PVCs) and emptyDirs of all pods below `/var/lib/kubelet/pods`, where backup
+//! tools expect them.
 //!
-//! A careless `rm -r` of that directory would delete the data. So pods get these *mirrors* only while the node has a
-//! *reader*: a pod that mounts the directory. A mirror goes before the pod's link to its claim. So it never outlives
-//! the use of the claim, for which moves, restores and deletions wait. All functions block.
+//! A careless `rm -r` of that directory would delete the data. So these *mirrors* only exist while the node has a
+//! *reader*: a pod that mounts the directory. A mirror is removed before the pod's link to its PVC, so it never
+//! outlives the pod's use of the PVC, which moves, restores and deletions wait for. All functions block.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -26,13 +27,14 @@ use crate::manifest::sidecars::volumes_of;
 use crate::report::chain;
 use crate::volumes::VolumeError;
 
-/// A file in the data directory of a reader. A pod of an earlier release lacks it, so an upgrade shows it no more data.
+/// A marker file in a reader's data directory. Pods started by older versions lack it, so an upgrade exposes no
+/// additional data to them.
 const READER_MARKER: &str = "reads-volumes";
 
-/// Makes the mirrors that are due when this pod has got its volumes. A failed mirror stops no pod.
+/// Creates the mirrors that are needed once this pod has its volumes. A failed mirror does not block any pod.
 pub(super) fn add(host: &PodHost, uid: &Uid, pod: &Pod) -> Result<(), FileError> {
     if is_reader(pod) {
-        // A helper's hostPath comes later, and the shared mount would then cover the mirrors.
+        // An injected sidecar's hostPath is prepared later, and the shared mount would then cover the mirrors.
         host.kubelet_dirs.prepare()?;
         let mark = host.paths.pod(uid).data.join(READER_MARKER);
         File::create(&mark).map_err(file_error("create", &mark))?;
@@ -53,7 +55,7 @@ pub(super) fn remove(host: &PodHost, uid: &Uid) -> Result<Option<File>, VolumeEr
     Ok(lock)
 }
 
-/// A storage driver is no reader. It mounts the directory `Bidirectional`, to add its own volumes.
+/// A storage driver does not count as a reader. It mounts the directory `Bidirectional`, to add its own volumes.
 fn is_reader(pod: &Pod) -> bool {
     let pods = Path::new(KUBELET_DIR).join("pods");
     let shows_pods = |volume: &&Volume| {
@@ -97,12 +99,12 @@ fn mirror_pod(host: &PodHost, uid: &Uid, pod: &Pod) {
 
 fn bind_privately(source: &Path, target: &Path) -> std::io::Result<()> {
     let tree = mounts::open_tree(File::open(source)?.as_fd(), c"", false)?;
-    // Otherwise the mirror would share the mounts within the volume, and its end would unmount them there too.
+    // Otherwise the mirror would share the mounts within the volume, and removing it would unmount them there too.
     mounts::set_attributes(&tree, false, 0, MsFlags::MS_PRIVATE.bits())?;
     Ok(mounts::attach(tree, File::open(target)?)?)
 }
 
-/// The kind and the name of a volume's mirror. That of a claim has the name of its PersistentVolume.
+/// The kind and name of a volume's mirror. A PVC's mirror is named after its PersistentVolume.
 fn location_of(host: &PodHost, pod: &Pod, volume: &Volume) -> Option<(MirrorKind, String)> {
     if volume.empty_dir.is_some() {
         return Some((MirrorKind::EmptyDir, volume.name.clone()));

@@ -4,10 +4,11 @@
 //! - [`plan`] decides the next steps of a pod, from its desired and its observed state. Pure.
 //! - [`execute`] performs the steps. [`host`] has the parts of the agent that the steps need.
 //! - [`container`] builds the specs of sandboxes and containers, and [`shim`] sends them to the pod's supervisor.
-//! - [`probe`] checks whether containers work, and [`sidecar_observation`] whether they still do with a new helper.
+//! - [`probe`] checks whether containers work, and [`sidecar_observation`] whether they still do after an injected
+//!   sidecar is updated.
 //! - [`record`] saves the state of a pod on disk, and [`recover`] finds the pods again after a restart of the agent.
-//! - [`log_retention`] describes a pod for the logs that the node keeps after its removal.
-//! - `mirrors` shows volumes to backup programs, and [`volume_hooks`] follows the renewals of volumes.
+//! - [`log_retention`] describes a pod for the logs that the node retains after its removal.
+//! - `mirrors` exposes volumes to backup tools, and [`volume_hooks`] reacts when drivers republish or expand volumes.
 //! - [`stages`] records how long the parts of a pod's start take. Pure.
 //! - [`state`] and [`status`]: the pod as other tasks and as the API server see it.
 

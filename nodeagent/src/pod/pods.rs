@@ -1,7 +1,7 @@
-//! The set of the node's pods. Each pod has a worker, the task that starts, watches and ends it.
+//! The node agent's set of pods. Each pod has a worker, the task that starts, monitors and terminates it.
 //!
-//! If a new pod has the same name as another one that is still ending, the new pod gets its worker only after the old
-//! pod has ended. So two pods of the same name never run on the node at the same time.
+//! If a new pod has the same name as one that is still terminating, it only gets its worker once the old pod is
+//! removed. So two pods of the same name never run on the node at the same time.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -23,11 +23,11 @@ pub struct Desired {
     /// Whether the API server has sent the pod since this agent started. If not, `pod` comes from the agent's own
     /// files, and its status may be old.
     pub is_from_server: bool,
-    /// Whether the API server has deleted the pod, so that the worker has to end it.
+    /// Whether the API server has deleted the pod, so that the worker has to terminate it.
     pub is_deleted: bool,
     /// Set when the node evicts the pod.
     pub evicted: Option<Evicted>,
-    /// Set when the machine shuts down: the time on the boot clock by which the pod's containers must have ended.
+    /// Set when the machine shuts down: the time on the boot clock by which the pod's containers must have exited.
     pub shutdown_ms: Option<u64>,
 }
 
@@ -49,7 +49,7 @@ impl Desired {
     }
 }
 
-/// Starts the workers of pods. When a worker ends, it has to call [`Pods::ended`].
+/// Starts the workers of pods. When a worker exits, it has to call [`Pods::ended`].
 pub trait Spawn: Send + Sync {
     /// Starts a worker for the pod.
     fn spawn(&self, uid: Uid, desired: watch::Receiver<Desired>);
@@ -65,10 +65,10 @@ pub struct Pods {
 struct Inner {
     /// The pods that have a worker.
     live: HashMap<Uid, WorkerHandle>,
-    /// Pods that wait for the end of another pod with the same name.
+    /// Pods that wait for the removal of another pod with the same name.
     waiting: HashMap<Uid, Arc<Pod>>,
-    /// Ended pods that the API server has not deleted yet. Until then, the API server may send an old version of such a
-    /// pod again, which must not start a new worker.
+    /// Pods that are removed from the node, but that the API server has not deleted yet. Until then, the API server may
+    /// send an old version of such a pod again, which must not start a new worker.
     ended: HashSet<Uid>,
     /// Whether the machine shuts down, so that new pods must not start.
     is_shutting_down: bool,
@@ -96,7 +96,7 @@ impl Pods {
         Self { spawn, inner: Mutex::default() }
     }
 
-    /// Applies a snapshot: the API server's complete list of this node's pods. Ends the pods that are not in it.
+    /// Applies a snapshot: the API server's complete list of this node's pods. Terminates the pods that are not in it.
     pub fn snapshot(&self, pods: Vec<Pod>) {
         let mut inner = lock(&self.inner);
         let wanted: HashSet<Uid> = pods.iter().filter_map(Uid::of).collect();
@@ -115,7 +115,7 @@ impl Pods {
     }
 
     /// Adds a new pod or updates a known pod. Returns whether the pod already had a worker and has changed in more than
-    /// its status, or has got the resources that it waited for.
+    /// its status, or in whether a resize is pending.
     pub fn upsert(&self, pod: Pod) -> bool {
         let mut inner = lock(&self.inner);
         let live = Uid::of(&pod).and_then(|uid| inner.live.get(&uid));
@@ -125,7 +125,7 @@ impl Pods {
         changed
     }
 
-    /// Ends a pod that the API server has deleted.
+    /// Terminates a pod that the API server has deleted.
     pub fn remove(&self, gone: &PodGone) {
         let Some(uid) = Uid::parse(&gone.uid) else { return };
 
@@ -146,7 +146,7 @@ impl Pods {
         }
     }
 
-    /// Called when a worker has ended and nothing of its pod is left. `is_reported` says whether the worker has
+    /// Called when a worker has exited and nothing of its pod is left. `is_reported` says whether the worker has
     /// reported this to the API server.
     ///
     /// The pod gets a new worker in two cases. Either the API server still wants the pod, and the old worker has only
@@ -208,7 +208,8 @@ impl Pods {
         selected
     }
 
-    /// Pods that can be evicted to free resources. This includes pods that are being deleted but have not ended yet.
+    /// Pods that can be evicted to free resources. This includes pods that are being deleted but have not terminated
+    /// yet.
     #[must_use]
     pub fn evictable(&self) -> Vec<(Uid, Arc<Pod>)> {
         let inner = lock(&self.inner);
@@ -227,7 +228,7 @@ impl Pods {
         lock(&self.inner).live.get(uid).map(|live| live.desired.borrow().pod.clone())
     }
 
-    /// Whether a pod with a worker refers to this ConfigMap, Secret or claim. Those of a new pod arrive before the pod.
+    /// Whether a pod with a worker refers to this ConfigMap, Secret or PVC. A new pod's objects arrive before the pod.
     #[must_use]
     pub fn is_referred_to(&self, namespace: &str, reference: &Reference) -> bool {
         let inner = lock(&self.inner);
@@ -235,7 +236,7 @@ impl Pods {
         users.any(|live| live.desired.borrow().pod.namespace() == namespace)
     }
 
-    /// Uids of the pods that have a worker, and of those that wait for the end of another pod with the same name.
+    /// Uids of the pods that have a worker, and of those that wait for the removal of another pod with the same name.
     #[must_use]
     pub fn uids(&self) -> Vec<Uid> {
         let inner = lock(&self.inner);
@@ -248,7 +249,7 @@ impl Pods {
         lock(&self.inner).live.len()
     }
 
-    /// Whether the pod has a worker, or waits for the end of another pod with the same name.
+    /// Whether the pod has a worker, or waits for the removal of another pod with the same name.
     #[must_use]
     pub fn has(&self, uid: &Uid) -> bool {
         let inner = lock(&self.inner);

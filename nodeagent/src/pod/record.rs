@@ -1,6 +1,6 @@
-//! Saves the facts about a pod that must outlive the agent. There are two files in the pod's directory below the run
-//! directory: `spec` is the pod as the agent last knew it (protobuf), and `record` is what the agent has done and seen
-//! (JSON). A reboot clears the run directory.
+//! Checkpoints the pod state that must survive a restart of the node agent. There are two files in the pod's directory
+//! below the run directory: `spec` is the pod as the agent last knew it (protobuf), and `record` is what the agent has
+//! done and seen (JSON). A reboot clears the run directory.
 //!
 //! Each change replaces the whole file, without fsync. If only the agent dies, nothing that was written is lost. If the
 //! machine dies, the directory is cleared anyway.
@@ -50,7 +50,8 @@ pub struct Record {
     pub terminal: Option<Terminal>,
     /// The CPU and memory settings of the pod's cgroup.
     pub pod_applied: Option<Resources>,
-    /// Whether [`ContainerRecord::applied`] has the inherited limits. The records of earlier agents lack them.
+    /// Whether [`ContainerRecord::applied`] includes the limits inherited from the pod. The records of older agent
+    /// versions lack them.
     pub has_inherited_limits: bool,
     /// The ids of the images that are mounted as volumes, by volume.
     pub volume_images: BTreeMap<String, String>,
@@ -58,7 +59,7 @@ pub struct Record {
     pub containers: BTreeMap<String, Box<ContainerRecord>>,
     /// The stages of the pod's first start.
     pub stages: Stages,
-    /// How the pod fares with new versions of helpers.
+    /// The pod's health during the observation periods of updated injected sidecars.
     #[serde(rename = "watches", skip_serializing_if = "Observations::is_empty")]
     pub observations: Observations,
 }
@@ -82,7 +83,7 @@ pub struct ContainerRecord {
     pub process: Option<Box<ProcessSettings>>,
     /// The results of hooks and probes for the newest run.
     pub health: Health,
-    /// Set when the newest run must end.
+    /// Set when the newest run must be killed.
     #[serde(rename = "condemned")]
     pub pending_kill: Option<PendingKill>,
     /// The CPU and memory settings of the newest run.
@@ -95,10 +96,11 @@ pub struct ContainerRecord {
     pub backoff_ms: u64,
     /// The state from which the next delay is computed.
     pub backoff: Backoff,
-    /// Set for a version of a helper.
+    /// Set for a version of an injected sidecar.
     #[serde(rename = "helper", skip_serializing_if = "Option::is_none")]
     pub injected: Option<Box<ObservedSidecar>>,
-    /// The runs that an earlier agent has started. The records of such an agent lack this field.
+    /// The runs that an older agent version started, which keep the older container id format. Records written by that
+    /// version lack this field.
     #[serde(default = "PathIds::all")]
     pub path_ids: PathIds,
 }
@@ -120,7 +122,7 @@ impl PathIds {
 }
 
 impl ContainerRecord {
-    /// The image that a version of a helper has got, without its name.
+    /// The image that an injected sidecar version resolved to, without its name.
     #[must_use]
     pub fn sidecar_image(&self) -> Option<PinnedImage> {
         self.injected.as_ref().filter(|_| !self.image_id.is_empty())?;
@@ -139,7 +141,7 @@ pub struct ProcessSettings {
     pub gid: u32,
     /// Supplementary group ids of this process.
     pub groups: Vec<u32>,
-    /// The number of the signal that asks the container to end.
+    /// The number of the signal that asks the container to stop.
     pub stop_signal: i32,
 }
 
@@ -159,8 +161,8 @@ impl Record {
         record
     }
 
-    /// Lets the runs of an earlier agent count as having the limits of `spec`, the pod as that agent knew it. So an
-    /// upgrade resizes and restarts nothing. Returns whether a run has got a limit.
+    /// Treats containers started by an older agent version as having the limits of `spec`, the pod as that agent knew
+    /// it, so that an upgrade resizes and restarts nothing. Returns whether any limit was added.
     pub fn assume_inherited_limits(&mut self, spec: &PodSpec) -> bool {
         self.has_inherited_limits = true;
         let mut has_changed = false;
@@ -171,7 +173,7 @@ impl Record {
         has_changed
     }
 
-    /// Lets the runs from before a reboot keep the ids that the pod's status has.
+    /// Preserves the container ids in the pod's status for runs from before a reboot.
     pub fn keep_ids_of(&mut self, pod: &Pod) {
         for (name, attempt) in statuses(pod).filter_map(|status| split_path(&status.container_id)) {
             if let Some(container) = self.containers.get_mut(name) {
@@ -284,7 +286,7 @@ fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 }
 
 /// Fills `observed` for a pod that has started according to the API server, but of which this node has no record: the
-/// node was rebooted, or its state was lost. Containers that were running according to the API server count as ended.
+/// node was rebooted, or its state was lost. Containers that were running according to the API server count as exited.
 pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_ms): (u64, u64)) {
     let Some(status) = &pod.status else { return };
     if matches!(status.phase.as_str(), "Succeeded" | "Failed") {

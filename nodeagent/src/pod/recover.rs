@@ -47,11 +47,12 @@ pub fn saved_pods(paths: &Paths) -> Vec<Pod> {
     uids_in(&paths.pods_run()).iter().map(|uid| saved(uid).unwrap_or_else(|| placeholder_pod(uid))).collect()
 }
 
-/// The uids of the pods that ask to move when their node is lost, but that an older version of the agent has started
-/// without a deadline. Nothing would end them on a lost node, so the API server must not move them.
+/// The uids of the pods that opt in to moving when their node is lost, but that an older version of the agent has
+/// started without a lease deadline. Nothing would stop them on a lost node, so the API server must not move them.
 #[must_use]
 pub fn without_deadline(paths: &Paths) -> BTreeSet<String> {
-    /// The wait for supervisors that are just starting. It is short, because the other pods' leases run meanwhile.
+    /// How long to wait for supervisors that are still starting. It is short, because the other pods' leases keep
+    /// running out meanwhile.
     const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
     let wait_until = Instant::now() + STARTUP_TIMEOUT;
     let is_movable_without_deadline = |uid: &Uid| {
@@ -69,7 +70,7 @@ pub fn has_pods(paths: &Paths, pods: &Pods) -> bool {
     !pods.uids().is_empty() || !uids_in(&paths.pods_data()).is_empty()
 }
 
-/// Makes a pod of which only the uid is known. That is enough to remove it.
+/// Builds a pod of which only the uid is known. That is enough to remove it.
 fn placeholder_pod(uid: &Uid) -> Pod {
     let meta = ObjectMeta { uid: uid.0.clone(), name: uid.0.clone(), ..ObjectMeta::default() };
     Pod { metadata: Some(meta), ..Pod::default() }

@@ -1,4 +1,5 @@
-//! Asks the API server for the images that must stay, although no pod of this node uses them.
+//! Protects images from the node's garbage collection if no local pod uses them but workloads still refer to them. The
+//! agent queries the API server for these images (`NamedImages` in the API).
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -11,12 +12,12 @@ use super::images::Images;
 use crate::image::gc::GcCandidate;
 use crate::image::{Digest, ImageRecord};
 
-/// Evictions wait for the answer.
+/// Short, because evictions wait for the response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// A disk may stay nearly full for months. The agent then asks only once in so many rounds of the collection.
+/// A disk may stay nearly full for months. The agent then queries only once per this many garbage collection rounds.
 const ROUNDS_PER_QUERY: u32 = 6;
 
-/// The API server's last answer to the garbage collection.
+/// The API server's last list of referenced images, cached for garbage collection.
 #[derive(Debug)]
 pub struct NamedImages {
     max_age: Duration,
@@ -26,21 +27,22 @@ pub struct NamedImages {
 
 #[derive(Debug, Default)]
 struct ProtectedImages {
-    /// The loaded images that a workload names. Neither a registry nor the cluster could give them back.
+    /// Locally loaded images that a workload refers to. They could not be fetched again from a registry or from other
+    /// nodes.
     loaded: HashSet<Digest>,
     /// See [`needed_references`].
     needed: HashSet<Digest>,
 }
 
 impl NamedImages {
-    /// `interval` is the time between two rounds of the collection.
+    /// `interval` is the time between two rounds of garbage collection.
     #[must_use]
     pub fn new(interval: Duration) -> Self {
         let max_age = interval.saturating_mul(ROUNDS_PER_QUERY);
         Self { max_age, kept: ProtectedImages::default(), answered_at: Instant::now() }
     }
 
-    /// Lets `plan` choose among the images that may go. Asks anew before any image goes. Blocks.
+    /// Lets `plan` choose among the removable images. Queries the API server again before any is removed. Blocks.
     pub fn choose(
         &mut self,
         images: &Images,
@@ -75,7 +77,7 @@ impl NamedImages {
 }
 
 impl ProtectedImages {
-    /// A node with disk pressure evicts pods, and wakes none. So there a pulled image goes if no other one can.
+    /// A node under disk pressure evicts pods and wakes none, so it removes a protected pulled image as a last resort.
     fn choose(
         &self,
         all: &[GcCandidate],
@@ -88,14 +90,14 @@ impl ProtectedImages {
     }
 }
 
-/// The names and digests that a stopped workload needs to wake on this node, or a Sidecar's release to go back.
+/// The image names and digests needed to wake a scaled-to-zero workload on this node, or to roll back a Sidecar.
 ///
 /// # Errors
 /// When no API server answers.
 pub async fn needed_references(images: &Images) -> Result<HashSet<String>, Status> {
     match query(images, &[], &images.store.list()).await {
         Ok(answer) => Ok(answer.needed.into_iter().collect()),
-        // The API server is of an earlier release.
+        // The API server is too old for this request.
         Err(status) if status.code() == Code::Unimplemented => Ok(HashSet::new()),
         Err(status) => {
             Err(Status::unavailable(format!("ask for the images of stopped workloads: {}", status.message())))

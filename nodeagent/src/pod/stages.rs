@@ -2,7 +2,7 @@
 //! them, and each becomes a span in the pod's trace. Pure.
 //!
 //! A stage begins with its first step, and continues through all failed attempts. Recording stops (the record is
-//! "closed") when the pod is ready or ends, so later restarts add nothing. All times are microseconds since 1970.
+//! "closed") when the pod is ready or terminates, so later restarts add nothing. All times are microseconds since 1970.
 
 use minipod_podshim::protocol::Timing;
 use minipod_proto::v1::pod_stage::Kind;
@@ -34,7 +34,7 @@ pub struct Stage {
     /// The result in words, or the error of the last attempt.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub detail: String,
-    /// Whether the stage ended only because the pod ended.
+    /// Whether the stage ended only because the pod terminated.
     #[serde(skip_serializing_if = "is_default")]
     pub is_aborted: bool,
     /// The beginning and the end of the supervisor's work for the last attempt.
@@ -100,14 +100,14 @@ impl Stages {
         self.is_open
     }
 
-    /// Notes that a step begins.
+    /// Records that a step begins.
     pub fn step_began(&mut self, step: &Step, spec: &PodSpecView, now_us: u64) {
         if let Some(key) = stage_of(step, spec) {
             self.begin(key, now_us);
         }
     }
 
-    /// Notes that a step has failed.
+    /// Records that a step has failed.
     pub fn step_failed(&mut self, step: &Step, spec: &PodSpecView, error: &str) {
         if let Some(stage) = self.running(step, spec) {
             stage.failures = stage.failures.saturating_add(1);
@@ -115,21 +115,21 @@ impl Stages {
         }
     }
 
-    /// Notes the times that the supervisor has reported for its part of a step.
+    /// Records the times that the supervisor has reported for its part of a step.
     pub fn supervisor_worked(&mut self, step: &Step, spec: &PodSpecView, timing: Timing) {
         if let Some(stage) = self.running(step, spec) {
             stage.supervisor_us = Some((timing.began_wall_us, timing.ended_wall_us));
         }
     }
 
-    /// Notes that a step has got an image, and returns the stage that ends with it. `origin` says how the node got the
-    /// image.
+    /// Records that a step has obtained an image, and returns the stage that ends with it. `origin` says how the node
+    /// got the image.
     pub fn image_found(&mut self, step: &Step, spec: &PodSpecView, origin: &str, now_us: u64) -> Option<Stage> {
         self.running(step, spec).map(|stage| stage.end(now_us, origin))
     }
 
     /// Ends the stages whose goal the pod has reached, and returns them. This function looks at the pod's state and not
-    /// at the outcomes of steps, because a container may start or end while no agent runs.
+    /// at the outcomes of steps, because a container may start or exit while no agent runs.
     pub fn update(&mut self, progress: Progress<'_>, now_us: u64) -> Vec<Stage> {
         let mut ended = Vec::new();
         if !self.is_open {
@@ -159,7 +159,7 @@ impl Stages {
             }
         }
 
-        // A short job can end before its `StartContainer` step returns. The record stays open until the step has
+        // A short job can exit before its `StartContainer` step returns. The record stays open until the step has
         // returned.
         let is_starting = observed.in_flight.iter().any(|step| matches!(step, Step::StartContainer { .. }));
         if (spec.deletion.is_some() || observed.terminal.is_some()) && !is_starting {
@@ -260,7 +260,7 @@ fn reached(stage: &Stage, Progress { spec, observed, view, .. }: Progress<'_>, n
                 _ => None,
             }
         }
-        // A run whose program could not be started has no start time.
+        // A run whose process could not be started has no start time.
         Kind::Started => {
             Some(us(observed.container(&stage.container).run.as_ref()?.started_wall_ms)).filter(|us| *us > 0)
         }

@@ -19,8 +19,8 @@ use super::stages::Stages;
 use crate::image::Digest;
 use crate::manifest::Uid;
 
-/// How long a user's request waits until the agent knows the state of its pod. This equals the time limit for an answer
-/// of the pod's supervisor, from which the agent gets the state.
+/// How long a user's request waits until the agent knows the state of its pod. This equals the response timeout of the
+/// pod's supervisor, from which the agent gets the state.
 pub const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of a pod that other tasks can see.
@@ -51,8 +51,8 @@ impl PodState {
         self.shim.is_some() && self.runs.values().any(|run| run.running || !is_ending)
     }
 
-    /// The name on the node for a container that a user names. For a helper it is that of the current version, unless
-    /// only the predecessor has a run that `fits`.
+    /// Resolves a user-facing container name to its name on the node. For an injected sidecar that is the versioned
+    /// name of the current version, unless only the predecessor has a run that `fits`.
     #[must_use]
     pub fn run_name<'a>(&'a self, name: &'a str, fits: fn(&LatestRun) -> bool) -> &'a str {
         let spec = self.pod.spec();
@@ -73,7 +73,7 @@ pub struct LatestRun {
     pub previous: Option<u32>,
     /// The time at which the run has started.
     pub started_wall_ms: u64,
-    /// The form of the run's id.
+    /// The format of the run's container id.
     pub id_form: IdForm,
 }
 
@@ -91,12 +91,12 @@ impl PodStates {
         lock(&self.states).insert(uid.clone(), state);
     }
 
-    /// Removes a pod's state, because the pod has ended.
+    /// Removes a pod's state, because the pod was removed.
     pub fn remove(&self, uid: &Uid) {
         lock(&self.states).remove(uid);
     }
 
-    /// Notes that a snapshot of the API server has arrived. Returns whether it is the first snapshot since the agent
+    /// Records that a snapshot of the API server has arrived. Returns whether it is the first snapshot since the agent
     /// started.
     pub fn mark_snapshot_received(&self) -> bool {
         !self.has_snapshot.swap(true, Ordering::Relaxed)
@@ -133,7 +133,7 @@ impl PodStates {
         Some(state.borrow().clone())
     }
 
-    /// Waits until the pod begins to end, or is gone.
+    /// Waits until the pod starts terminating or is removed.
     pub async fn ending(&self, uid: &Uid) {
         let state = lock(&self.states).get(uid).cloned();
         let Some(mut state) = state else { return };
@@ -159,8 +159,8 @@ impl PodStates {
         }
     }
 
-    /// Waits for the run that goes on with the work of a helper's version, and returns its container and number. `seen`
-    /// has the runs that do not count. `None` if the version is still the current one, or the helper or its pod ends.
+    /// Waits for the run that succeeds a version of an injected sidecar, and returns its container name and number.
+    /// Runs in `seen` are skipped. `None` if the version is still current, or if the sidecar or its pod terminates.
     pub async fn next_sidecar_run(
         &self,
         uid: &Uid,
@@ -184,10 +184,10 @@ impl PodStates {
     }
 
     /// The images that the node's pods use. A pod uses its images until it is finished, even if its containers have
-    /// ended.
+    /// exited.
     ///
     /// `None` while the agent does not know this for all pods. After its start, the agent has to wait until each pod's
-    /// supervisor has answered. If it has found no pods on the node, it also has to wait for the API server's list.
+    /// supervisor has responded. If it has found no pods on the node, it also has to wait for the API server's list.
     #[must_use]
     pub fn images_in_use(&self) -> Option<HashSet<Digest>> {
         let states = lock(&self.states);

@@ -93,7 +93,8 @@ fn resources_in_force(spec: &PodSpec, view: &PodView) -> Option<Box<ResourceRequ
     (!in_force.requests.is_empty() || !in_force.limits.is_empty()).then(|| Box::new(in_force))
 }
 
-/// Gives the status of a helper's version the helper's names, and the restarts of all its versions.
+/// Rewrites the status of an injected sidecar version with the user-facing names and the restart count of all its
+/// versions.
 fn as_users_see_it(mut status: ContainerStatus, spec: &PodSpec, view: &PodView) -> ContainerStatus {
     let Some(shown) = spec.helper_run_as(&status.name) else { return status };
     let current = spec.helper_from(&shown.source, Role::Current).unwrap_or(shown);

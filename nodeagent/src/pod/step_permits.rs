@@ -8,14 +8,14 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::plan::model::Step;
 
-/// Maximum number of steps that run at the same time, for all pods together. A step that ends a pod can wait for the
+/// Maximum number of steps that run at the same time, for all pods together. A step that stops a pod can wait for the
 /// kernel for minutes. The limit is far above the 110 pods of a full node, so that such steps do not delay other pods.
 const MAX_STEPS: usize = 512;
 
 /// The permits for steps.
 #[derive(Debug)]
 pub struct StepPermits {
-    /// Each running step holds one of these permits. The semaphore is closed when the agent ends.
+    /// Each running step holds one of these permits. The semaphore is closed when the agent exits.
     all: Semaphore,
     /// Like `all`, but only steps that create something take a permit. So it shows whether such a step is running.
     creating: Semaphore,
@@ -37,7 +37,7 @@ impl Default for StepPermits {
 }
 
 impl StepPermits {
-    /// Waits until the step may run. `None` if the agent is ending.
+    /// Waits until the step may run. `None` if the agent is exiting.
     pub async fn acquire(&self, step: &Step) -> Option<StepPermit<'_>> {
         self.has_worked.store(true, Ordering::Relaxed);
         let permit = self.all.acquire().await.ok()?;
@@ -57,7 +57,7 @@ impl StepPermits {
         self.has_worked.swap(false, Ordering::Relaxed)
     }
 
-    /// Allows no new steps, and waits at most for `time_limit` until the running steps have ended.
+    /// Allows no new steps, and waits at most for `time_limit` until the running steps have finished.
     pub async fn drain(&self, time_limit: Duration) {
         let all = u32::try_from(MAX_STEPS).unwrap_or(u32::MAX);
         // The semaphore serves requests in their order. So later requests for a permit wait behind this request for all

@@ -1,4 +1,4 @@
-//! Reads the message that a container leaves when it ends: the file at its `terminationMessagePath` (the "termination
+//! Reads the message that a container leaves when it exits: the file at its `terminationMessagePath` (the "termination
 //! log"), or as a fallback the end of its normal log.
 
 use std::fs::File;

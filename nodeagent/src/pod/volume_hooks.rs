@@ -1,4 +1,5 @@
-//! Acts for running pods when their drivers renew or expand a volume.
+//! The node agent's callbacks for when a CSI driver republishes or expands a volume of a running pod: they record
+//! warning events and reapply fsGroup.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::volumes::external;
 pub struct AgentVolumeHooks {
     /// The node's pods.
     pub states: Arc<PodStates>,
-    /// Takes the events.
+    /// The queue for events.
     pub outbox: Arc<Outbox>,
 }
 

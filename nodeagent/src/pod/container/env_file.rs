@@ -2,7 +2,7 @@
 //! later (KEP-3721).
 //!
 //! A line is `NAME='value'`. The text between the quotes is the value, without escapes, and can span several lines.
-//! Blanks around the name and the value, empty lines, and lines that begin with `#` are ignored. Any other shell
+//! Spaces around the name and the value, empty lines, and lines that begin with `#` are ignored. Any other shell
 //! syntax, such as double quotes, is an error that names the line. If the parser accepted such a line, it could read a
 //! different value than a shell does.
 

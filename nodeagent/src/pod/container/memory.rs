@@ -24,11 +24,11 @@ pub fn oom_score_adj(spec: &PodSpec, stored_class: &str, container: &Container, 
         return GUARANTEED_OOM_SCORE_ADJ;
     }
 
-    // A pod keeps the class in its status when its helpers change.
+    // A pod keeps the QoS class in its status when its injected sidecars change.
     let classes = [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort];
     let stored = classes.into_iter().find(|class| class.as_str() == stored_class);
 
-    // A helper without limits must not get the protection of a Guaranteed app.
+    // An injected sidecar without limits must not get the protection of a Guaranteed app.
     let stored = stored.filter(|_| spec.helper_run_as(&container.name).is_none());
     match stored.or_else(|| pod_resources::qos_class(spec).ok()).unwrap_or(QosClass::BestEffort) {
         QosClass::Guaranteed => GUARANTEED_OOM_SCORE_ADJ,
@@ -144,7 +144,7 @@ mod tests {
             ("sidecar:6Gi app:4Gi", "", "250 500"),
             ("sidecar:- sidecar:2Gi app:1Gi", "", "875 750 875"),
             ("sidecar:- app:4Gi app:-", "", "999 500 999"),
-            // The rule for sidecars does not apply to init containers that end, or to app containers that always
+            // The rule for sidecars does not apply to regular init containers, or to app containers that always
             // restart.
             ("init:- app:4Gi", "", "999 500"),
             ("always:- app:4Gi", "", "999 500"),

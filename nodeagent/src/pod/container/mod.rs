@@ -13,7 +13,7 @@ pub mod spec;
 /// The container cannot be created as the manifest describes it. Its waiting reason is `CreateContainerConfigError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// A variable refers to a field that does not exist.
+    /// An environment variable refers to a field that does not exist.
     #[error("env {variable} refers to unknown field {path}")]
     UnknownField {
         /// The variable.

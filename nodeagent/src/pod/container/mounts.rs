@@ -17,7 +17,7 @@ use crate::paths::path_text;
 use crate::volumes::projection::is_projection;
 use crate::volumes::{is_in_memory, is_read_only};
 
-/// The default of `terminationMessagePath`: the file in which a container can say why it ended.
+/// The default of `terminationMessagePath`: the file in which a container can say why it exited.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 
 const SHM: &str = "/dev/shm";
@@ -51,7 +51,7 @@ fn bind_shared_memory(source: &Path) -> Mount {
     Mount { nosuid: true, nodev: true, noexec: true, idmapped: false, ..bind(source, SHM, false) }
 }
 
-/// All mounts of the container, in the order in which the supervisor makes them.
+/// All mounts of the container, in the order in which the supervisor creates them.
 ///
 /// # Errors
 /// When a mount names a volume that the pod does not have, or its subPathExpr does not give a valid path.
@@ -168,7 +168,7 @@ fn normalize(path: &str) -> String {
     format!("/{}", names.join("/"))
 }
 
-/// The mount for an entry of `volumeMounts`. `source` is the volume's place on the machine.
+/// The mount for an entry of `volumeMounts`. `source` is the volume's path on the host.
 fn volume_mount(
     volume: &Volume,
     mount: &VolumeMount,

@@ -135,7 +135,7 @@ pub fn capabilities(context: Option<&SecurityContext>) -> Result<u64, ConfigErro
     Ok(set)
 }
 
-/// The signal that asks a container to end: the container's own, else the image's, else SIGTERM. `own` and `image` can
+/// The signal that asks a container to stop: the container's own, else the image's, else SIGTERM. `own` and `image` can
 /// each be a name, with or without `SIG`, or a number.
 #[must_use]
 pub fn stop_signal(own: &str, image: &str) -> i32 {

@@ -1,4 +1,4 @@
-//! The environment variables that name the address of a Service, such as `REDIS_SERVICE_HOST` and `REDIS_PORT`.
+//! Service links: the environment variables with a Service's address, such as `REDIS_SERVICE_HOST` and `REDIS_PORT`.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;

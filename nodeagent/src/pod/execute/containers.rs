@@ -233,7 +233,7 @@ pub(super) async fn start_container(
     }
 
     let StepContext { host, uid, pod, record, sandbox, .. } = context;
-    // The start does not wait for the note.
+    // The start does not wait for the log retention checkpoint.
     tokio::task::spawn_blocking(move || log_retention::save_checkpoint(&host, &uid, &pod, &record));
     Ok(StepOutput::Started { sandbox, wall_ms: started.started_wall_ms, process, timing: started.timing })
 }
@@ -295,7 +295,7 @@ pub(super) async fn kill_container(context: &StepContext, name: &str, grace_ms: 
     Ok(StepOutput::Nothing)
 }
 
-/// The signal that asks the container to end: the container's own, or its image's.
+/// The signal that asks the container to stop: the container's own, or its image's.
 fn stop_signal(container: &Container, image: Option<&ImageRecord>) -> i32 {
     let own = container.lifecycle.as_ref().map_or("", |lifecycle| lifecycle.stop_signal.as_str());
     spec::stop_signal(own, image.map_or("", |image| image.config.stop_signal.as_str()))

@@ -31,9 +31,9 @@ pub(super) fn create_pod_dirs(context: &StepContext) -> Result<(), StepError> {
     context.record.save(&paths.run)?;
     failpoint("ensure-pod-dir:before-spec");
 
-    // The spec is written last, because a restarted agent takes over a pod whose directory has a spec. If the agent
-    // dies before this, the next agent removes the directory, and the pod starts from the beginning. If the spec came
-    // before the record, the next agent could take over the pod without its history.
+    // The spec is written last, because a restarted agent adopts a pod whose directory has a spec. If the agent dies
+    // before this, the next agent removes the directory, and the pod starts from the beginning. If the spec came before
+    // the record, the next agent could adopt the pod without its history.
     Ok(record::save_spec(&paths.run, &context.pod)?)
 }
 
@@ -64,7 +64,7 @@ fn remove_data(context: &StepContext) -> Result<(), StepError> {
     Ok(context.host.security.release_users(&context.uid)?)
 }
 
-/// Removes the data of a pod that is done. Its logs stay.
+/// Removes the data of a finished pod. Its logs stay.
 pub(super) fn remove_data_of_done_pod(context: &StepContext) -> Result<(), StepError> {
     log_retention::save_checkpoint(&context.host, &context.uid, &context.pod, &context.record);
     remove_data(context)

@@ -21,10 +21,10 @@ pub enum StepError {
     /// The supervisor is not connected.
     #[error("the pod's supervisor is not connected")]
     NoShim,
-    /// The sandbox has ended. The supervisor reports the reason as an event.
+    /// The sandbox has died. The supervisor reports the reason as an event.
     #[error("the pod's sandbox has ended")]
     NoSandbox,
-    /// The pod's RuntimeClass names another runtime.
+    /// The pod's RuntimeClass requires a runtime handler that this node does not have.
     #[error(
         "no runtime for the handler {0:?} is on this node: it has only {known}",
         known = [&HANDLERS[..], &nvidia::HANDLERS].concat().join(", ")
@@ -33,7 +33,7 @@ pub enum StepError {
     /// The supervisor refused a request, or could not be reached.
     #[error(transparent)]
     Shim(#[from] ShimError),
-    /// The container's process did not start because of the container's own spec, image or program.
+    /// The container's process did not start because of the container's own spec, image or executable.
     #[error("start container {container}: {source}")]
     NotStarted {
         /// The container.
@@ -77,7 +77,7 @@ pub enum StepError {
         #[source]
         source: PullError,
     },
-    /// The image belongs to the cluster, but the policy demands the registry's, which could not be pulled.
+    /// The image was loaded into the cluster, but the pull policy requires the registry's copy, and that pull failed.
     #[error(
         "image {image:?} is loaded into the cluster, but imagePullPolicy is Always (IfNotPresent takes it unasked)"
     )]
@@ -88,7 +88,7 @@ pub enum StepError {
         #[source]
         source: PullError,
     },
-    /// The image belongs to the cluster, and the node could not get it.
+    /// The image was loaded into the cluster, but the node could not fetch it.
     #[error("fetch the loaded image {image:?} from the cluster")]
     Fetch {
         /// The image's reference, as written in the manifest.
@@ -106,7 +106,7 @@ pub enum StepError {
     /// An error with the pod's volumes or directories.
     #[error(transparent)]
     Volume(#[from] VolumeError),
-    /// A volume is empty, and a user has to send its first content.
+    /// A volume is empty until a user uploads its initial content.
     #[error(
         "volume {volume:?} waits for its first content: run `minictl compose up` again, or send a directory with \
          `minictl cp --volume DIRECTORY {namespace}/{pod}:{volume}`"
@@ -119,7 +119,7 @@ pub enum StepError {
         /// The volume's name.
         volume: String,
     },
-    /// The API server has given no token for the pod's service account.
+    /// The API server has issued no token for the pod's service account.
     #[error(transparent)]
     Token(#[from] TokenError),
     /// An error with the ids of the pod's user namespace.

@@ -1,4 +1,5 @@
-//! Mounts and unmounts the volumes of a pod that come from drivers, file servers and PersistentVolumes.
+//! The node agent's steps that mount and unmount a pod's external volumes: CSI volumes, network file systems and
+//! PersistentVolumes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use crate::report::chain;
 use crate::volumes::claims::replace_link;
 use crate::volumes::{VolumeError, external, fs_group};
 
-/// After this time an event says what the pod waits for. The waits for a driver's start and for an attachment are
-/// shorter, and have their own messages.
+/// After this long, an event explains what the pod is waiting for. Waiting for a driver to start or a volume to attach
+/// has shorter timeouts with their own messages.
 const SLOW: Duration = Duration::from_secs(20);
 
 /// Returns the names of the external volumes among these, and mounts those that a container uses.
@@ -32,8 +33,9 @@ pub(super) async fn mount(context: &StepContext, volumes: &[&Volume]) -> Result<
     Ok(names)
 }
 
-/// Mounts what a container that is about to start still lacks. A debug container or a helper may be the first to use a
-/// volume. And if somebody else has unmounted one, the container must not get the empty mount point.
+/// Mounts any volumes that are missing when a container is about to start. An ephemeral container or an injected
+/// sidecar may be the first to use a volume. And if something else has unmounted one, the container must not get the
+/// empty mount point.
 pub(super) async fn mount_missing(context: &StepContext, name: &str) -> Result<(), StepError> {
     for volume in context.pod.spec().volumes.iter().filter(|volume| is_external(context, volume)) {
         let is_linked = context.paths().volume(&volume.name).is_symlink();
@@ -92,8 +94,8 @@ async fn mount_one(context: &StepContext, volume: String) -> Result<(), StepErro
     blocking(move || Ok(replace_link(&link, &path)?)).await.map(drop)
 }
 
-/// Returns the volume's place. As in Kubernetes, the pod starts even if its fsGroup does not get the files, because
-/// many file servers let no client change owners.
+/// Returns the volume's path. As in Kubernetes, the pod starts even if applying fsGroup fails, because many file
+/// servers do not let clients change ownership.
 fn make_ready(
     context: &StepContext,
     volume: &str,
@@ -115,7 +117,7 @@ pub(super) async fn unmount(context: &StepContext) -> Result<(), StepError> {
         return Ok(());
     }
 
-    // The unmount may take any time, and other pods need the devices and the disk space.
+    // The unmount may take arbitrarily long, and other pods need the devices and the disk space.
     let ended = context.clone();
     blocking(move || super::directories::free_resources(&ended)).await?;
 

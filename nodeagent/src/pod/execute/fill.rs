@@ -1,4 +1,5 @@
-//! The last part of the step `PrepareVolumes`: gives empty volumes their first content, or lets the pod wait for it.
+//! The last part of the node agent's `PrepareVolumes` step: populates ("fills") empty volumes from a container image,
+//! or makes the pod wait until a user has uploaded their initial content.
 
 use std::io;
 use std::sync::Arc;
@@ -81,10 +82,10 @@ async fn lacks_content(context: &StepContext, volume: &Volume) -> Result<bool, S
     run(context, volume, Box::new(check)).await
 }
 
-/// Blocking work on a volume. It ends soon after its argument is set.
+/// Blocking work on a volume. Its argument is a cancellation flag.
 type VolumeWork = Box<dyn FnOnce(&AtomicBool) -> io::Result<bool> + Send>;
 
-/// A cancelled step waits for the work's end, so that the pod's removal does not meet a copy.
+/// A cancelled step waits for the work to return, so that the pod's removal does not race with a copy.
 async fn run(context: &StepContext, volume: &Volume, work: VolumeWork) -> Result<bool, StepError> {
     let stop = Arc::new(AtomicBool::new(false));
     let mut task = tokio::task::spawn_blocking({

@@ -4,8 +4,8 @@ use super::{StepContext, StepError, StepOutput, container};
 use crate::pod::probe::perform::{Target, hook};
 use crate::pod::state::PodState;
 
-/// Runs a container's preStop hook if `pre_stop` is set, else its postStart hook. Returns when the hook ends, or when
-/// the container's run with the number `attempt` ends.
+/// Runs a container's preStop hook if `pre_stop` is set, else its postStart hook. Returns when the hook finishes, or
+/// when the container's run with the number `attempt` exits.
 pub(super) async fn run_hook(
     mut context: StepContext,
     name: &str,

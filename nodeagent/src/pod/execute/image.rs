@@ -1,5 +1,5 @@
-//! Provides the image of a container or a volume. The image is already on the node, or the agent fetches it from the
-//! cluster, or pulls it from a registry.
+//! Obtains the image of a container or a volume. Unless it is already on the node, the agent pulls it from a registry,
+//! or fetches it from other nodes if it is a cluster image (one loaded with `minictl image load`).
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub enum ImageOrigin {
         /// Duration of the pull, in milliseconds.
         ms: u64,
     },
-    /// The image belongs to the cluster, and the agent has fetched it.
+    /// It is a cluster image, which the agent has fetched.
     Fetched {
         /// Duration of the fetch, in milliseconds.
         ms: u64,
@@ -70,7 +70,7 @@ pub(super) async fn prepare_image(context: &StepContext, name: &str) -> Result<S
 /// credentials that this pod does not have, because the registry decides whether the pod may use the image. `name` is
 /// the container that the events refer to, or empty for the image of a volume.
 ///
-/// An image of the cluster counts as being on the node, so `Never` and `IfNotPresent` fetch it.
+/// A cluster image counts as being on the node, so `Never` and `IfNotPresent` fetch it.
 pub(super) async fn obtain_image(
     context: &StepContext,
     image: &str,
@@ -93,7 +93,7 @@ pub(super) async fn obtain_image(
     let began_ms = boot_ms();
     let progress = Progress::default();
     let pulled = tokio::select! {
-        // Boxed, because every step of every pod would otherwise have room for a pull.
+        // Boxed, because the future of every step would otherwise be as large as that of a pull.
         pulled = Box::pin(puller.pull(image, &keys, &progress)) => pulled,
         never = report_progress(context, name, image, &progress, PULL_WAITS) => match never {},
     };
@@ -155,7 +155,8 @@ async fn obtain_version(
     Ok((record, ImageOrigin::Fetched { ms: boot_ms() - began_ms }))
 }
 
-/// Finds an image on the node that a pod with this policy and these credentials may use. `None` calls for a pull.
+/// Finds an image on the node that a pod with this policy and these credentials may use. `None` means that a pull is
+/// needed.
 ///
 /// # Errors
 /// When the policy forbids that pull, or the registry does not confirm the image.

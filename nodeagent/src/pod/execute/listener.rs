@@ -1,5 +1,6 @@
-//! Waits until the new version of a helper listens. While two versions share a port, either may answer a probe. So the
-//! agent looks for a listening socket among the open files of the new version's processes.
+//! Waits until the new version of an injected sidecar is listening. During an overlapping update two versions share a
+//! port, and either may respond to a probe. So the agent looks for a listening socket among the open files of the new
+//! version's processes.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -12,9 +13,9 @@ use minipod_proto::v1::Container;
 use super::{StepContext, StepError, StepOutput, container};
 use crate::pod::probe::perform::port_of;
 
-/// The pauses before the looks of one step, in milliseconds. The planner repeats the step.
+/// The delay before each poll within one step, in milliseconds. The planner repeats the step.
 const POLL_DELAYS_MS: [u64; 6] = [10, 20, 50, 120, 300, 500];
-/// A version with neither a port nor a probe must survive this long before its predecessor ends.
+/// A version with neither a port nor a probe must survive this long before its predecessor is stopped.
 const MIN_UPTIME: Duration = Duration::from_secs(1);
 /// `TCP_LISTEN` as /proc/net/tcp prints it (proc_net(5)).
 const LISTEN: &str = "0A";
@@ -74,7 +75,7 @@ pub(crate) fn has_listener(pids: &[u32], ports: &[u16]) -> bool {
     open.any(|file| fs::read_link(file.path()).is_ok_and(|target| sockets.contains(&target)))
 }
 
-/// The port of a listening socket, and the socket as a link in /proc/PID/fd names it.
+/// The port of a listening socket, and the target of its symlink in /proc/PID/fd.
 fn listener(line: &str) -> Option<(u16, PathBuf)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { return None };

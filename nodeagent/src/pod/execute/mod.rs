@@ -95,7 +95,7 @@ pub enum StepOutput {
     Network(PodNetwork),
     /// The volumes exist. The map has the image id of each image volume, by volume name.
     Volumes(BTreeMap<String, String>),
-    /// A container's image, and how the node got it. A helper has got its volumes and files too.
+    /// A container's image, and how the node got it. For an injected sidecar, its volumes and files were prepared too.
     Image(Arc<ImageRecord>, ImageOrigin, Option<Box<PreparedSidecar>>),
     /// A process of the container listens on its port.
     Listens,
@@ -106,10 +106,9 @@ pub enum StepOutput {
         /// For each resized run: the container's name, the run's number and the new resources.
         runs: Vec<(String, u32, Resources)>,
     },
-    /// A hook has ended. `Err` says why the hook failed. If the container's run ended before the hook did, this is
-    /// `Ok`.
+    /// A hook has finished. `Err` says why it failed. If the container exited first, this is `Ok`.
     Hooked(Result<(), String>),
-    /// The container's process has started. It may have ended already, which the supervisor reports as an event.
+    /// The container's process has started. It may have exited already, which the supervisor reports as an event.
     Started {
         /// The number of the run's sandbox.
         sandbox: u32,
@@ -157,8 +156,9 @@ pub async fn perform(context: StepContext, step: &Step) -> Result<StepOutput, St
     };
 
     // Permits limit the number of running steps. The agent also waits for steps with a permit before it exits or starts
-    // a spare supervisor. Hooks and image pulls take no permit, because they can last any time and leave nothing half
-    // done when they are interrupted. `PrepareVolumes` takes its permit after it has fetched all images.
+    // a spare (pre-started) supervisor. Hooks and image pulls take no permit, because they can take arbitrarily long
+    // and leave nothing half done when they are interrupted. `PrepareVolumes` takes its permit after it has fetched all
+    // images.
     let _permit = match step {
         Step::PostStart { .. } | Step::PreStop { .. } | Step::PrepareImage { .. } | Step::PrepareVolumes => None,
         Step::AwaitListener { .. } => None,
@@ -257,8 +257,8 @@ fn container<'a>(context: &'a StepContext, name: &str) -> Result<Cow<'a, Contain
         .ok_or_else(|| StepError::Config(format!("container {name} is not in the pod's spec")))
 }
 
-/// Fetches the images and tokens that volumes contain, and then creates the volumes. `owner` is the run name of a
-/// helper, or empty for the pod's own volumes. Returns the ids of the images, by volume.
+/// Fetches the images and tokens that volumes contain, and then creates the volumes. `owner` is the versioned container
+/// name of an injected sidecar, or empty for the pod's own volumes. Returns the ids of the images, by volume.
 async fn prepare_volumes(context: StepContext, owner: &str) -> Result<BTreeMap<String, String>, StepError> {
     let mut images = BTreeMap::new();
     let mut lowers = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Creates and ends the sandbox of a pod, and attaches its network.
+//! Creates and stops the sandbox of a pod, and attaches its network.
 //!
 //! The sandbox is the set of namespaces that the pod's containers share. An idle process, the infra container
 //! (`pause`), keeps them alive. The pod's supervisor process (`shim`) creates the sandbox at the agent's request.
@@ -66,7 +66,7 @@ pub(super) async fn create_sandbox(context: &StepContext, attempt: u32) -> Resul
 
     // The network counts as attached only if the sandbox really uses the prepared namespace. If an earlier attempt of
     // this step created the sandbox, it may have a different namespace, and then the step `AttachNetwork` follows. The
-    // check also fails if the infra container has already ended, which the supervisor reports as an event.
+    // check also fails if the infra container has already exited, which the supervisor reports as an event.
     let uses_prepared_netns = netns_of(pause_pid).is_ok_and(|netns| netns.is(&prepared_netns).unwrap_or(false));
     Ok(StepOutput::Sandbox { network: uses_prepared_netns.then_some(network), timing })
 }
@@ -109,7 +109,8 @@ async fn attach_network_to(context: &StepContext, netns: Arc<Netns>) -> Result<P
     let network = context.host.network.for_pod(&uid).await.map_err(StepError::NodeNetwork)?;
     let mappings = port_mappings(&context.pod).map_err(StepError::Config)?;
 
-    // After a reboot, the gateway may be faster than a pod that had the port before. It then gives way.
+    // After a reboot, the ingress gateway may bind a host port before the pod that previously had it. The gateway then
+    // releases the port.
     let has_run = context
         .pod
         .status()

@@ -1,5 +1,6 @@
-//! Prepares and removes the versions of helpers. A version gets its volumes together with its image, so that the app
-//! does not wait for them.
+//! The node agent's steps that prepare and remove injected sidecars, the containers that Sidecar objects add to pods
+//! (`PodHelper` in the API). Each *version* of one runs under its own versioned container name (`run_name`). A
+//! version's volumes are prepared together with its image, so that the app does not wait for them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,16 +22,16 @@ use crate::pod::shim::ShimError;
 use crate::report::chain;
 use crate::volumes::removal::remove_tree;
 
-/// With this setting, the connections that wait at a closing listener move to another one of the same port
-/// (Linux 5.14).
+/// With this sysctl, connections queued on a closing listener migrate to another listener on the same port (Linux
+/// 5.14).
 const MIGRATE_REQUESTS: &str = "/proc/sys/net/ipv4/tcp_migrate_req";
 
-/// The findings of the preparation of a version.
+/// The result of preparing a sidecar version.
 #[derive(Debug)]
 pub struct PreparedSidecar {
     /// `repository@digest` of the image; empty if it is not from a registry.
     pub pulled_as: String,
-    /// The ids of the images that are its volumes, by volume.
+    /// The image id of each of its image volumes, by volume name.
     pub volume_images: BTreeMap<String, String>,
     /// Whether it runs as another user than its predecessor.
     pub changes_user: bool,
@@ -64,7 +65,7 @@ pub(super) async fn prepare(context: &StepContext, injected: &PodHelper) -> Resu
     Ok(StepOutput::Image(image, origin, Some(Box::new(prepared))))
 }
 
-/// Provides the image that the revision has in other pods, or that this version has had before. Also returns its
+/// Obtains the same image that this Sidecar revision runs in other pods, or previously ran here. Also returns its
 /// `repository@digest`.
 async fn obtain_pinned_image(
     context: &StepContext,
@@ -82,7 +83,7 @@ async fn obtain_pinned_image(
         .filter(|pin| pin.name == *tag)
         .or_else(|| context.record.containers.get(&injected.run_name)?.sidecar_image());
 
-    // A digest in the spec counts more than the report of another node.
+    // A digest in the spec takes precedence over the one that another node reported.
     let pin = if tag.contains("sha256:") { None } else { known_pin };
     let (reference, policy) = match (&pin, Reference::parse(tag)) {
         (Some(pin), _) if policy != "Always" && cluster.id_of(tag).is_some_and(|id| id.as_str() == pin.id) => {
@@ -95,7 +96,7 @@ async fn obtain_pinned_image(
 
     let (image, origin) = obtain_image(context, &reference, policy, &injected.run_name).await?;
 
-    // On another architecture, the cluster gives the version that was loaded together with the pinned one.
+    // On another CPU architecture, the cluster provides the variant that was loaded together with the pinned image.
     let is_other =
         |pin: &PinnedImage| pin.id != image.id.as_str() && cluster.id_of(&pin.id).as_ref() != Some(&image.id);
     if let Some(PinnedImage { id, .. }) = pin.filter(|pin| pin.digest.is_empty() && is_other(pin)) {
@@ -112,7 +113,7 @@ async fn obtain_pinned_image(
     Ok((image, origin, pulled_as))
 }
 
-/// No run of the version is alive meanwhile, so nobody sees half a file.
+/// The version is not running at this point, so it cannot see a partially written file.
 fn write_files(context: &StepContext, injected: &PodHelper) -> Result<(), StepError> {
     let dir = context.paths().sidecar_files(&injected.run_name);
     for (index, content) in injected.files.values().enumerate() {
@@ -126,8 +127,8 @@ fn write_files(context: &StepContext, injected: &PodHelper) -> Result<(), StepEr
     Ok(())
 }
 
-/// Builds the spec of the next run while the predecessor still runs. So the predecessor does not end for a version that
-/// cannot start, for example for lack of a Secret. Returns whether the two have different users.
+/// Builds the next run's spec while the predecessor is still running, so that the predecessor is not stopped for a
+/// version that cannot start, for example because a Secret is missing. Returns whether the two run as different users.
 fn dry_run_start(context: &StepContext, injected: &PodHelper) -> Result<bool, StepError> {
     let record_of = |version: &PodHelper| context.record.containers.get(&version.run_name);
     let predecessor = context.pod.spec().helper_from(&injected.source, Role::Predecessor).and_then(record_of);
@@ -168,7 +169,8 @@ pub(super) async fn prepare_network(context: &StepContext, injected: &PodHelper)
     blocking(work).await.map(drop)
 }
 
-/// Leaves out the ports that the gateway or WireGuard has, and then returns the reason.
+/// Updates the pod's host ports. Skips any that the ingress gateway or WireGuard uses, and returns the reason if it
+/// did.
 fn forward_ports(context: &StepContext) -> Result<Option<String>, StepError> {
     let Some(network) = context.host.network.now() else { return Ok(None) };
     if context.pod.spec().host_network {

@@ -1,7 +1,7 @@
-//! Runs the blocking parts of steps on a few threads.
+//! Runs the blocking parts of pod steps on a bounded number of threads.
 //!
-//! Many pods that start together would each get a thread. These threads mostly wait for the same locks of the kernel,
-//! but each takes memory of its own from the allocator, and the pods' data then keeps that memory in use.
+//! Without a bound, pods that start together would each get a thread. These threads would mostly wait for the same
+//! kernel locks, but each gets its own memory from the allocator, which the pods' data then keeps in use.
 
 use std::time::Duration;
 
@@ -9,9 +9,10 @@ use tokio::sync::Semaphore;
 
 use super::StepError;
 
-/// The number of jobs that run at the same time, without the slow ones.
+/// The maximum number of concurrent jobs, not counting slow ones.
 const SLOTS: usize = 8;
-/// A job gives up its turn after this time and goes on. So a disk that hangs does not stop the steps of other pods.
+/// After this long, a job releases its slot and keeps running, so that a hung disk does not block the steps of other
+/// pods.
 const MAX_SLOT_TIME: Duration = Duration::from_millis(500);
 
 /// Runs blocking work on a thread of its own. All writing to the disk is blocking work. The agent has only two threads

@@ -1,6 +1,6 @@
-//! Records the starts and ends of container runs, and computes the delays before the agent tries something again. The
-//! first restart of a container is immediate, and the second one comes after 10 s. Then the delay doubles with each
-//! restart, up to 300 s. A long run resets the delay.
+//! Records the starts and exits of containers, and computes the node agent's back-off delays. The first restart of a
+//! container is immediate, and the second one comes after 10 s. Then the delay doubles with each restart, up to 300 s.
+//! A long run resets the delay.
 //!
 //! Attempts to get an image have the same delays, except that the first retry already waits 10 s. Other failed steps
 //! have much shorter delays.
@@ -38,10 +38,10 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The initial state, for a container that has never ended.
+    /// The initial state, for a container that has never exited.
     pub const NONE: Self = Self { last_delay_ms: None };
 
-    /// Notes that a run ended after `ran_ms`. Returns the delay before the next start.
+    /// Records that the container exited after `ran_ms`. Returns the delay before the next start.
     pub fn ended(&mut self, ran_ms: u64, max_ms: u64) -> u64 {
         let delay = next_delay_ms(self.last_delay_ms, ran_ms, max_ms);
         self.last_delay_ms = Some(delay);
@@ -49,7 +49,7 @@ impl Backoff {
     }
 }
 
-/// Notes in `observed` that the run `attempt` has started. Returns `false` and changes nothing if this run or a newer
+/// Records in `observed` that the run `attempt` has started. Returns `false` and changes nothing if this run or a newer
 /// one is already known.
 pub fn record_start(observed: &mut ObservedContainer, attempt: u32, sandbox: u32, started_wall_ms: u64) -> bool {
     if observed.run.as_ref().is_some_and(|run| run.attempt >= attempt) {
@@ -75,8 +75,8 @@ pub fn record_start(observed: &mut ObservedContainer, attempt: u32, sandbox: u32
     true
 }
 
-/// Notes in `observed` that the run `attempt` has ended or could not start. Returns `false` and changes nothing if this
-/// end or a newer run is already known. Also computes the delay before the container's next start.
+/// Records in `observed` that the run `attempt` has exited or could not start. Returns `false` and changes nothing if
+/// this exit or a newer run is already known. Also computes the delay before the container's next start.
 pub fn record_exit(
     observed: &mut ObservedContainer,
     (attempt, sandbox): (u32, u32),

@@ -1,8 +1,9 @@
-//! Decides when the versions of a helper start and end. A helper is a container that comes from a Sidecar object.
+//! The part of the pod planner that decides when the versions of an injected sidecar start and stop. An injected
+//! sidecar is a container that a Sidecar object adds to a pod, and it can be updated without restarting the pod.
 //!
-//! The API server names a *current* version, and during a release also a *predecessor*. With the hand-over `Restart`,
-//! the predecessor ends when the current version has all that its start needs. With `Overlap` it ends when the current
-//! version is ready. For a rollback the API server swaps the two roles, so the same rules lead back.
+//! The API server specifies a *current* version, and during a rollout also a *predecessor*. With the `Restart`
+//! handover, the predecessor stops as soon as the current version has everything it needs to start. With `Overlap`, it
+//! stops once the current version is ready. For a rollback the API server swaps the two roles, so the same rules apply.
 
 use minipod_proto::helpers::Role;
 
@@ -12,7 +13,7 @@ use super::model::{
 use super::resize::pod_differs;
 use super::{MINIMUM_GRACE_MS, Planner};
 
-/// A version of a helper, within its pod.
+/// A version of an injected sidecar, within its pod.
 #[derive(Debug, Clone, Copy)]
 pub struct Version<'a> {
     spec: &'a PodSpecView,
@@ -23,18 +24,18 @@ pub struct Version<'a> {
 }
 
 impl<'a> Version<'a> {
-    /// `None` if the container is no helper.
+    /// `None` if the container is not an injected sidecar.
     #[must_use]
     pub fn of(container: &'a ContainerSpecView, spec: &'a PodSpecView, observed: &'a ObservedPod) -> Option<Self> {
         Some(Self { spec, observed, container, injected: container.injected.as_ref()? })
     }
 
-    /// The versions of all helpers of a pod.
+    /// The versions of all injected sidecars of a pod.
     pub fn all(spec: &'a PodSpecView, observed: &'a ObservedPod) -> impl Iterator<Item = Self> {
         spec.containers.iter().filter_map(|container| Self::of(container, spec, observed))
     }
 
-    /// All versions of this helper.
+    /// All versions of this sidecar.
     fn siblings(self) -> impl Iterator<Item = Self> {
         Self::all(self.spec, self.observed).filter(move |other| other.injected.source == self.injected.source)
     }
@@ -51,7 +52,7 @@ impl<'a> Version<'a> {
         self.observed.is_live(&self.container.name)
     }
 
-    /// Whether the version runs, and is not being ended.
+    /// Whether the version runs, and is not being stopped.
     fn is_serving(self) -> bool {
         self.state().run.as_ref().is_some_and(Run::is_running) && self.state().pending_kill.is_none()
     }
@@ -67,7 +68,7 @@ impl<'a> Version<'a> {
     /// Whether the predecessor may be the one that answers this version's probes.
     #[must_use]
     pub fn awaits_listener(self) -> bool {
-        // A version to which the pod returns may have served all the time.
+        // The target of a rollback may have been serving all along.
         let started_ms = |version: Self| version.state().run.as_ref().map_or(u64::MAX, |run| run.started_wall_ms);
         let came_later = |other: Self| other.is_rolled_back() && started_ms(other) > started_ms(self);
 
@@ -83,7 +84,7 @@ impl<'a> Version<'a> {
         self.is_serving() && self.state().is_ready(self.container.gates) && !self.awaits_listener()
     }
 
-    /// Whether the change to this version has begun to start or end a process.
+    /// Whether the update to this version has started or stopped any process yet.
     #[must_use]
     pub fn has_begun(self) -> bool {
         self.is_live()
@@ -91,7 +92,7 @@ impl<'a> Version<'a> {
             || self.siblings().any(|version| version.state().pending_kill.is_some())
     }
 
-    /// Whether the version is ready, and all others have ended.
+    /// Whether the version is ready, and all others have exited.
     #[must_use]
     pub fn serves_alone(self) -> bool {
         self.is_ready() && self.siblings().filter(|version| version.is_live()).count() == 1
@@ -105,7 +106,7 @@ impl<'a> Version<'a> {
             && self.sibling(Role::Current).is_some_and(Self::is_ready)
     }
 
-    /// Whether the version has become what its role says.
+    /// Whether the version has reached its target state: ready if it is current, otherwise terminated.
     #[must_use]
     pub fn is_settled(self) -> bool {
         if self.injected.role == Role::Current { self.is_ready() } else { self.is_gone() }
@@ -124,7 +125,7 @@ impl<'a> Version<'a> {
             || grows(applied.cpu_limit_milli, self.spec.resources.cpu_limit_milli)
     }
 
-    /// Whether another version has to end before this one starts.
+    /// Whether another version has to exit before this one starts.
     #[must_use]
     pub fn awaits_sibling_exit(self) -> bool {
         self.siblings().filter(|other| other.is_live()).any(|other| match other.injected.role {
@@ -134,10 +135,10 @@ impl<'a> Version<'a> {
         })
     }
 
-    /// Whether this version, the current one, is so far that its predecessor can end.
+    /// Whether this version, the current one, is far enough along for its predecessor to stop.
     fn takes_over(self) -> bool {
         if self.overlaps() {
-            // The version to which the pod returns may be unable to share its port.
+            // The target of a rollback may be unable to share its port.
             let has_crashed = self.state().run.is_some() && !self.is_live() && !self.was_replaced();
             return self.is_ready()
                 || (has_crashed && self.sibling(Role::Predecessor).is_some_and(Self::is_rolled_back));
@@ -158,7 +159,7 @@ impl<'a> Version<'a> {
         self.sibling(Role::Current).is_some_and(|current| current.injected.revision < self.injected.revision)
     }
 
-    /// The grace period, if the version has to end now. One that has failed must not hold up the rollback.
+    /// The grace period, if the version has to stop now. A failed version must not delay the rollback.
     #[must_use]
     pub fn stop_within_ms(self) -> Option<u64> {
         let has_failed = self.is_rolled_back() && !self.state().is_ready(self.container.gates);
@@ -185,13 +186,13 @@ impl<'a> Version<'a> {
             && !(self.injected.role == Role::Current && (self.awaits_pod_resize() || self.awaits_sibling_exit()))
     }
 
-    /// Whether the version has ended for good.
+    /// Whether the version has terminated and will not restart.
     #[must_use]
     pub fn is_gone(self) -> bool {
         !self.is_live() && !self.is_wanted()
     }
 
-    /// Whether the status of the helper's container is that of this version.
+    /// Whether the sidecar's container status shows this version.
     pub(super) fn is_shown(self) -> bool {
         let Some(current) = self.sibling(Role::Current) else { return false };
         let shown = self.sibling(Role::Predecessor).filter(|old| old.takes_precedence_over(current)).unwrap_or(current);
@@ -205,8 +206,9 @@ impl<'a> Version<'a> {
         self.is_live() && !(is_behind && current.is_live())
     }
 
-    /// Whether the helper keeps its pod from being ready. A joining helper does not. Nor does one without probes
-    /// in the moment between two versions: otherwise a large step would take all pods out of their Services at once.
+    /// Whether the sidecar keeps its pod from being ready. One that is just being added to a running pod does not. Nor
+    /// does one without probes in the gap between two versions: otherwise a large rollout batch would take all pods out
+    /// of their Services at once.
     pub(super) fn holds_back_readiness(self) -> bool {
         let Some(current) = self.sibling(Role::Current) else { return false };
         let state = current.state();
@@ -243,11 +245,11 @@ impl Planner<'_> {
             .iter()
             .filter(|(name, state)| state.injected.is_some() && spec.container(name).is_none());
 
-        // The change of the cgroup counts as a helper's only while the version is known.
+        // A cgroup resize is attributed to a sidecar only while the version is still tracked.
         let is_shrinking = pod_differs(spec, observed) && observed.resize_error.is_empty();
         for (name, state) in dropped {
             if state.run.as_ref().is_some_and(Run::is_running) {
-                // The store was restored from a snapshot that is older than this version.
+                // The datastore was restored from a snapshot that is older than this version.
                 if state.kill_at_ms.is_none() {
                     let step = Step::KillContainer { name: name.clone(), grace_ms: MINIMUM_GRACE_MS };
                     self.emit(step, "the pod does not have this version");

@@ -1,12 +1,12 @@
-//! The planner, which decides what to do for a pod. Its input is the desired pod, the observed state of the pod on this
-//! node, and the time. Its output is the next steps with their reasons, the status to report, and the time of the next
-//! plan.
+//! The node agent's planner, which decides what to do for a pod. Its input is the desired pod, the observed state of
+//! the pod on this node, and the time. Its output is the next steps with their reasons, the status to report, and the
+//! time of the next plan.
 //!
 //! The planner is a pure function. The steps of one plan are independent of each other and may run at the same time.
-//! The worker, the task that runs the pod, plans again whenever a step ends or the observed state changes.
+//! The worker, the task that runs the pod, plans again whenever a step finishes or the observed state changes.
 //!
-//! The planner never asks for a step that is still running. It starts a container only when the container's newest run
-//! is known to have ended, so there are never two instances of a container.
+//! The planner never emits a step that is still running. It starts a container only when the container's newest run is
+//! known to have exited, so there are never two instances of a container.
 //!
 //! A "run" is one start of a container. The "init list" is `initContainers`, with init containers and sidecars, and the
 //! "apps" are `containers`. The "sandbox" is the set of namespaces that they share. The "supervisor" (`Shim`) is the
@@ -41,7 +41,7 @@ pub struct Plan {
     /// The steps to start now. They are independent of each other.
     pub steps: Vec<Planned>,
     /// Running steps whose result is not needed any more. The worker cancels them. They count as running until they
-    /// have ended.
+    /// have returned.
     pub cancelled: Vec<Step>,
     /// Plan again at this time (boot clock) even if nothing happens before.
     pub wake_at_ms: Option<u64>,
@@ -61,7 +61,7 @@ pub struct Plan {
 pub const REJECTED: &str = "Pod was rejected: ";
 /// Reason in the status and the event of a pod that has reached its activeDeadlineSeconds.
 pub const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
-/// Reason in the status of a container that was ended because the pod's lease had expired. A lease is the API server's
+/// Reason in the status of a container that was killed because the pod's lease had expired. A lease is the API server's
 /// time-limited permission to run. Only pods that move when their node is lost need one.
 pub const LEASE_EXPIRED: &str = "LeaseExpired";
 /// Shortest time between the stop signal and SIGKILL, as in Kubernetes. Only a restart of all containers
@@ -219,7 +219,7 @@ impl Planner<'_> {
         let failed_init =
             of_kind(Kind::Init).any(|init| ended(init).is_some_and(|run| run.exit_code != 0 && !init.restarts(run)));
 
-        // A pod that the machine's shutdown has ended has not finished its work, whatever its exit codes are.
+        // A pod that was stopped by a node shutdown has not finished its work, whatever its exit codes are.
         let is_cut_short = shutdown::has_cut_short(self.spec, self.observed);
         let terminated = || self.terminal(false, shutdown::TERMINATED_REASON, shutdown::TERMINATED_MESSAGE);
         if failed_init {
@@ -239,7 +239,7 @@ impl Planner<'_> {
             && (self.observed.sandbox == SandboxState::Ended || self.observed.shim != Shim::Up)
             && self.observed.containers.values().any(|container| container.run.is_some());
 
-        // A pod with a lease is an exception too. An expired lease ends the sandbox, and the pod must start again when
+        // A pod with a lease is an exception too. An expired lease kills the sandbox, and the pod must start again when
         // the lease is renewed.
         let restarts = self.observed.lease_until_ms.is_some()
             || of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
@@ -253,8 +253,8 @@ impl Planner<'_> {
         None
     }
 
-    /// Plans the clean-up after a dead supervisor. Running steps that create something have to end first, so that they
-    /// do not reach the next supervisor. The clean-up does not wait for steps that fetch images.
+    /// Plans the clean-up after a dead supervisor. Running steps that create something have to finish first, so that
+    /// they do not reach the next supervisor. The clean-up does not wait for steps that fetch images.
     fn clean_up(&mut self, why: &'static str) {
         if !self.observed.in_flight.iter().any(|step| step.creates_resources() && !step.fetches()) {
             self.emit(Step::CleanUpShim, why);
@@ -345,7 +345,7 @@ impl Planner<'_> {
         match self.observed.sandbox {
             SandboxState::Up => {}
             // The supervisor kills the containers of a dead sandbox. The next sandbox has to wait until they have
-            // ended, and until no step works on the old sandbox any more.
+            // exited, and until no step works on the old sandbox any more.
             SandboxState::Ended if self.anything_live() || self.is_setting_up_sandbox() => return false,
             SandboxState::Ended => {
                 self.emit(Step::CreateSandbox { attempt: attempt + 1 }, "the sandbox ended");
@@ -370,14 +370,14 @@ impl Planner<'_> {
     }
 
     /// Whether a running step works on a sandbox. The step that creates the sandbox can also set up its network. So the
-    /// step may still run when the sandbox has already ended.
+    /// step may still run when the sandbox has already died.
     fn is_setting_up_sandbox(&self) -> bool {
         self.observed.in_flight.iter().any(|step| {
             matches!(step, Step::CreateSandbox { .. } | Step::AttachNetwork { .. } | Step::WriteEtcFiles { .. })
         })
     }
 
-    /// Plans the postStart hooks that are due, and the end of each run that has a [`model::PendingKill`].
+    /// Plans the postStart hooks that are due, and the termination of each run that has a [`model::PendingKill`].
     fn run_hooks_and_kills(&mut self) {
         for container in &self.spec.containers {
             let observed = self.observed.container(&container.name);
@@ -443,7 +443,7 @@ impl Planner<'_> {
 
     /// Whether a later container of the init list, or an app, was started in this sandbox.
     fn has_later_container_run(&self, later: &[&ContainerSpecView]) -> bool {
-        // A helper may have had another place in the list when it ran.
+        // An injected sidecar may have had another position in the list when it ran.
         later.iter().any(|container| container.injected.is_none() && self.has_run_in_sandbox(container))
             || self
                 .spec
@@ -505,7 +505,7 @@ impl Planner<'_> {
     }
 
     /// Plans the start of the container if it is not live, its back-off is over, its image is ready, and it does not
-    /// have to wait for a higher limit of the pod.
+    /// have to wait for the pod's limits to be raised.
     fn start(&mut self, container: &ContainerSpecView, why: &'static str) {
         let observed = self.observed.container(&container.name);
         if self.observed.is_live(&container.name) || resize::waits_for_pod_limit(container, self.spec, self.observed) {

@@ -1,5 +1,5 @@
 //! The planner's data: the desired pod, the observed state of the pod on this node, and the steps that the planner can
-//! ask for.
+//! emit.
 //!
 //! Times for decisions are milliseconds of the boot clock (`*_ms`), which no clock adjustment changes. Times that are
 //! only shown to users are milliseconds since 1970 (`*_wall_ms`).
@@ -17,7 +17,7 @@ use super::backoff::Backoff;
 pub use crate::manifest::resources::Resources;
 pub use crate::node::admission::PodRejection;
 
-/// The kind of a container, which decides when it starts and ends.
+/// The kind of a container, which decides when it starts and stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Has to exit with 0 before a later container starts.
@@ -26,8 +26,8 @@ pub enum Kind {
     Sidecar,
     /// Starts when the whole init list is done.
     App,
-    /// A user has added it to the running pod. It starts once, as soon as there is a sandbox, and does not affect the
-    /// pod's phase or readiness.
+    /// An ephemeral container. It starts once, as soon as there is a sandbox, and does not affect the pod's phase or
+    /// readiness.
     Debug,
 }
 
@@ -82,47 +82,48 @@ pub struct ContainerSpecView {
     pub resources: Resources,
     /// Which changes of its resources need a restart.
     pub resize: ResizePolicy,
-    /// Set if the container is a version of a helper, which comes from a Sidecar object.
+    /// Set if the container is a version of an injected sidecar, which a Sidecar object adds to the pod.
     pub injected: Option<InjectedSidecarView>,
 }
 
-/// The part that a version of a helper has in its pod.
+/// The desired state that is specific to a version of an injected sidecar.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InjectedSidecarView {
-    /// The name of the container for users.
+    /// The container name that users see, without the version.
     pub public_name: String,
-    /// The Sidecar. All versions of a helper have the same one.
+    /// The Sidecar object, which is the same for all versions.
     pub source: String,
     /// The number of the Sidecar's revision.
     pub revision: i64,
-    /// Whether the version comes or goes.
+    /// Whether the version is current, being replaced, or being removed.
     pub role: Role,
-    /// Whether the pod is ready only with the helper.
+    /// Whether the pod's readiness depends on the sidecar.
     pub is_required: bool,
-    /// Whether the app starts without waiting for the helper.
+    /// Whether the app starts without waiting for the sidecar.
     pub starts_with_app: bool,
-    /// Whether the helper was added to a pod that had started already.
+    /// Whether the sidecar was added to a pod that had started already.
     pub has_joined: bool,
-    /// Whether the version is to start before its predecessor ends.
+    /// Whether the version is to start before its predecessor stops.
     pub overlaps: bool,
 }
 
-/// The reason in the end of a run that has made way for another version of its helper.
+/// The termination reason of a sidecar version that was stopped in favour of another version.
 pub const REPLACED: &str = "Replaced";
 
-/// The facts that only a version of a helper has. Saved across restarts of the agent.
+/// The observed state that is specific to a version of an injected sidecar. Saved across restarts of the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ObservedSidecar {
-    /// The runs that began because the pod returned to this version. They are no restarts.
+    /// The number of runs that were started by a rollback to this version. They do not count as restarts.
     pub returns: u32,
-    /// How a run last ended by its own fault.
+    /// A description of the last crash.
     pub crash: String,
     /// Why a probe has last failed.
     pub probe_failure: String,
-    /// Whether the version has another user than its predecessor. Then the kernel lets them share no port.
+    /// Whether the version runs as a different user than its predecessor, in which case the kernel does not let them
+    /// share a port.
     pub changes_user: bool,
-    /// The version's volumes. They are needed when the spec no longer has the version.
+    /// The version's volumes, remembered for cleanup after the version has left the spec.
     pub volumes: BTreeSet<String>,
     /// The earlier versions whose logs stay as long as this one.
     pub earlier_logs: BTreeSet<String>,
@@ -167,7 +168,7 @@ impl ContainerSpecView {
     }
 }
 
-/// A rule of restartPolicyRules (KEP-5307). Its action restarts the container that has ended, or the whole pod.
+/// A rule of restartPolicyRules (KEP-5307). Its action restarts the container that has exited, or the whole pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestartRule {
     /// Whether the action is RestartAllContainers (KEP-5532). Otherwise it is Restart.
@@ -222,7 +223,7 @@ pub struct Health {
     pub listens: bool,
 }
 
-/// A run that has to end because of a probe, its postStart hook, or a change that needs a restart.
+/// A run that has to be killed because of a probe, its postStart hook, or a change that needs a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingKill {
     /// The reason, for the event.
@@ -261,7 +262,7 @@ pub struct PodSpecView {
     pub containers: Vec<ContainerSpecView>,
     /// The pod's restart policy.
     pub restart: RestartPolicy,
-    /// terminationGracePeriodSeconds in milliseconds. It applies when the pod ends for another reason than its
+    /// terminationGracePeriodSeconds in milliseconds. It applies when the pod terminates for another reason than its
     /// deletion.
     pub grace_ms: u64,
     /// Set when the pod has to be removed.
@@ -288,7 +289,7 @@ impl PodSpecView {
     }
 }
 
-/// How a run has ended.
+/// How a run terminated, like Kubernetes' `ContainerStateTerminated`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Ended {
     /// The exit code. 128 + signal if a signal killed the process.
@@ -308,10 +309,10 @@ pub struct Ended {
     /// or the machine shut down.
     #[serde(default)]
     pub restart: bool,
-    /// Whether the agent has ended the run without a fault of the container, for example because the pod is deleted.
+    /// Whether the agent stopped a container that had not failed, for example because the pod was deleted.
     #[serde(default)]
     pub is_stopped: bool,
-    /// Whether the agent has ended the run because a probe or the postStart hook has failed.
+    /// Whether the agent has killed the run because a probe or the postStart hook has failed.
     #[serde(default)]
     pub is_unhealthy: bool,
 }
@@ -321,14 +322,14 @@ pub struct Ended {
 pub enum RunState {
     /// The container's process is alive.
     Running,
-    /// The container's process has ended, or could not start.
+    /// The container's process has exited, or could not start.
     Ended(Ended),
 }
 
 /// One run of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
-    /// The run's number. It counts from 0 over the whole life of the pod, like restartCount in Kubernetes.
+    /// The run's number. It counts from 0 over the whole lifetime of the pod, like restartCount in Kubernetes.
     pub attempt: u32,
     /// The attempt of the sandbox that the run belongs to.
     pub sandbox: u32,
@@ -393,9 +394,9 @@ pub struct ObservedContainer {
     pub kill_at_ms: Option<u64>,
     /// The results of hooks and probes for the newest run.
     pub health: Health,
-    /// Whether the preStop hook of the newest run has ended, with or without success.
+    /// Whether the preStop hook of the newest run has finished, with or without success.
     pub pre_stopped: bool,
-    /// Set when the newest run has to end. The container then starts again if its policy allows it.
+    /// Set when the newest run has to be killed. The container then starts again if its policy allows it.
     pub pending_kill: Option<PendingKill>,
     /// CPU and memory of the newest run, or of the start that is in progress. `None` before the first start, or if an
     /// older version of the agent started the run.
@@ -403,7 +404,7 @@ pub struct ObservedContainer {
     /// The reference of the image from which the newest run was started. Empty before the first start, or if an older
     /// version of the agent started the run.
     pub started_from: String,
-    /// Set if the container is, or was, a version of a helper.
+    /// Set if the container is, or was, a version of an injected sidecar.
     pub injected: Option<Box<ObservedSidecar>>,
 }
 
@@ -425,7 +426,7 @@ impl ObservedContainer {
 /// The state of the pod's supervisor process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Shim {
-    /// The supervisor was never started, or has ended as requested.
+    /// The supervisor was never started, or has exited as requested.
     #[default]
     Absent,
     /// The agent is connected to the supervisor.
@@ -442,7 +443,7 @@ pub enum SandboxState {
     None,
     /// The process `pause` is alive.
     Up,
-    /// The process `pause` has ended, and with it all containers of the sandbox.
+    /// The process `pause` has exited, and with it all containers of the sandbox.
     Ended,
 }
 
@@ -455,7 +456,7 @@ pub struct Terminal {
     pub reason: String,
     /// The message in the pod's status. Mostly empty.
     pub message: String,
-    /// When the pod reached the phase. The grace period for ending the remaining containers starts here.
+    /// When the pod reached the phase. The grace period for stopping the remaining containers starts here.
     pub since_ms: u64,
     /// If set, this replaces the pod's own grace period. An eviction sets it.
     #[serde(default)]
@@ -483,8 +484,8 @@ pub struct ObservedPod {
     pub network_held: bool,
     /// Whether all volumes of the pod are ready.
     pub volumes: bool,
-    /// Why an image of the pod's volumes is missing: the reason of the waiting state in Kubernetes, and the message for
-    /// users. Both are empty if no image is missing. A wait for an upload into a volume is here too.
+    /// The waiting reason and message if the image of a volume is missing, or if a volume is waiting for an upload.
+    /// Otherwise both are empty.
     pub volume_image: (String, String),
     /// The number of the newest sandbox for which /etc/hosts, /etc/hostname and /etc/resolv.conf are written.
     pub etc_attempt: u32,
@@ -575,19 +576,19 @@ pub enum Step {
         /// Containers, each with the number of its run.
         runs: Vec<(String, u32)>,
     },
-    /// Wait for a while until a process of a helper's new version listens on its port.
+    /// Wait briefly for the new version of an injected sidecar to listen on its port.
     AwaitListener {
         /// The container.
         name: String,
         /// The number of the run.
         attempt: u32,
     },
-    /// Remove the files of a helper's version that the pod no longer has.
+    /// Remove the files of an injected sidecar version that the pod no longer has.
     RemoveHelper {
         /// The container.
         name: String,
     },
-    /// End `pause` and the supervisor.
+    /// Stop `pause` and the supervisor.
     StopSandbox,
     /// Remove the pod's network and free its address.
     DetachNetwork,
@@ -613,7 +614,7 @@ impl Step {
         }
     }
 
-    /// The step as a key for its failures. Each attempt to end a container has a different grace period, so the key
+    /// The step as a key for its failures. Each attempt to stop a container has a different grace period, so the key
     /// does not contain the grace period.
     #[must_use]
     pub fn without_grace(&self) -> Self {

@@ -195,7 +195,7 @@ impl World {
         assert!(self.observed.network_attempt == sandbox || self.spec.host_network, "start without network");
     }
 
-    /// Ends a running step. Some steps fail.
+    /// Completes a running step. Some steps fail.
     fn complete(&mut self, step: &Step) {
         self.observed.in_flight.remove(step);
         let fails = self.random.one_in(12);

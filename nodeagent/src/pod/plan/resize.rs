@@ -1,4 +1,5 @@
-//! Compares the CPU and memory of running containers with the desired values, and plans the changes (KEP-1287).
+//! In-place pod resize (KEP-1287) in the node agent's planner: compares the CPU and memory of running containers with
+//! the desired values, and plans the changes.
 
 use super::Planner;
 use super::model::{
@@ -86,7 +87,8 @@ fn keeps_old_limits(container: &ContainerSpecView, observed: &ObservedPod) -> bo
     }
 }
 
-/// Whether a change of the pod's cgroup alone comes from its helpers. For users that is no resize, unless it fails.
+/// Whether a change to only the pod's cgroup is due to injected sidecars. Users do not see that as a resize unless it
+/// fails.
 fn is_caused_by_sidecars(observed: &ObservedPod) -> bool {
     !observed.is_resizing
         && observed.resize_error.is_empty()
@@ -114,7 +116,7 @@ fn is_pending(container: &ContainerSpecView, observed: &ObservedPod) -> bool {
 
 impl Planner<'_> {
     /// Plans a single step that changes all limits of the containers and of the pod that differ from the desired ones.
-    /// While this step runs, the planner asks for no second one.
+    /// While this step runs, the planner emits no second one.
     pub(super) fn resize(&mut self) {
         let is_under_way = self.observed.in_flight.iter().any(|step| matches!(step, Step::Resize { .. }));
         if is_under_way || waits_for_old_run(self.spec, self.observed) {

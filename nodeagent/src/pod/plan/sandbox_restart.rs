@@ -18,7 +18,7 @@ const NO_SANDBOX: u32 = 0;
 /// The pod's condition during the restart, and the reason of the event.
 pub const RESTARTING: &str = minipod_proto::conditions::ALL_RESTARTING;
 
-/// The container whose end restarts the whole pod, and how it ended.
+/// The container whose exit restarts the whole pod, and how it exited.
 #[must_use]
 pub fn cause<'a>(spec: &'a PodSpecView, observed: &'a ObservedPod) -> Option<(&'a ContainerSpecView, &'a Ended)> {
     if observed.shim != Shim::Up || observed.sandbox != SandboxState::Up {

@@ -1,5 +1,5 @@
-//! Decides what the shutdown of its node's machine means for a pod. The pod's containers end as at a deletion, but its
-//! files and its address stay, and it starts again after the boot if its restart policy allows that.
+//! Graceful node shutdown in the pod planner. The pod's containers are stopped as for a deletion, but it keeps its
+//! files and its IP address, and starts again after the reboot if its restart policy allows.
 
 use minipod_proto::node_loss::SHUTDOWN;
 
@@ -10,7 +10,7 @@ pub const TERMINATED_REASON: &str = "Terminated";
 /// The status message that accompanies that reason.
 pub const TERMINATED_MESSAGE: &str = "the node has shut down before the pod was done";
 
-/// Whether a container that the shutdown has ended starts again. Its exit code does not matter, because its work was
+/// Whether a container that the shutdown has stopped starts again. Its exit code does not matter, because its work was
 /// not done. A movable pod (one that moves when its node is lost) starts again with any policy, as it would on another
 /// node.
 #[must_use]
@@ -18,7 +18,7 @@ pub fn restarts(container: &ContainerSpecView, is_movable: bool) -> bool {
     is_movable || container.restart != RestartPolicy::Never
 }
 
-/// Whether the shutdown has ended the newest run of an init container or an app.
+/// Whether the shutdown has stopped the newest run of an init container or an app.
 pub(super) fn has_cut_short(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     spec.containers
         .iter()

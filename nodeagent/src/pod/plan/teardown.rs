@@ -1,4 +1,4 @@
-//! Plans the end of a pod: first its containers, then the sandbox, the network and the data.
+//! Plans the teardown of a pod on its node: first its containers, then the sandbox, the network and the data.
 //!
 //! The sandbox is the set of namespaces that the containers share. `Shim` is the pod's supervisor process.
 
@@ -6,8 +6,8 @@ use super::model::{ContainerSpecView, Kind, SandboxState, Shim, Step};
 use super::{MINIMUM_GRACE_MS, Planner};
 
 impl Planner<'_> {
-    /// Plans the next steps to end the pod. `deadline_ms` is the end of its grace period. With `remove`, the pod's logs
-    /// and its record are removed too, so that nothing of the pod is left.
+    /// Plans the next steps to terminate the pod. `deadline_ms` is the end of its grace period. With `remove`, the
+    /// pod's logs and its record are removed too, so that nothing of the pod is left.
     pub(super) fn terminate_pod(&mut self, deadline_ms: u64, remove: bool) {
         if !self.stop_processes(deadline_ms) {
             return;
@@ -29,14 +29,15 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans the next steps to end the pod's containers, its sandbox and its supervisor. Returns whether they are gone.
+    /// Plans the next steps to stop the pod's containers, its sandbox and its supervisor. Returns whether they are
+    /// gone.
     pub(super) fn stop_processes(&mut self, deadline_ms: u64) -> bool {
-        // If the machine shuts down, its deadline also shortens the grace period of a pod that was already ending.
+        // If the machine shuts down, its deadline also shortens the grace period of a pod that was already terminating.
         let deadline_ms = self.spec.shutdown_ms.map_or(deadline_ms, |shutdown_ms| shutdown_ms.min(deadline_ms));
         self.cancel_fetches(|_| true);
 
-        // Running steps that create something end within milliseconds. The sandbox ends only after them, so that
-        // everything they create is removed too.
+        // Running steps that create something finish within milliseconds. The sandbox is stopped only after them, so
+        // that everything they create is removed too.
         let is_creating = self.observed.in_flight.iter().any(Step::creates_resources);
         if self.observed.shim == Shim::Dead {
             self.clean_up("the pod ends and its supervisor died");
@@ -59,8 +60,8 @@ impl Planner<'_> {
         true
     }
 
-    /// Ends all containers at once, except for the sidecars. The sidecars end after the apps, one by one in reverse
-    /// order. When the grace period is over, the remaining sidecars end at once.
+    /// Stops all containers at once, except for the sidecars. The sidecars stop after the apps, one by one in reverse
+    /// order. When the grace period is over, the remaining sidecars stop at once.
     fn stop_containers(&mut self, deadline_ms: u64) {
         let (sidecars, others): (Vec<&ContainerSpecView>, Vec<&ContainerSpecView>) =
             self.spec.containers.iter().partition(|container| container.kind == Kind::Sidecar);

@@ -23,7 +23,7 @@ pub enum Phase {
     Running,
     /// All apps have exited with 0 and do not start again.
     Succeeded,
-    /// All apps have ended and do not start again, and at least one has failed. Or an init container has failed and
+    /// All apps have exited and do not start again, and at least one has failed. Or an init container has failed and
     /// does not start again.
     Failed,
 }
@@ -56,7 +56,7 @@ pub enum StateView {
         /// When the process started.
         started_wall_ms: u64,
     },
-    /// The container has ended.
+    /// The container has exited.
     Terminated(Ended),
 }
 
@@ -109,10 +109,10 @@ pub struct PodView {
     pub message: String,
     /// The pod's conditions, in the same order as in Kubernetes.
     pub conditions: Vec<ConditionView>,
-    /// The containers, in the same order as in [`PodSpecView`]: init list, apps, debug containers. Each helper is
-    /// there with one version.
+    /// The containers, in the same order as in [`PodSpecView`]: init list, apps, debug containers. Each injected
+    /// sidecar appears with only one version.
     pub containers: Vec<ContainerView>,
-    /// The status of each version of a helper, without its image and its time.
+    /// The status of each injected sidecar version (`status.helpers`), without its image and timestamp.
     pub helpers: Vec<PodHelperStatus>,
     /// CPU and memory of the pod's cgroup, while the pod has a sandbox.
     pub applied: Option<Resources>,
@@ -223,8 +223,8 @@ fn sidecar_status(
 }
 
 /// Adjusts the conditions while the machine shuts down. `Ready` becomes False. Once the pod is stopped,
-/// `PodReadyToStartContainers` gets the shutdown as its reason. The API server then moves a movable pod to another
-/// node, so a pod counts as stopped only after it has given up its lease.
+/// `PodReadyToStartContainers` gets the shutdown as its reason. The API server then reschedules pods that opted in to
+/// moving on node loss, so a pod counts as stopped only after it has given up its lease (the permission to run here).
 fn apply_shutdown(conditions: &mut [ConditionView], spec: &PodSpecView, observed: &ObservedPod) {
     let is_stopped = super::shutdown::is_stopped(spec, observed) && observed.lease_until_ms.unwrap_or(0) == 0;
     for condition in conditions {

@@ -1,5 +1,5 @@
-//! Sends HTTP requests to containers in the same way as the kubelet: it uses a new connection for each request, follows
-//! redirects only within the same host, and accepts any certificate.
+//! Sends the HTTP requests of probes and hooks to containers in the same way as the kubelet: it uses a new connection
+//! for each request, follows redirects only within the same host, and accepts any certificate.
 
 use std::future::poll_fn;
 use std::io;
@@ -21,19 +21,19 @@ use crate::security::nobody;
 
 /// How many redirects are followed, as in Kubernetes.
 const MAX_REDIRECTS: usize = 10;
-/// The User-Agent. Some apps recognise probes by its first word, answer them without a login, and do not log them.
-/// `1.37` is the Kubernetes release whose pods this agent supports.
+/// The User-Agent. Some apps recognise probes by its first word, serve them without authentication, and do not log
+/// them. `1.37` is the Kubernetes release whose pods this agent supports.
 const PROBE_USER_AGENT: &str = concat!("kube-probe/1.37 minipod-probe/", env!("CARGO_PKG_VERSION"));
 
-/// The most of a body that is kept for an event.
+/// How much of a response body is kept for an event.
 const MAX_BODY_BYTES: usize = 512;
 /// The longest wait for a body. The body is only for an event, so a slow one must not fail the probe.
 const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The answer of a server.
+/// The response to a probe or hook request.
 #[derive(Debug)]
 pub struct ProbeResponse {
-    /// The status of the answer.
+    /// The HTTP status code.
     pub status: StatusCode,
     /// The beginning of the body of a redirect that is not followed. Otherwise empty.
     pub body: String,
@@ -41,11 +41,11 @@ pub struct ProbeResponse {
     next: Option<Url>,
 }
 
-/// Requests a URL and follows redirects within the URL's host. Returns the last answer. A redirect to another host is
+/// Requests a URL and follows redirects within the URL's host. Returns the last response. A redirect to another host is
 /// returned and not followed.
 ///
 /// # Errors
-/// When there is no answer. The text says why.
+/// When there is no response. The text says why.
 pub async fn get(url: &str, headers: &HeaderMap) -> Result<ProbeResponse, String> {
     let mut url = Url::parse(url).map_err(|error| format!("{url}: {error}"))?;
     for _ in 0..=MAX_REDIRECTS {
@@ -85,8 +85,8 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<ProbeResponse, String> {
     answer.map_err(|error| failed(&error))
 }
 
-/// This does not use reqwest, which fails if the answer arrives before the request was sent. Simple servers, such as a
-/// single line of shell, answer in this way.
+/// This does not use reqwest, which fails if the response arrives before the request was sent. Simple servers, such as
+/// a single line of shell, respond in this way.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     url: &Url,
@@ -136,9 +136,9 @@ fn tls() -> Result<&'static Connectors, String> {
     CONNECTORS.get_or_init(|| Connectors::new().map_err(|error| error.to_string())).as_ref().map_err(Clone::clone)
 }
 
-/// A connection that returns no data before something was written to it. Some servers send their answer and close the
+/// A connection that returns no data before something was written to it. Some servers send their response and close the
 /// connection before they get the request. Writing the request then fails, but this counts as a success, so that the
-/// answer is still read.
+/// response is still read.
 struct WriteFirst<T> {
     stream: T,
     has_written: bool,
@@ -176,7 +176,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for WriteFirst<T> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // If the request cannot be sent, the missing answer shows this.
+        // If the request cannot be sent, the missing response shows this.
         Pin::new(&mut self.stream).poll_flush(cx).map(|_| Ok(()))
     }
 

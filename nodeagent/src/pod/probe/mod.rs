@@ -12,7 +12,7 @@ use minipod_proto::v1::{Container, Probe};
 pub enum Kind {
     /// Tests whether the container has started. The other probes wait until it succeeds.
     Startup,
-    /// Tests whether the container works. If it fails, the container's run ends.
+    /// Tests whether the container works. If it fails, the container is killed.
     Liveness,
     /// Tests whether the container can serve requests.
     Readiness,
@@ -56,10 +56,10 @@ pub enum Outcome {
 pub enum ProbeEffect {
     /// The startup probe passed.
     Started,
-    /// The container is ready, or not ready. Each additional equal result repeats this verdict, even if nothing has
+    /// The container is ready, or not ready. Each additional equal result repeats this effect, even if nothing has
     /// changed.
     Ready(bool),
-    /// The container's run has to end.
+    /// The container has to be killed.
     Kill {
         /// The probe's terminationGracePeriodSeconds, in milliseconds. `None` if the pod's grace period applies.
         grace_ms: Option<u64>,
@@ -86,7 +86,7 @@ struct ProbeState {
     extra_ms: u64,
     /// Whether the probe in flight is an extra one.
     is_extra: bool,
-    /// When the probe has last begun, or else the run.
+    /// When the probe last started, or when the container did if the probe has not run yet.
     last_ms: u64,
     /// Whether the probe's initial delay is not over.
     is_early: bool,
@@ -107,15 +107,16 @@ pub struct Probes {
 /// The state of the run that decides which probes may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gate {
-    /// Whether the postStart hook has succeeded, or there is none. A helper's new version must also listen.
+    /// Whether the postStart hook has succeeded, or there is none. A new version of an injected sidecar must also be
+    /// listening.
     pub post_started: bool,
-    /// Whether the pod or this run is about to end. Then only readiness probes still run.
+    /// Whether the pod or this run is about to terminate. Then only readiness probes still run.
     pub ending: bool,
 }
 
 const KINDS: [Kind; 3] = [Kind::Startup, Kind::Liveness, Kind::Readiness];
 
-/// The longest pause of a probe for which a release waits.
+/// The longest probe interval while a sidecar rollout is waiting for the results.
 pub const OBSERVED_PERIOD_MS: u64 = 10_000;
 
 /// How often in a row a probe must fail to have an effect.
@@ -128,8 +129,8 @@ fn positive_or(value: i32, default: u32) -> u32 {
     u32::try_from(value).ok().filter(|value| *value > 0).unwrap_or(default)
 }
 
-/// The pause between two looks at a pod for which clients wait. It adds at most an eighth to their wait, and a slow
-/// start gets few looks.
+/// The polling interval for a pod that is waking from sleep while clients wait. It adds at most an eighth to their
+/// wait, and a slow start is polled rarely.
 #[must_use]
 pub fn expedited_interval_ms(waited_ms: u64) -> u64 {
     (waited_ms / 8).clamp(2, 1_000)
@@ -162,7 +163,8 @@ impl Probes {
         self.is_expedited = is_expedited;
     }
 
-    /// Sets whether a release waits for these probes. Then extra probes fill pauses above [`OBSERVED_PERIOD_MS`].
+    /// Sets whether a sidecar rollout is observing these probes. If so, extra probes fill intervals longer than
+    /// [`OBSERVED_PERIOD_MS`].
     pub fn watch(&mut self, is_observed: bool) {
         self.is_observed = is_observed;
     }
@@ -220,7 +222,7 @@ impl Probes {
         waiting.map(|probe| probe.due_ms(self.is_expedited, self.is_observed)).min()
     }
 
-    /// Ends a probe whose outcome says nothing about the container.
+    /// Discards a probe whose outcome says nothing about the container.
     pub fn skip(&mut self, kind: Kind) {
         for probe in self.probes.iter_mut().filter(|probe| probe.kind == kind) {
             probe.in_flight = false;

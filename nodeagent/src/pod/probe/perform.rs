@@ -18,7 +18,7 @@ use super::http::ProbeResponse;
 use crate::pod::shim::{ExecOutput, ExecStreams, Shim};
 use crate::security::nobody;
 
-/// Maximum number of bytes of a program's output that are kept for messages, as in Kubernetes.
+/// Maximum number of bytes of a command's output that are kept for messages, as in Kubernetes.
 const MAX_OUTPUT_BYTES: usize = 10 << 10;
 
 /// The container that a probe or hook is for.
@@ -39,7 +39,7 @@ pub async fn probe(target: &Target, probe: &Probe) -> Outcome {
     let seconds = u64::try_from(probe.timeout_seconds).unwrap_or(0).max(1);
     match timeout(Duration::from_secs(seconds), act(target, probe)).await {
         Ok(outcome) => outcome,
-        // Alerts match the kubelet's words, so they come first.
+        // Start with the kubelet's wording, which alerting rules match.
         Err(_) if probe.exec.is_some() => Outcome::Failure(format!("command timed out: no answer within {seconds} s")),
         Err(_) => Outcome::Failure(format!("context deadline exceeded: no answer within {seconds} s")),
     }
@@ -72,7 +72,7 @@ pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), Str
     }
 
     if let Some(action) = &handler.http_get {
-        // As in Kubernetes, an answer with any status is a success.
+        // As in Kubernetes, a response with any status is a success.
         return get(target, action).await.map(drop);
     }
     if let Some(sleep) = &handler.sleep {
@@ -194,7 +194,7 @@ fn bracketed(host: &str) -> String {
     if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host.to_owned() }
 }
 
-/// The TCP port to which a probe connects; `None` for a probe that runs a program.
+/// The TCP port to which a probe connects; `None` for an exec probe.
 #[must_use]
 pub fn port_of(container: &Container, probe: &Probe) -> Option<u16> {
     if let Some(action) = &probe.grpc {

@@ -1,5 +1,5 @@
 //! The task that owns the connection to a supervisor, the process that runs one pod's containers. The task sends
-//! requests, and receives answers and events. It also acknowledges events by their sequence number, so that the
+//! requests, and receives responses and events. It also acknowledges events by their sequence number, so that the
 //! supervisor can delete them.
 
 use std::collections::HashMap;
@@ -37,7 +37,7 @@ pub(super) fn serve(
 
 struct Task {
     writer: tokio::net::unix::OwnedWriteHalf,
-    /// The channels for the answers to pending requests, by request id.
+    /// The channels for the responses to pending requests, by request id.
     waiting: HashMap<u64, oneshot::Sender<ResponseKind>>,
     next_id: u64,
 }
@@ -110,7 +110,7 @@ impl Task {
         self.writer.write_all(&bytes).await.map_err(|error| ShimError::Gone(error.to_string()))
     }
 
-    /// Passes an answer to the caller that waits for it. If the response is an event instead, returns the event.
+    /// Passes a reply to the caller that waits for it. If the response is an event instead, returns the event.
     fn dispatch(&mut self, response: Response) -> Option<ShimEvent> {
         match response.kind? {
             // The event of a newer supervisor may have a kind that this agent does not know.

@@ -14,10 +14,10 @@ pub enum ShimError {
     /// The supervisor could not be started.
     #[error(transparent)]
     Start(#[from] FileError),
-    /// The supervisor has ended, or the connection broke.
+    /// The supervisor has exited, or the connection broke.
     #[error("the pod's supervisor is gone{}", if .0.is_empty() { String::new() } else { format!(": {}", .0) })]
     Gone(String),
-    /// The supervisor did not answer in time.
+    /// The supervisor did not respond in time.
     #[error("the pod's supervisor did not {operation} within {} s", time_limit.as_secs())]
     Timeout {
         /// A description of the request.
@@ -28,7 +28,7 @@ pub enum ShimError {
     /// A message is too long, or the agent cannot read it.
     #[error("talk to the pod's supervisor")]
     Frame(#[from] FrameError),
-    /// The answer does not belong to this kind of request.
+    /// The response does not match the kind of request.
     #[error("the pod's supervisor answered {operation} with something else: is it older than this agent?")]
     Unexpected {
         /// A description of the request.
@@ -49,26 +49,26 @@ pub enum ShimError {
 }
 
 impl ShimError {
-    /// Whether the container's spec, image or program has caused the error. Then the same start would fail again.
+    /// Whether the container's spec, image or executable has caused the error. Then the same start would fail again.
     #[must_use]
     pub fn is_containers_fault(&self) -> bool {
         matches!(self, Self::Refused(refused) if refused.fault() == Fault::Container)
     }
 
-    /// Whether a `subPath` cannot be used. Another container may still mend that.
+    /// Whether a `subPath` cannot be used. Another container may still fix that.
     #[must_use]
     pub fn is_about_sub_path(&self) -> bool {
         matches!(self, Self::Refused(refused) if refused.step == "open subPath")
     }
 
-    /// Names the program or the `subPath` of a failed start as the manifest does, because `$(NAME)` may stand for a
-    /// secret. `argument_count` is the length of the process's whole command.
+    /// Shows the command or the `subPath` of a failed start unexpanded, as in the manifest, because `$(NAME)` may stand
+    /// for a secret. `argument_count` is the length of the process's whole command.
     #[must_use]
     pub fn without_values(self, container: &Container, argument_count: usize) -> Self {
         let Self::Refused(mut refused) = self else { return self };
         let mounts = &container.volume_mounts;
 
-        // With more arguments, the program is the image's entrypoint.
+        // With more arguments, the executable is the image's entrypoint.
         let is_own_program = container.command.len() + container.args.len() == argument_count;
         if refused.step == "run the program" && is_own_program {
             refused.object = container.command.first().or(container.args.first()).cloned().unwrap_or_default();
@@ -80,8 +80,8 @@ impl ShimError {
         Self::Refused(refused)
     }
 
-    /// The exit code with which a shell reports that it cannot run a program: 127 if the program does not exist, and
-    /// 126 for other reasons. `None` if the error has nothing to do with the program.
+    /// The exit code with which a shell reports that it cannot run a command: 127 if the command does not exist, and
+    /// 126 for other reasons. `None` if the error has nothing to do with the command.
     #[must_use]
     pub fn shell_exit_code(&self) -> Option<i32> {
         match self {

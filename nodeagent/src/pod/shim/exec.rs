@@ -1,4 +1,4 @@
-//! Runs a program in a container (exec), or attaches to the container's first process. Each exec or attach has its own
+//! Runs a command in a container (exec), or attaches to the container's first process. Each exec or attach has its own
 //! connection to the supervisor, the process that runs the pod's containers.
 
 use std::path::Path;
@@ -14,20 +14,20 @@ use tokio::sync::{mpsc, oneshot};
 use super::ShimError;
 use super::connection::Frames;
 
-/// Maximum number of pieces of input that wait for the connection. Each has at most 64 KiB, the size of one message
-/// from the user. If a program does not read its input, the queue becomes full, and the user has to wait.
+/// Maximum number of input chunks that wait for the connection. Each has at most 64 KiB, the size of one message from
+/// the user. If a process does not read its input, the queue becomes full, and the user has to wait.
 const INPUT_QUEUE: usize = 4;
 
-/// The streams of a program.
+/// The standard streams of an exec or attach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ExecStreams {
-    /// Whether the caller will send input. Otherwise the program has no stdin.
+    /// Whether the caller will send input. Otherwise the process has no stdin.
     pub stdin: bool,
-    /// The size of the program's terminal. With a terminal, all output comes as stdout. `None` for pipes instead.
+    /// The size of the process's terminal. With a terminal, all output comes as stdout. `None` for pipes instead.
     pub terminal: Option<Window>,
 }
 
-/// The output of a process, or its end.
+/// The output of a process, or its exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecOutput {
     /// Bytes of its stdout.
@@ -36,7 +36,7 @@ pub enum ExecOutput {
     Stderr(Vec<u8>),
     /// An attached container has got all input of this connection, and its stdin stays open.
     InputWritten,
-    /// The process has ended, and all of its output came before this. If a signal killed the process, the code is 128
+    /// The process has exited, and all of its output came before this. If a signal killed the process, the code is 128
     /// plus the signal's number.
     Exited(i32),
 }
@@ -81,7 +81,7 @@ impl ExecProcess {
         self.inputs.clone()
     }
 
-    /// The next output. `None` when the supervisor has ended. Cancel safe.
+    /// The next output. `None` when the supervisor has exited. Cancel safe.
     pub async fn next(&mut self) -> Option<ExecOutput> {
         loop {
             let response = self.frames.next().await.ok().flatten()?;
@@ -112,7 +112,7 @@ async fn write_inputs(
         let mut bytes = Vec::new();
         let mut put = |input| {
             let request = RequestKind::ExecInput(ExecInput { input: Some(input) });
-            // This cannot fail: the pieces are much smaller than the largest frame.
+            // This cannot fail: the chunks are much smaller than the largest frame.
             let _ = put_frame(&Request { id: 1, kind: Some(request) }, &mut bytes);
         };
         match input {

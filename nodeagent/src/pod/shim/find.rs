@@ -1,4 +1,4 @@
-//! Finds the running supervisors in /proc, including those that the agent does not know.
+//! Scans /proc for running pod supervisors (the per-pod shim processes), including those that the agent does not know.
 
 use std::path::Path;
 use std::{fs, io};

@@ -17,7 +17,7 @@ pub fn sandbox_state(state: &protocol::State) -> SandboxState {
     }
 }
 
-/// The end of a run, with the reason that the pod's status shows.
+/// Converts a container exit, with the reason that the pod's status shows.
 #[must_use]
 pub fn ended_of(ended: &protocol::Ended) -> Ended {
     let reason = match ended.exit_code {

@@ -2,7 +2,7 @@
 //! (podshim) is a process that starts and watches the containers of one pod.
 //!
 //! A task for each supervisor owns the connection to it (`connection.rs`), and [`Shim`] is a handle for this
-//! connection. A program that exec starts has a separate connection (`exec.rs`). So a user who reads its output slowly
+//! connection. A command that exec starts has a separate connection (`exec.rs`). So a user who reads its output slowly
 //! delays nothing else.
 //!
 //! A supervisor survives an upgrade of the agent, so it can be older than the agent. It reports a feature level, and
@@ -49,9 +49,9 @@ const CALL_QUEUE: usize = 16;
 /// Maximum number of events that wait for the pod's worker. When the queue is full, the agent stops reading from the
 /// connection, and later events wait in the supervisor.
 const EVENT_QUEUE: usize = 64;
-/// How long the supervisor may take for a request that does not end processes.
+/// How long the supervisor may take for a request that does not stop processes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the supervisor may take to end a pod. Processes can hang in the kernel, and disks can be slow.
+/// How long the supervisor may take to stop a pod. Processes can hang in the kernel, and disks can be slow.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A connection to a running supervisor. Clones share the connection. The connection ends when the last clone is
@@ -73,7 +73,7 @@ struct Inner {
     network: Mutex<Option<Netns>>,
 }
 
-/// A request, and the channel for its answer.
+/// A request, and the channel for its reply.
 struct Call {
     request: RequestKind,
     reply: oneshot::Sender<ResponseKind>,
@@ -117,7 +117,7 @@ pub enum FoundShim {
     Live(Shim, State, mpsc::Receiver<Box<ShimEvent>>),
     /// The supervisor died, and may have left processes or files.
     Dead,
-    /// There was no supervisor, or it has ended properly.
+    /// There was no supervisor, or it has exited cleanly.
     Never,
 }
 
@@ -126,7 +126,7 @@ impl Shim {
     /// directory, which must exist.
     ///
     /// # Errors
-    /// When the supervisor cannot be started or does not answer.
+    /// When the supervisor cannot be started or does not respond.
     pub async fn spawn(
         supervisors: &Supervisors,
         uid: &Uid,
@@ -143,7 +143,7 @@ impl Shim {
         Ok((shim, events))
     }
 
-    /// Finds the supervisor of a pod. A supervisor that runs but does not answer counts as dead, and the cleanup kills
+    /// Finds the supervisor of a pod. A supervisor that runs but does not respond counts as dead, and the cleanup kills
     /// it.
     pub async fn find(paths: &PodPaths) -> FoundShim {
         let began = Instant::now();
@@ -162,7 +162,7 @@ impl Shim {
                 return FoundShim::Dead;
             }
 
-            // The supervisor may be shutting down at this moment, so the agent looks again.
+            // The supervisor may be shutting down at this moment, so the agent checks again.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -232,7 +232,7 @@ impl Shim {
     /// Requests the supervisor's state.
     ///
     /// # Errors
-    /// When the supervisor does not answer.
+    /// When the supervisor does not respond.
     pub async fn state(&self) -> Result<State, ShimError> {
         match self.request("tell its state", RequestKind::State(Empty {}), RESPONSE_TIMEOUT).await? {
             ResponseKind::State(state) => Ok(state),
@@ -255,8 +255,8 @@ impl Shim {
         }
     }
 
-    /// Starts a run of a container, and waits until its program runs. If this run was already started, this returns the
-    /// same answer as the first time.
+    /// Starts a run of a container, and waits until its process runs. If this run was already started, this returns the
+    /// same response as the first time.
     ///
     /// # Errors
     /// See [`ShimError::is_containers_fault`].
@@ -275,10 +275,10 @@ impl Shim {
     }
 
     /// Sends a signal to a container, and SIGKILL to all of its processes after the grace period. Does not wait until
-    /// the container has ended. If the run has already ended or is unknown, this is no error.
+    /// the container has exited. If the run has already exited or is unknown, this is not an error.
     ///
     /// # Errors
-    /// When the supervisor does not answer.
+    /// When the supervisor does not respond.
     pub async fn kill(&self, name: &str, attempt: u32, signal: i32, grace_ms: u64) -> Result<(), ShimError> {
         let kill = Kill { name: name.to_owned(), attempt, signal, grace_ms };
         self.request_without_result("kill the container", RequestKind::Kill(kill), RESPONSE_TIMEOUT).await
@@ -293,7 +293,7 @@ impl Shim {
         self.request_without_result("resize the pod", RequestKind::Resize(resize), RESPONSE_TIMEOUT).await
     }
 
-    /// Drops an ended container from the supervisor's state.
+    /// Drops an exited container from the supervisor's state.
     ///
     /// # Errors
     /// [`ShimError::Refused`] when the container runs. [`ShimError::TooOld`] when the supervisor does not support this.
@@ -303,8 +303,8 @@ impl Shim {
             .await
     }
 
-    /// Kills all processes of the pod, removes the pod's cgroups and ends the supervisor. If the supervisor has already
-    /// ended in this way, this is no error.
+    /// Kills all processes of the pod, removes the pod's cgroups and stops the supervisor. If the supervisor has
+    /// already exited in this way, this is not an error.
     ///
     /// # Errors
     /// When a process or a cgroup of the pod remains.
@@ -336,11 +336,11 @@ impl Shim {
         self.require_level(APPARMOR_SINCE, "AppArmor profiles").is_ok()
     }
 
-    /// Runs a program in a container.
+    /// Runs a command in a container.
     ///
     /// # Errors
-    /// [`ShimError::Refused`] when the container does not run or the program cannot be run. [`ShimError::TooOld`] when
-    /// the program needs a terminal and the supervisor does not support this.
+    /// [`ShimError::Refused`] when the container does not run or the command cannot be run. [`ShimError::TooOld`] when
+    /// the command needs a terminal and the supervisor does not support this.
     pub async fn exec(
         &self,
         name: &str,
@@ -356,7 +356,7 @@ impl Shim {
         self.begin_process("run the program", RequestKind::Exec(exec)).await
     }
 
-    /// Runs a program for a probe. When the program ends, the supervisor kills the processes that it has left behind.
+    /// Runs a command for a probe. When the command exits, the supervisor kills the processes that it has left behind.
     /// An older supervisor does not do this.
     ///
     /// # Errors
@@ -374,7 +374,7 @@ impl Shim {
     }
 
     /// Connects to the output of a container's first process, and to its input if that is open. Dropping the result
-    /// does not end the process.
+    /// does not kill the process.
     ///
     /// The output begins now. With `from_start` it includes the earlier output, if the supervisor still keeps that for
     /// the first client that attaches.
@@ -407,9 +407,9 @@ impl Shim {
 }
 
 /// Whether the supervisor in a pod's run directory may keep its containers running when the node loses contact with the
-/// API servers. A deadline prevents that: it is the time at which the supervisor ends the pod unless the pod's lease is
-/// renewed. Returns `true` if the supervisor is too old for deadlines, if its sandbox was created without a deadline,
-/// or if it lives and has no readable state by `wait_until`. Blocks while a supervisor starts.
+/// API servers. A deadline prevents that: it is the time at which the supervisor kills the pod unless the pod's lease
+/// is renewed. Returns `true` if the supervisor is too old for deadlines, if its sandbox was created without a
+/// deadline, or if it is alive and has no readable state by `wait_until`. Blocks while a supervisor starts.
 #[must_use]
 pub fn lacks_deadline(dir: &Path, wait_until: Instant) -> bool {
     loop {
@@ -430,7 +430,7 @@ pub fn lacks_deadline(dir: &Path, wait_until: Instant) -> bool {
 }
 
 /// Reads the events that a dead supervisor has left on disk, so that the agent can report the true exit codes. A
-/// supervisor reports a container's end only when its output is complete, so this also reads the ends that were not
+/// supervisor reports a container's exit only when its output is complete, so this also reads the exits that were not
 /// reported yet.
 #[must_use]
 pub fn unread_events(paths: &PodPaths) -> Vec<ShimEvent> {

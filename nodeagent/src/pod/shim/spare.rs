@@ -3,7 +3,7 @@
 //!
 //! There is at most one spare, and the agent starts a new one only when it is creating nothing else. When many pods
 //! start at the same time, one of them gets the spare, and for each of the others the agent starts a new supervisor. A
-//! spare ends when the agent closes its socket, so it never outlives the agent.
+//! spare exits when the agent closes its socket, so it never outlives the agent.
 
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
@@ -93,7 +93,7 @@ impl Spare {
 async fn start(podshim: &Program, pods: &Path) -> std::io::Result<ReadySpare> {
     let (agent_end, spare_end) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
     // When a pod takes the spare, the spare overwrites its own command line with the pod's arguments. An argument of
-    // blanks reserves the space for the longest such command line.
+    // spaces reserves the space for the longest such command line.
     let padding_bytes = pods.as_os_str().len() + 2 * UID_BYTES + 256;
     let child = tokio::process::Command::new(podshim.executable())
         .arg0(podshim.name())
@@ -106,7 +106,7 @@ async fn start(podshim: &Program, pods: &Path) -> std::io::Result<ReadySpare> {
         .spawn()?;
     let pid = child.id();
 
-    // The runtime reaps the process when it ends. Dropping the handle does not kill it.
+    // The runtime reaps the process when it exits. Dropping the handle does not kill it.
     drop(child);
     let wait_task = tokio::task::spawn_blocking(move || {
         let network = wait_until_ready(&agent_end)?.map(Netns::open_socket_ahead);

@@ -41,8 +41,8 @@ pub(super) async fn ensure(supervisors: &Supervisors, uid: &Uid, dir: &Path) -> 
     let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = open.map_err(file_error("create", &path))?;
 
-    // The lock ends only when the last descriptor of the open file is closed. So the supervisor's copy keeps it after
-    // this function has closed `file`.
+    // The lock is released only when the last descriptor of the open file is closed. So the supervisor's copy keeps it
+    // after this function has closed `file`.
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Ok(None),
@@ -69,7 +69,7 @@ pub(super) async fn ensure(supervisors: &Supervisors, uid: &Uid, dir: &Path) -> 
         .stderr(Stdio::from(error_log))
         .spawn();
 
-    // The runtime reaps the process when it ends. Dropping the handle does not kill it.
+    // The runtime reaps the process when it exits. Dropping the handle does not kill it.
     child.map_err(file_error("start", supervisors.podshim.name()))?;
     Ok(None)
 }
@@ -80,7 +80,7 @@ pub(super) fn error_log(dir: &Path) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The reason why a new supervisor has ended: the last line of the error log, or `error` if the supervisor wrote
+/// The reason why a new supervisor has exited: the last line of the error log, or `error` if the supervisor wrote
 /// nothing. The log before `log_offset` is from earlier supervisors.
 pub(super) async fn exit_reason(dir: &Path, log_offset: usize, error: ShimError) -> ShimError {
     if !matches!(error, ShimError::Gone(_)) {
@@ -125,7 +125,7 @@ mod tests {
     async fn a_supervisor_that_cannot_begin_says_why() {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join(ERROR_LOG), "that of one before\n").expect("write");
-        // A shell does not know these options. It writes an error message and ends.
+        // A shell does not know these options. It writes an error message and exits.
         let supervisors = Supervisors::new(Program::plain("/bin/sh".into()), "/bin/pause".into(), "minipod".to_owned());
         let spawned = Shim::spawn(&supervisors, &Uid("u".to_owned()), dir.path()).await;
         let error = spawned.expect_err("it has ended").to_string();

@@ -12,7 +12,7 @@ use super::spare::Spare;
 use crate::manifest::Uid;
 use crate::pod::step_permits::StepPermits;
 
-/// Pause after a pod has taken the spare supervisor, and between two checks whether the agent may start the next one.
+/// Delay after a pod has taken the spare supervisor, and between two checks whether the agent may start the next one.
 const SPARE_DELAY: Duration = Duration::from_millis(100);
 
 /// The data that the supervisors of all pods have in common, and the spare supervisor.
@@ -25,7 +25,7 @@ pub struct Supervisors {
 }
 
 impl Supervisors {
-    /// `podshim` is the supervisor's program. `pause` is the program of the infra container, whose process holds the
+    /// `podshim` is the supervisor's binary. `pause` is the binary of the infra container, whose process holds the
     /// pod's namespaces. `cgroup_root` is the name of the cgroup that contains all pods.
     #[must_use]
     pub fn new(podshim: Program, pause: PathBuf, cgroup_root: String) -> Self {
@@ -53,8 +53,7 @@ impl Supervisors {
     /// directories of all pods. Never returns.
     ///
     /// The agent starts a new spare only while it creates nothing for any pod. Otherwise the spare would take processor
-    /// time from a pod that is starting. Pods that are ending do not delay the spare, because their end can take
-    /// minutes.
+    /// time from a pod that is starting. Terminating pods do not delay the spare, because termination can take minutes.
     pub async fn maintain_spare(&self, pods: &Path, steps: &StepPermits) {
         loop {
             if !steps.is_creating() {

@@ -1,8 +1,10 @@
-//! Finds out how a pod fares with a new version of a helper. The API server judges releases by that. Pure.
+//! Observes whether a pod stays healthy with a new version of an injected sidecar. The API server uses the report
+//! (`PodHelperWatch`) to continue or roll back the Sidecar's rollout; its field `harm` describes a regression. This
+//! module does no I/O.
 //!
-//! A *watch* notes which containers are well when the change begins. From then on their crashes count. Their probes
-//! count once the version runs alone, because until then the old version may answer them, or none. All times are on the
-//! boot clock and in the pod's record, so a restart of the agent loses nothing.
+//! An *observation* records which containers are healthy when the update begins, and counts their crashes from then on.
+//! Their probes only count once the new version runs alone, because until then the old version may serve them, or
+//! neither. All times are on the boot clock and saved in the pod's record, so they survive a restart of the agent.
 
 mod subject;
 #[cfg(test)]
@@ -21,17 +23,18 @@ use crate::pod::probe::{OBSERVED_PERIOD_MS, Probes};
 pub use subject::ProbeSample;
 use subject::{LONGEST_SERIES_MS, PriorFailures, Subject, recent_crash, start_allowance_ms};
 
-/// The deadline of a version that names none.
+/// The deadline of a version that specifies none.
 const DEFAULT_DEADLINE_MS: u64 = 120_000;
-/// The usual ends of a run that has failed its liveness probe: a clean exit, SIGKILL and SIGTERM.
+/// The usual exit codes of a container that has failed its liveness probe: a clean exit, SIGKILL and SIGTERM.
 const EXIT_CODES_OF_KILL: [i32; 3] = [0, 137, 143];
-/// The API server allows a new app so many exits. The watch goes on, so that the pod does not sleep before its result.
+/// The API server tolerates this many restarts of a newly started app. The observation continues meanwhile, so that the
+/// pod is not put to sleep before there is a result.
 const TOLERATED_STARTUP_RESTARTS: u8 = 2;
 
 /// A pod at one moment.
 #[derive(Clone, Copy)]
 pub struct PodSnapshot<'a> {
-    /// The pod, with run names.
+    /// The pod, with versioned container names for its injected sidecars.
     pub pod: &'a Pod,
     /// The planner's view of it.
     pub spec: &'a PodSpecView,
@@ -45,13 +48,14 @@ pub struct PodSnapshot<'a> {
     pub now_wall_ms: u64,
 }
 
-/// The watches of one pod.
+/// The observations of one pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Observations {
-    /// By the version's run name.
+    /// Keyed by versioned container name.
     versions: BTreeMap<String, Box<Observation>>,
-    /// The last run of each container whose crash was a helper's harm. It is no excuse for the next version.
+    /// For each container, the last run whose crash was blamed on a sidecar. It does not count as a prior failure when
+    /// the next version is observed.
     blamed_runs: BTreeMap<String, u32>,
 }
 
@@ -63,14 +67,14 @@ struct Observation {
     subjects: BTreeMap<String, Subject>,
     /// When all probes had passed for the first time.
     passed_ms: Option<u64>,
-    /// When the watch ends, unless `report.passed` changes.
+    /// When the observation period ends, unless `report.passed` changes.
     end_ms: u64,
     report: PodHelperWatch,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Stage {
-    /// The node prepares the version, which cannot harm the pod.
+    /// The node is still preparing the version, so it cannot affect the pod yet.
     #[default]
     Before,
     Changing,
@@ -97,7 +101,7 @@ impl Observations {
         self.versions.is_empty() && self.blamed_runs.is_empty()
     }
 
-    /// Begins, advances and ends the watches. Returns whether anything has changed.
+    /// Starts, advances and finishes the observations. Returns whether anything has changed.
     pub fn update(&mut self, snapshot: PodSnapshot<'_>) -> bool {
         let to_observe = || snapshot.pod.spec().current_helpers().filter(|injected| injected.watch_seconds > 0);
         let count = self.versions.len();
@@ -169,7 +173,7 @@ impl Observations {
         }
     }
 
-    /// Takes the outcome of a container's probe. Returns whether a watch has counted it.
+    /// Records the outcome of a container's probe. Returns whether an observation counted it.
     pub fn record_probe(&mut self, container: &str, probed: ProbeSample<'_>) -> bool {
         let mut has_counted = false;
         for (version, observation) in &mut self.versions {
@@ -185,7 +189,7 @@ impl Observations {
                 PriorFailures::Everything if !subject.fails_since_change() => {
                     observation.exclude_as_unhealthy(container)
                 }
-                // If it hangs for its own reasons, the restart cures it.
+                // If it hangs for unrelated reasons, the restart will fix that.
                 PriorFailures::Everything if subject.hangs() => {}
                 _ => observation.end_with(harm),
             }
@@ -194,7 +198,7 @@ impl Observations {
         has_counted
     }
 
-    /// Takes the end of a container's run. `crash` says how it has ended, if that was its own fault.
+    /// Records a container's exit. `crash` describes it if the container itself failed.
     pub fn record_termination(&mut self, container: &str, attempt: u32, crash: Option<&str>) {
         for (version, observation) in
             self.versions.iter_mut().filter(|(_, observation)| observation.stage != Stage::Before)
@@ -234,13 +238,13 @@ impl Observations {
         self.versions.values().map(Box::as_ref).filter(|observation| matches!(observation.stage, Stage::Alone { .. }))
     }
 
-    /// When the next watch ends. `None` if none counts probes.
+    /// When the next observation period ends. `None` if no observation is counting probes.
     #[must_use]
     pub fn end_ms(&self) -> Option<u64> {
         self.counting().map(|observation| observation.end_ms).min()
     }
 
-    /// Whether a watch waits for the probes of this container.
+    /// Whether an observation waits for the probes of this container.
     #[must_use]
     pub fn awaits(&self, container: &str) -> bool {
         self.counting()

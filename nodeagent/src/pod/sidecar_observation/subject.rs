@@ -1,4 +1,5 @@
-//! Counts the probes of one container in a watch.
+//! Tracks the probe results of one container (the *subject*) while the node agent observes a pod after an update of an
+//! injected sidecar. The aim is to distinguish regressions from failures that predate the update.
 
 use minipod_proto::v1::{Container, PodSpec, Probe};
 use serde::{Deserialize, Serialize};
@@ -8,9 +9,10 @@ use crate::pod::probe::{Kind, Probes, failure_threshold};
 
 /// A series of equal outcomes that lasts this long is complete, however high the probe's threshold is.
 pub(super) const LONGEST_SERIES_MS: u64 = 60_000;
-/// Shorter failures are no harm: a helper without a probe is ready before it listens, and the app has to connect again.
+/// Shorter failures are not regressions: a sidecar without a probe is ready before it listens, and the app has to
+/// reconnect.
 const MIN_REGRESSION_MS: u64 = 10_000;
-/// The bounds of the time after a crash in which the next one is expected.
+/// Bounds for the window after a crash in which another crash counts as a recurrence.
 const MIN_RELAPSE_MS: u64 = 60_000;
 const MAX_RELAPSE_MS: u64 = 600_000;
 
@@ -25,7 +27,8 @@ pub struct ProbeSample<'a> {
     pub failure: Option<&'a str>,
 }
 
-/// The failures that a ready container has had shortly before the change. If they come again, it was sick.
+/// The kinds of failure that a ready container had shortly before the update. If they recur, it was already unhealthy,
+/// and the update is not blamed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum PriorFailures {
     #[default]
@@ -34,7 +37,7 @@ pub(super) enum PriorFailures {
     Everything,
 }
 
-/// A container that a watch looks at.
+/// A container under observation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Subject {
@@ -59,7 +62,8 @@ struct Series {
     has_passed: bool,
     /// Whether the probe has succeeded right before the change, and not since.
     worked_only_before: bool,
-    /// The first failure since the probe has last passed. Each later text would cost a write of the pod.
+    /// The first failure message since the probe last passed. Tracking later messages would cost a pod status update
+    /// each.
     failing: Option<String>,
 }
 
@@ -72,7 +76,7 @@ impl Subject {
         Self { name: name.to_owned(), was_ready, prior_failures: PriorFailures::Nothing, readiness, liveness }
     }
 
-    /// Notes the outcomes right before the change.
+    /// Records the probe outcomes from just before the update.
     pub fn record_baseline(&mut self, probes: &Probes) {
         for (kind, series) in [(Kind::Readiness, &mut self.readiness), (Kind::Liveness, &mut self.liveness)] {
             if let Some(series) = series {
@@ -81,7 +85,7 @@ impl Subject {
         }
     }
 
-    /// Whether a probe has worked until the change, and has only failed since. An earlier crash does not excuse that.
+    /// Whether a probe passed until the update and has only failed since. An earlier crash does not explain that.
     pub fn fails_since_change(&self) -> bool {
         self.readiness.iter().chain(&self.liveness).any(|it| it.worked_only_before && it.failing.is_some())
     }
@@ -91,7 +95,7 @@ impl Subject {
         self.liveness.as_ref().is_some_and(|series| series.count > 0 && !series.is_success)
     }
 
-    /// Returns the harm, if the probe has now failed for good.
+    /// Describes the regression, if the probe has now failed conclusively.
     pub fn count(&mut self, ProbeSample { kind, began_ms, failure }: ProbeSample<'_>) -> Option<String> {
         let series = match kind {
             Kind::Readiness => self.readiness.as_mut()?,
@@ -143,7 +147,7 @@ pub(super) fn recent_crash(state: &ObservedContainer, now_wall_ms: u64) -> Optio
     (is_crash && now_wall_ms.abs_diff(run.started_wall_ms) < relapse_ms).then_some(previous)
 }
 
-/// The longest time that the probes give one of a pod's containers for its start.
+/// The longest startup time that the probes allow any of the pod's containers.
 pub(super) fn start_allowance_ms(spec: &PodSpec) -> u64 {
     let seconds = |probe: &Probe| {
         probe.period_seconds.saturating_mul(probe.failure_threshold).saturating_add(probe.initial_delay_seconds)

@@ -1,4 +1,5 @@
-//! Timelines of a pod that gets a new version of its helper, with the real schedule of probes.
+//! Tests the observation period after an update of an injected sidecar, on simulated timelines with the real probe
+//! schedule.
 
 use minipod_proto::v1::{Container, PodHelperStatus, Probe};
 
@@ -9,10 +10,10 @@ use crate::pod::plan::model::Ended;
 use crate::pod::probe::{self, Gate, Outcome, ProbeEffect};
 use crate::pod::spec_view::pod_spec_view;
 
-/// Each row has the period and the threshold of the app's readiness probe, the events with their seconds, and each
-/// report with its second. The pod gets version 2 at 100. That starts at 103, and version 1 ends at 105. `over` is the
-/// end of the watch, from when the pod may sleep. `live` adds an equal liveness probe, which passes while the app is
-/// only `unready`.
+/// Each row has the period and threshold of the app's readiness probe, the events, and the expected reports, with times
+/// in seconds. The pod gets version 2 at 100, which starts at 103, and version 1 exits at 105. `harm` is a regression,
+/// and `sick` means already unhealthy. `over` is the end of the observation, after which the pod may sleep. `live` adds
+/// an identical liveness probe, which passes while the app is only `unready`.
 const CASES: &str = "
     -      |                              | 105 passed, 135 passed over
     10 3   |                              | 130 passed, 160 passed over

@@ -1,5 +1,6 @@
-//! Waits until the app of a new pod listens behind a proxy. The proxy has the Service's port, and would answer a
-//! waiting client with an error. Such an app often listens only on 127.0.0.1, so the agent looks at its sockets.
+//! Waits until the app in a new pod of a sleep-enabled workload is listening behind its sidecar proxy. The proxy owns
+//! the Service's port, and would return an error to a client that is waiting for the wake-up. Such an app often listens
+//! only on 127.0.0.1, so the agent inspects its sockets.
 
 use std::time::{Duration, Instant};
 
@@ -53,7 +54,7 @@ fn declared_listener(app: &Container, service_ports: &[u16]) -> Option<Listener>
 }
 
 impl Worker {
-    /// Ends when the present runs of the apps listen, or have had their time.
+    /// Resolves when the app containers are listening, or have timed out.
     pub(super) fn until_apps_listen(&self, service_ports: &[u16]) -> impl Future<Output = ()> + use<> {
         let mut listeners = awaited(self.pod.spec(), service_ports);
         for name in listeners.iter_mut().flat_map(|listener| &mut listener.containers) {

@@ -1,16 +1,16 @@
-//! Counts the ends of containers and the starts of pods with a user namespace, for the kubelet's metrics.
+//! Counts container exits and the starts of pods with a user namespace, for the kubelet-compatible metrics.
 
 use super::Worker;
 use crate::pod::plan::model::{Kind, Run, Step};
 
 impl Worker {
-    /// Counts the end of the container's newest run.
+    /// Counts the exit of the container's newest run.
     pub(super) fn count_end(&self, name: &str) {
         let Some(ended) = self.observed.container(name).run.as_ref().and_then(Run::ended) else { return };
         let container_type = match self.spec.container(name).map(|container| container.kind) {
             Some(Kind::App) => "container",
             Some(Kind::Debug) => "ephemeral_container",
-            // Only the version of a helper can leave the spec.
+            // Only a version of an injected sidecar can disappear from the spec.
             Some(Kind::Init | Kind::Sidecar) | None => "init_container",
         };
 

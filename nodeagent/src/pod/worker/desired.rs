@@ -22,11 +22,11 @@ use crate::security::sysctls;
 const DRAIN_MS: u64 = 2_000;
 /// The longest drain time. The drain time grows up to this if the cluster is slow to remove the endpoint.
 const LONGEST_DRAIN_MS: u64 = 15_000;
-/// How often a draining pod looks whether it is still an endpoint.
+/// How often a draining pod checks whether it is still an endpoint.
 pub(super) const DRAIN_CHECK_MS: u64 = 500;
 
-/// The drain time of a pod that is still an endpoint of its own node after `passed_ms`. The slower this node is, the
-/// further the others can be behind it. So they get the same time once more.
+/// The drain time of a pod that this node still treats as an endpoint after `passed_ms`. The slower this node is, the
+/// further the others may lag behind it, so they get the same amount of time again.
 pub(super) fn drain_ms(passed_ms: u64, grace_ms: u64) -> u64 {
     (passed_ms + passed_ms.max(DRAIN_MS)).min(LONGEST_DRAIN_MS).min(grace_ms / 2)
 }
@@ -152,8 +152,8 @@ impl Worker {
         sysctls::rejection(&self.pod, &security.allowed_sysctls)
     }
 
-    /// Ends the pod if somebody else has set a terminal phase in the API server. Such a phase is final, and for the
-    /// scheduler the pod's resources are already free.
+    /// Terminates the pod if somebody else has set a terminal phase in the API server. Such a phase is final, and for
+    /// the scheduler the pod's resources are already free.
     fn adopt_terminal_phase(&mut self, now: (u64, u64)) {
         if self.observed.terminal.is_some() || !self.pod.is_terminal() {
             return;
@@ -199,7 +199,7 @@ impl Worker {
     }
 }
 
-/// The beginning and the length of the pod's grace period, if the pod has to end. `None` if the pod is not being
+/// The beginning and the length of the pod's grace period, if the pod has to terminate. `None` if the pod is not being
 /// deleted.
 fn deletion_of(pod: &Pod, is_deleted: bool, now_ms: u64) -> Option<Deletion> {
     let meta = pod.metadata.as_ref();
@@ -214,7 +214,7 @@ fn deletion_of(pod: &Pod, is_deleted: bool, now_ms: u64) -> Option<Deletion> {
     Some(Deletion { since_ms: now_ms, grace_ms: grace_ms(seconds), drain_ms: 0 })
 }
 
-/// Chooses the deletion that ends earlier. A later request can end the pod sooner, but never later.
+/// Chooses the deletion with the earlier deadline. A later request can shorten the grace period, but never extend it.
 fn earlier_deletion(old: Option<Deletion>, new: Option<Deletion>) -> Option<Deletion> {
     let ends_ms = |deletion: Deletion| deletion.since_ms.saturating_add(deletion.grace_ms);
     match (old, new) {

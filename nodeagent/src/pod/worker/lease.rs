@@ -1,5 +1,5 @@
-//! Follows the *lease* of a pod that moves when its node is lost: the API server's permission to run until a deadline.
-//! The worker (the pod's task) writes each new deadline into a file for the supervisor, the process that ends the
+//! Tracks the *lease* of a pod that moves when its node is lost: the API server's permission to run until a deadline.
+//! The worker (the pod's task) writes each new deadline into a file for the supervisor, the process that kills the
 //! containers at that time. The worker also sets `observed.lease_until_ms`, so that the planner starts no container
 //! after the deadline.
 
@@ -24,7 +24,7 @@ impl Lease {
 }
 
 impl Worker {
-    /// Asks for a lease while the pod can have processes, and saves each new deadline for the supervisor.
+    /// Requests a lease while the pod can have processes, and saves each new deadline for the supervisor.
     pub(super) fn sync_lease(&mut self) {
         if self.is_ending() && self.observed.shim == Shim::Absent {
             self.lease.0 = None;

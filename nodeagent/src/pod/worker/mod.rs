@@ -1,5 +1,5 @@
-//! The worker: the task of one pod. In a loop it plans the next steps, starts them, reports the pod's status and waits
-//! for the next event.
+//! The pod worker: the node agent's task for one pod. In a loop it plans the next steps, starts them, reports the pod's
+//! status and waits for the next event.
 //!
 //! The worker owns the whole state of its pod. Steps run as separate tasks and return their outcome to the worker. So
 //! the state needs no lock, and the same step never runs twice at the same time. [`crate::pod::plan`] decides which
@@ -97,7 +97,7 @@ struct Worker {
     start_inputs: watch::Receiver<()>,
     probes: RunningProbes,
     sleep: SleepTracker,
-    /// The old versions of helpers that wait until Services have left their ports.
+    /// Old versions of injected sidecars that keep running until Services stop routing to their ports.
     drains: Vec<sidecars::Drain>,
     reports: Reports,
     /// The state that other tasks can see.
@@ -115,9 +115,9 @@ enum Event {
     AgentExiting,
 }
 
-/// Why a worker has ended.
+/// Why a worker has exited.
 enum WorkerExit {
-    /// The agent ends. The pod keeps running.
+    /// The agent is exiting. The pod keeps running.
     AgentExiting,
     /// Nothing of the pod is left.
     PodRemoved {
@@ -160,7 +160,7 @@ impl Worker {
         }
     }
 
-    /// Runs until nothing of the pod is left, or until the agent ends.
+    /// Runs until nothing of the pod is left, or until the agent exits.
     async fn run(&mut self) -> WorkerExit {
         self.load_state().await;
         if !self.work().await {
@@ -211,7 +211,7 @@ impl Worker {
             // state.
             Some(run.attempt)
         } else if observed.previous.as_ref().is_some_and(|ended| ended.reason == REPLACED) {
-            // Another version of the helper has run since then.
+            // Another version of this injected sidecar has run in between.
             None
         } else {
             run.attempt.checked_sub(1)
@@ -285,7 +285,7 @@ impl Worker {
         self.update_sleep_settings(self.reports.arrived_at.is_some());
     }
 
-    /// Reads the record of the previous agent. A record of an earlier release is completed and saved at once, before a
+    /// Reads the record of the previous agent. A record from an older version is migrated and saved at once, before a
     /// newer spec replaces the one that it belongs to.
     fn load_record(&mut self, dir: &Path) {
         self.record = Record::load(dir);
@@ -301,7 +301,7 @@ impl Worker {
         }
     }
 
-    /// The worker's loop. Returns `true` when nothing of the pod is left, and `false` when the agent ends.
+    /// The worker's loop. Returns `true` when nothing of the pod is left, and `false` when the agent exits.
     async fn work(&mut self) -> bool {
         loop {
             let now_ms = boot_ms();
@@ -401,7 +401,7 @@ impl Worker {
         }
     }
 
-    /// Handles an event. Returns `false` when the agent ends.
+    /// Handles an event. Returns `false` when the agent exits.
     async fn handle(&mut self, event: Event) -> bool {
         match event {
             Event::AgentExiting => return false,
@@ -430,12 +430,12 @@ impl Worker {
         }
     }
 
-    /// Whether the pod is ending or has ended, so that none of its containers starts again.
+    /// Whether the pod is terminating or finished, so that none of its containers starts again.
     fn is_ending(&self) -> bool {
         self.spec.deletion.is_some() || self.observed.terminal.is_some()
     }
 
-    /// Whether the pod's processes have to end, permanently or until the machine has booted again.
+    /// Whether the pod's processes have to stop, permanently or until the machine has booted again.
     fn is_stopping(&self) -> bool {
         self.is_ending() || self.spec.shutdown_ms.is_some()
     }

@@ -1,4 +1,4 @@
-//! Applies the outcomes of steps, and the starts and ends of containers, to the pod's state.
+//! Applies the outcomes of steps, and the starts and exits of containers, to the pod's state.
 //!
 //! A step is one action for the pod, such as creating its sandbox (the namespaces that its containers share). The
 //! supervisor is the process that runs the pod's containers. A run is one start of a container.
@@ -25,10 +25,10 @@ use crate::pod::plan::{LEASE_EXPIRED, shutdown};
 use crate::pod::shim::ShimError;
 use crate::volumes::VolumeError;
 
-/// The time between two looks at a volume that waits for an upload.
+/// How often to poll a volume that is waiting for an upload.
 const UPLOAD_CHECK_MS: u64 = 10_000;
 
-/// Numbers of consecutive failures, from which the delays before the next attempts follow.
+/// Consecutive failure counts, which determine the back-off delays.
 #[derive(Default)]
 pub(super) struct Failures {
     /// Failures of each step. The keys come from [`Step::without_grace`].
@@ -39,9 +39,9 @@ pub(super) struct Failures {
     pub volume_images: u32,
     /// The last error of a volume.
     volume_error: String,
-    /// The number of consecutive sandboxes that ended before a container ran in them.
+    /// The number of consecutive sandboxes that died before a container ran in them.
     pub sandboxes: u32,
-    /// Whether the metrics have the pod's newest start, and no failure of it yet.
+    /// Whether the metrics have counted the pod's latest start, but not yet as failed.
     pub is_start_counted: bool,
 }
 
@@ -51,8 +51,8 @@ impl Worker {
         // worker has ignored it and has to handle it now.
         let died = step == Step::StopSandbox && outcome.is_err() && self.supervisor.events.is_none();
 
-        // A supervisor that does not answer would block the pod's end forever. So the worker connects again, and treats
-        // the supervisor as dead if it still does not answer.
+        // A supervisor that does not respond would block the pod's termination forever. So the worker connects again,
+        // and treats the supervisor as dead if it still does not respond.
         let hangs = self.is_stopping()
             && self.observed.shim == ShimState::Up
             && matches!(outcome, Err(StepError::Shim(ShimError::Timeout { .. })));
@@ -162,7 +162,7 @@ impl Worker {
         }
     }
 
-    /// Notes that a sandbox was created, unless the event of its end came first.
+    /// Records that a sandbox was created, unless its exit event arrived first.
     fn record_sandbox(&mut self, attempt: u32) {
         if attempt <= self.observed.sandbox_attempt {
             return;
@@ -204,16 +204,16 @@ impl Worker {
         let is_newest_run = !is_ending && observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
         let spec = if is_newest_run { self.spec.container(name) } else { None };
 
-        // Whether the run no longer fits the container's image or resources. Then the container starts again, even if
-        // this agent has not ended the run: the agent may have ended it because of the change before its own restart.
+        // Whether the run no longer matches the container's image or resources. If so, the container restarts even if
+        // this agent process did not stop it, because the previous one may have.
         let changed = spec.is_some_and(|container| restart_reason(container, observed).is_some());
 
-        // A container that was ended because of a failed probe has not finished its work, even if it exits with 0. It
+        // A container that was killed because of a failed probe has not finished its work, even if it exits with 0. It
         // starts again unless its policy is `Never`, as with the kubelet.
         let is_cut_short = observed.pending_kill.is_some()
             && spec.is_some_and(|container| container.restart != RestartPolicy::Never && !container.restarts(&ended));
 
-        // The supervisor ends a pod whose lease (the API server's permission to run) has expired. This is not the
+        // The supervisor kills a pod whose lease (the API server's permission to run) has expired. This is not the
         // container's fault, so the container starts again whatever its restart policy is, as it would on another node.
         let is_expired = !is_ending && ended.reason == LEASE_EXPIRED;
         let is_by_shutdown = self.spec.shutdown_ms.is_some() && matches!(ended.reason.as_str(), "Completed" | "Error");
@@ -271,7 +271,7 @@ impl Worker {
     }
 
     /// Marks the runs after which a container starts again, whatever the exit code was. Call this when the runs come
-    /// from the pod's status in the API server, which has only the reason of each end.
+    /// from the pod's status in the API server, which has only the reason of each exit.
     pub(super) fn restore_restarts(&mut self) {
         for container in &self.spec.containers {
             let run = self.observed.containers.get_mut(&container.name).and_then(|observed| observed.run.as_mut());
@@ -359,7 +359,7 @@ impl Worker {
             }
         };
 
-        // A volume waits for one thing after the other, and `minictl why` shows the newest event.
+        // A volume can be blocked by several causes in turn, and `minictl why` shows the latest event.
         let has_new_reason = matches!(error, StepError::Volume(_)) && self.failures.volume_error != text;
         if has_new_reason {
             self.failures.volume_error.clone_from(&text);

@@ -1,6 +1,6 @@
-//! Runs the probes of the pod's containers, and handles the results of probes and hooks. If a run has to end because of
-//! such a result, or because its image or resources have changed, the run gets a [`PendingKill`]. The planner then ends
-//! the run. A run is one start of a container.
+//! Runs the probes of the pod's containers, and handles the results of probes and hooks. If a run has to stop because
+//! of such a result, or because its image or resources have changed, the run gets a [`PendingKill`]. The planner then
+//! stops the run. A run is one start of a container.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use crate::pod::probe::perform::{Target, probe as perform_probe};
 use crate::pod::probe::{Gate, Kind, Outcome, ProbeEffect, Probes};
 use crate::pod::sidecar_observation::ProbeSample;
 
-/// While the pod is frozen, the worker looks this often whether it may probe again.
+/// While the pod is frozen, the worker checks this often whether it may probe again.
 const FROZEN_CHECK_MS: u64 = 100;
 
 /// The probes of the pod's containers.
@@ -47,7 +47,7 @@ impl Worker {
             return None;
         }
 
-        // With cgroup version 1, the program of a probe would not be frozen.
+        // With cgroup version 1, the process of an exec probe would not be frozen.
         if self.host.freezer.has_disturbed(&self.uid.0) {
             return Some(boot_ms() + FROZEN_CHECK_MS);
         }
@@ -118,7 +118,7 @@ impl Worker {
         self.count_probe(result);
         let kind = kind.as_str();
 
-        // A probe that always fails must not create events without end. So in a series of equal results, only the 1st,
+        // A probe that always fails must not create events indefinitely. So in a series of equal results, only the 1st,
         // 2nd, 3rd, 4th, 8th, 16th and so on get an event.
         let has_event = count <= 3 || count.is_power_of_two();
         match outcome {
@@ -153,7 +153,8 @@ impl Worker {
         self.save();
     }
 
-    /// The failure of an extra probe has no effect on its container, but it does count against a new helper.
+    /// A failed extra probe (one outside the regular schedule) does not affect its container, but does count against a
+    /// new sidecar version.
     fn report_to_observations(&mut self, ProbeResult { name, attempt, kind, outcome, took }: &ProbeResult) {
         if self.record.observations.end_ms().is_none() || self.is_stopping() {
             return;
@@ -189,10 +190,10 @@ impl Worker {
         &mut self.observed.containers.entry(name.to_owned()).or_default().health
     }
 
-    /// Marks the container's newest run with a `PendingKill`, so that the planner ends the run. If `grace_ms` is
+    /// Marks the container's newest run with a `PendingKill`, so that the planner stops the run. If `grace_ms` is
     /// `None`, the run has the pod's grace period.
     fn request_kill(&mut self, name: &str, why: String, grace_ms: Option<u64>) {
-        // If the pod is already ending, the run ends with it.
+        // If the pod is already terminating, the container stops with it.
         if self.is_stopping() {
             return;
         }
@@ -208,7 +209,7 @@ impl Worker {
         observed.pending_kill = Some(PendingKill { why, deadline_ms });
     }
 
-    /// Ends the runs that need a restart to get their new image or new resources.
+    /// Stops the runs that need a restart to get their new image or new resources.
     pub(super) fn stop_outdated_runs(&mut self) {
         if self.is_stopping() {
             return;

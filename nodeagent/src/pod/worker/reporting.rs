@@ -194,7 +194,7 @@ impl Worker {
         let starting = || self.observed.in_flight.iter().any(|step| matches!(step, Step::StartContainer { .. }));
 
         match reported {
-            // The agent ends soon, and waits only for reports in the outbox.
+            // The agent exits soon, and waits only for reports in the outbox.
             _ if self.spec.shutdown_ms.is_some() => false,
             None if status.phase == "Pending" => self.reports.arrived_at.is_some(),
             Some(reported) if !is_urgent_change(reported, status) => true,

@@ -1,5 +1,5 @@
-//! Follows a resize from its beginning to its end, and tells users about both. [`crate::pod::plan::resize`] decides
-//! the steps.
+//! Tracks an in-place pod resize in the pod's worker, and records events when it starts and completes.
+//! [`crate::pod::plan::resize`] decides the steps.
 
 use minipod_proto::resize::{INFEASIBLE, pending};
 use minipod_proto::v1::Pod;
@@ -10,8 +10,7 @@ use crate::pod::plan::model::{ContainerSpecView, PodSpecView, Resources, Step};
 use crate::pod::plan::resize::{is_in_progress, pod_differs};
 
 impl Worker {
-    /// Records an event if a resize begins to wait, or waits for another reason. Call this before `new` replaces
-    /// `self.pod`.
+    /// Records an event if a resize becomes pending, or the reason changes. Call this before `new` replaces `self.pod`.
     pub(super) fn report_pending_resize(&self, new: &Pod) {
         let Some(condition) = pending(new) else { return };
         if pending(&self.pod).is_some_and(|old| old.reason == condition.reason && old.message == condition.message) {
@@ -42,13 +41,13 @@ impl Worker {
         self.observed.blocked.retain(|step, _| !matches!(step, Step::Resize { .. }));
         self.failures.steps.retain(|step, _| !matches!(step, Step::Resize { .. }));
 
-        // The planner would take this change for one that the pod's helpers cause.
+        // The planner would otherwise attribute this change to the pod's injected sidecars.
         if is_pod_resized && pod_differs(&self.spec, &self.observed) {
             self.set_resizing(true);
         }
     }
 
-    /// Notes whether a resize has begun or has ended.
+    /// Records whether a resize has started or completed.
     pub(super) fn update_resize_state(&mut self) {
         self.set_resizing(is_in_progress(&self.spec, &self.observed));
     }

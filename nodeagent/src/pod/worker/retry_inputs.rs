@@ -22,7 +22,7 @@ use crate::volumes::fill::{volumes_to_fill, whole_mounts};
 pub(super) struct RetryInputs {
     /// The id of each image that the attempt needs. `None` for an image that the node does not have.
     images: Vec<Option<Digest>>,
-    /// The versions of those images that belong to the cluster, with their keepers.
+    /// For cluster images (loaded with `minictl image load`), their versions and replica holders.
     versions: Vec<NamedVersion>,
     /// The objects that the pod refers to, such as ConfigMaps and Secrets.
     sources: KnownObjects,
@@ -30,7 +30,7 @@ pub(super) struct RetryInputs {
     credentials: KnownObjects,
     /// The generation of the node's devices, if the container needs some.
     devices: Option<u64>,
-    /// The number of volumes that the node has filled.
+    /// The number of volumes that the node has populated with initial content.
     fills: u64,
 }
 
@@ -100,7 +100,7 @@ impl Worker {
         RetryInputs { images, versions, sources, credentials, devices, fills: self.host.fills.load(Ordering::SeqCst) }
     }
 
-    /// The images from which the pod's volumes get their first content.
+    /// The images from which the pod's volumes get their initial content.
     fn images_that_fill(&self) -> Vec<String> {
         volumes_to_fill(&self.pod, FillSource::Image)
             .into_iter()
@@ -109,7 +109,7 @@ impl Worker {
             .collect()
     }
 
-    /// Ends the back-off of failed attempts whose inputs have changed.
+    /// Cancels the back-off of failed attempts whose inputs have changed.
     pub(super) fn cancel_needless_backoffs(&mut self) {
         let failed = |image: &Image| matches!(image, Image::Failed { .. });
         let names = self

@@ -1,4 +1,6 @@
-//! Keeps the worker's facts about the versions of helpers. [`crate::pod::plan::handover`] decides about them.
+//! The pod worker's bookkeeping for injected sidecars, the containers that Sidecar objects add to pods (`helpers` in
+//! the API). Each version runs under its own versioned container name (`run_name`). [`crate::pod::plan::handover`]
+//! decides when versions start and stop.
 
 use minipod_proto::helpers::Role;
 use minipod_proto::v1::PodSpec;
@@ -13,21 +15,21 @@ use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{Ended, ObservedContainer, ObservedSidecar, PendingKill, REPLACED};
 use crate::pod::sidecar_observation::PodSnapshot;
 
-/// The longest text of a program that goes into the status of a helper.
+/// The maximum length of container output that is quoted in a sidecar's status.
 const MAX_QUOTE_BYTES: usize = 300;
 
 pub(super) fn quote(text: &str) -> &str {
     text[..text.floor_char_boundary(MAX_QUOTE_BYTES)].trim_end()
 }
 
-/// How a run has ended, if that was its own fault.
+/// Describes the exit if the container itself failed, rather than being stopped from outside.
 pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<String> {
     let Ended { exit_code, reason, message, .. } = ended;
     let probe_failure = observed.injected.as_ref().map_or("", |injected| &injected.probe_failure);
     let crash = match (&observed.pending_kill, reason.as_str()) {
         (Some(kill), _) if kill.why == REPLACED => return None,
         (Some(_), _) => format!("it has failed a probe or its postStart hook. {probe_failure}"),
-        // Something else has killed it, such as the end of the sandbox.
+        // Something else has killed it, such as the death of the sandbox.
         (None, "Error") if ended.signal == libc::SIGKILL => return None,
         (None, "Error" | "Completed" | "OOMKilled" | "StartError") => {
             format!("exit code {exit_code} ({reason}) {}", quote(message))
@@ -38,7 +40,7 @@ pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<St
     Some(crash.trim_end_matches([' ', '.']).to_owned())
 }
 
-/// Notes why the run of a helper has ended. Returns whether it has made way for another version.
+/// Records why an injected sidecar exited. Returns whether another version replaced it.
 pub(super) fn record_termination(observed: &mut ObservedContainer, ended: &mut Ended) -> bool {
     if let (Some(crash), Some(injected)) = (crash_of(observed, ended), &mut observed.injected) {
         injected.crash = crash;
@@ -51,8 +53,8 @@ pub(super) fn record_termination(observed: &mut ObservedContainer, ended: &mut E
     is_replaced
 }
 
-/// The wait of an old version whose named port has another number in the new one. Nodes learn that number only after
-/// the new version is ready.
+/// The drain period of an old version whose named port has a different number in the new version. Nodes only learn that
+/// number once the new version is ready.
 pub(super) struct Drain {
     run_name: String,
     since_ms: u64,
@@ -76,7 +78,7 @@ impl Worker {
         self.observed.containers.get_mut(name)?.injected.as_deref_mut()
     }
 
-    /// Notes for each version what has to be removed with it.
+    /// Records for each version what has to be removed with it.
     pub(super) fn record_sidecar_files(&mut self) {
         let spec = self.pod.spec();
         for injected in &spec.helpers {
@@ -91,7 +93,7 @@ impl Worker {
         }
     }
 
-    /// Ends old versions and watches new ones. Returns when this is due again.
+    /// Stops old versions and observes new ones. Returns when to call this again.
     pub(super) fn sync_sidecars(&mut self, now_ms: u64) -> Option<u64> {
         if self.is_stopping() {
             return None;
@@ -129,7 +131,7 @@ impl Worker {
         }
     }
 
-    /// Ends the versions that are no longer needed.
+    /// Stops the versions that are no longer needed.
     fn stop_superseded_sidecars(&mut self, now_ms: u64) {
         let is_draining = |name: &str| {
             self.drains.iter().any(|drain| drain.run_name == name && now_ms < drain.since_ms + drain.length_ms)
@@ -145,7 +147,7 @@ impl Worker {
 
             let kill = PendingKill { why: REPLACED.to_owned(), deadline_ms: boot_ms().saturating_add(grace_ms) };
             self.observed.containers.entry(name).or_default().pending_kill = Some(kill);
-            // Otherwise the next agent would take the end for a crash.
+            // Otherwise a restarted agent would mistake the exit for a crash.
             self.save();
         }
     }

@@ -1,5 +1,6 @@
-//! The worker's part in the sleep of its pod. It lets the pod rest only while it has nothing else to do, and it delays
-//! the readiness of a new pod until clients that may be waiting can connect.
+//! The pod worker's part of the sleep feature, which freezes idle pods (depth `Freeze`) or scales their workload to
+//! zero (depth `Stop`). The worker allows sleep only while it has nothing else to do. It also delays a new pod's
+//! readiness until clients that are waiting for the wake-up can connect.
 
 use std::time::{Duration, Instant};
 
@@ -21,25 +22,25 @@ use crate::security::nobody;
 
 /// No client waits longer than this, so a pod that has not listened by then is ready like any other.
 const LONGEST_WAIT: Duration = Duration::from_secs(MAX_WAKE_TIMEOUT_S as u64);
-/// A Service may have a port that the app never opens. So the other ports have only this time after the first.
+/// A Service may have a port that the app never opens. So the other ports only get this long once the first is open.
 const OTHER_PORTS_WAIT: Duration = Duration::from_secs(3);
 /// The time in which a port must accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// `None` for nearly all pods.
+/// The pod's sleep state. `None` unless the pod has sleep enabled, which is rare.
 #[derive(Default)]
 pub(super) struct SleepTracker(Option<Box<State>>);
 
 #[derive(Default)]
 struct State {
     settings: PodSleep,
-    /// Set while the node may let the pod rest.
+    /// Set while the node may put the pod to sleep.
     allowed: Option<(SleepConfig, watch::Receiver<IdleStatus>)>,
     /// The last state that the node has published.
     rest: IdleStatus,
     /// Set from the arrival of the pod until it is ready and listens. A frozen app could not finish its start.
     start: Option<Start>,
-    /// The run names and roles of the helpers' versions.
+    /// The versioned container names and roles of the injected sidecars.
     versions: Vec<(String, Role)>,
     /// When `versions` has last changed.
     changed_ms: u64,
@@ -57,7 +58,8 @@ impl SleepTracker {
         self.0.as_ref().is_some_and(|state| state.rest.state == IdleState::Idle(Depth::Freeze))
     }
 
-    /// Whether clients may be waiting for the pod. In a rollout they have other pods, so the probes keep their times.
+    /// Whether clients may be waiting for the pod. In a rollout they have other pods, so the probes keep their regular
+    /// schedule.
     pub(super) fn is_awaited(&self) -> bool {
         self.0.as_ref().is_some_and(|state| {
             state.settings.depth == Depth::Stop
@@ -66,7 +68,7 @@ impl SleepTracker {
         })
     }
 
-    /// Waits until the pod rests, wakes or listens. Cancel safe.
+    /// Waits until the pod goes to sleep, wakes or starts listening. Cancel safe.
     pub(super) async fn changed(&mut self) -> Option<()> {
         let state = self.0.as_mut()?;
         match (&mut state.start, &mut state.allowed) {
@@ -164,9 +166,9 @@ impl Worker {
         }
     }
 
-    /// The time until which the pod stays awake, because a helper changes or is watched. A version that never becomes
-    /// ready holds the pod only until its release has failed: it has one deadline before the old version ends, and one
-    /// after.
+    /// The time until which the pod stays awake because an injected sidecar is being updated or observed. A version
+    /// that never becomes ready keeps the pod awake only until its rollout fails: it gets one deadline before the old
+    /// version stops, and one after.
     pub(super) fn awake_for_sidecars_until_ms(&mut self, now_ms: u64) -> Option<u64> {
         let state = self.sleep.0.as_mut()?;
         let sidecars = &self.pod.spec().helpers;
@@ -194,7 +196,7 @@ impl Worker {
 
         let Some(start) = start else { return };
         let Some(ready) = ready else {
-            // The task may look at a run that has ended.
+            // The task may be polling a container that has exited.
             start.listening = JoinSet::new();
             return;
         };

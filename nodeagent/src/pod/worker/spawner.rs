@@ -1,4 +1,4 @@
-//! Starts the workers of pods. A worker is the task that starts, watches and ends one pod.
+//! Starts the workers of pods. A worker is the task that starts, monitors and terminates one pod.
 
 use std::sync::{Arc, Weak};
 

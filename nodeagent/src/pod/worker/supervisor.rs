@@ -46,7 +46,7 @@ impl Worker {
         // A newer supervisor may send a kind of event that this agent does not know.
         let Some(kind) = event.kind else { return };
         match kind {
-            // After a restart of the agent, the supervisor may repeat the events of a helper's version that is removed.
+            // After a restart of the agent, the supervisor may repeat the events of a removed sidecar version.
             EventKind::Started(Started { name, .. }) | EventKind::Ended(protocol::Ended { name, .. })
                 if !self.knows(&name) => {}
             EventKind::Started(run) => self.record_run_start(&run.name, run.attempt, run.sandbox, run.started_wall_ms),
@@ -72,7 +72,7 @@ impl Worker {
         self.spec.container(container).is_some() || self.observed.containers.contains_key(container)
     }
 
-    /// Notes that a sandbox has ended. This event can arrive even before the step that creates the sandbox is done.
+    /// Records that a sandbox has died. This event can arrive even before the step that creates the sandbox is done.
     ///
     /// If no container has run in the sandbox, the next sandbox will probably fail too. So the next sandbox has to
     /// wait, and the delay grows with each such failure.
@@ -131,10 +131,10 @@ impl Worker {
         }
     }
 
-    /// Handles the end of the connection to the supervisor. Connects again if the supervisor is still alive.
+    /// Handles the loss of the connection to the supervisor. Connects again if the supervisor is still alive.
     pub(super) async fn handle_lost_connection(&mut self) {
         self.supervisor.events = None;
-        // During `StopSandbox` the supervisor is expected to end. `handle_outcome` deals with a failure of that step.
+        // During `StopSandbox` the supervisor is expected to exit. `handle_outcome` deals with a failure of that step.
         if self.observed.in_flight.contains(&Step::StopSandbox) {
             return;
         }
@@ -144,7 +144,7 @@ impl Worker {
         self.save();
     }
 
-    /// Connects to the supervisor if it is alive. Otherwise marks the supervisor and the pod's containers as ended.
+    /// Connects to the supervisor if it is alive. Otherwise marks the supervisor and the pod's containers as dead.
     pub(super) async fn find_supervisor(&mut self) {
         match Shim::find(&self.host.paths.pod(&self.uid)).await {
             FoundShim::Live(shim, state, events) => {
@@ -153,7 +153,7 @@ impl Worker {
                 self.observed.sandbox_attempt = self.observed.sandbox_attempt.max(state.sandbox);
 
                 for (run, ended) in state.runs.into_iter().filter_map(|run| Some((run.started?, run.ended))) {
-                    // An older supervisor still lists the versions of helpers that were removed.
+                    // An older supervisor still lists the versions of injected sidecars that were removed.
                     if !self.knows(&run.name) && ended.is_some() {
                         continue;
                     }
@@ -168,7 +168,7 @@ impl Worker {
             FoundShim::Never => {
                 self.observed.shim = ShimState::Absent;
                 // An earlier agent may have cleaned up after the supervisor, and died before it saved that the
-                // containers had ended.
+                // containers had exited.
                 self.mark_runs_killed("the pod's supervisor is gone, and its containers with it");
             }
         }
@@ -186,7 +186,7 @@ impl Worker {
         self.mark_runs_killed(message);
     }
 
-    /// Marks all running containers as killed, because nobody saw how they ended.
+    /// Marks all running containers as killed, because nobody saw how they exited.
     fn mark_runs_killed(&mut self, message: &str) {
         let running: Vec<(String, u32, u32, u64)> = self
             .observed

@@ -1,5 +1,5 @@
-//! Keeps the record of the pod's stages ([`crate::pod::stages`]) up to date, and sends each stage that ends as a span
-//! of the pod's trace.
+//! Keeps the record of the pod's startup stages ([`crate::pod::stages`]) up to date, and sends each completed stage as
+//! a span of the pod's trace.
 //!
 //! The supervisor, the process that runs the pod's containers, sends no spans itself. The agent sends them from the
 //! times that the supervisor reports.
