@@ -3,16 +3,24 @@
 use minipod_api_types::{JobCondition, JobStatus};
 use minipod_proto::v1::Time;
 
-/// Each pair has two condition types. The first announces the Job's result. The second follows when all pods of the Job
-/// have stopped.
-pub const SUCCESS: (&str, &str) = ("SuccessCriteriaMet", "Complete");
-/// See [`SUCCESS`].
-pub const FAILURE: (&str, &str) = ("FailureTarget", "Failed");
+/// The two condition types that report one result of a Job.
+pub struct ResultConditions {
+    /// Set as soon as the result is decided.
+    pub interim: &'static str,
+    /// Set when all pods of the Job have stopped.
+    pub terminal: &'static str,
+}
+
+/// The conditions of a Job that succeeds.
+pub const SUCCESS: ResultConditions = ResultConditions { interim: "SuccessCriteriaMet", terminal: "Complete" };
+/// The conditions of a Job that fails.
+pub const FAILURE: ResultConditions = ResultConditions { interim: "FailureTarget", terminal: "Failed" };
 
 /// Whether a Job has succeeded, and when it finished. `None` if it has not finished yet.
 pub fn outcome(status: &JobStatus) -> Option<(bool, Time)> {
-    let is_final =
-        |condition: &&JobCondition| [SUCCESS.1, FAILURE.1].contains(&&*condition.r#type) && condition.status == "True";
+    let is_final = |condition: &&JobCondition| {
+        [SUCCESS.terminal, FAILURE.terminal].contains(&&*condition.r#type) && condition.status == "True"
+    };
     let last = status.conditions.iter().find(is_final)?;
-    Some((last.r#type == SUCCESS.1, last.last_transition_time.unwrap_or_default()))
+    Some((last.r#type == SUCCESS.terminal, last.last_transition_time.unwrap_or_default()))
 }

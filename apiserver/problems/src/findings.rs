@@ -219,13 +219,13 @@ fn of_service(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
 fn of_job(stored: &StoredDocument, subject: ProblemObject) -> Option<Finding> {
     let (_, ended) =
         jobs::outcome(&stored.object.content::<Job>()?.status).filter(|(has_succeeded, _)| !has_succeeded)?;
-    let (why, _) = condition(stored, jobs::FAILURE.1, "True")?;
+    let (why, _) = condition(stored, jobs::FAILURE.terminal, "True")?;
     let cause = format!("the job {} has failed: {why}", stored.name());
     let mut finding = Finding::new(ProblemKind::JobFailed, subject, &cause, Some(ended));
     let conditions = Conditions::of(stored.status_json(), Time::default(), None);
 
     // While a failed pod exists, its own log replaces this command.
-    finding.problem.command = match conditions.get(jobs::FAILURE.1)["reason"] == "BackoffLimitExceeded" {
+    finding.problem.command = match conditions.get(jobs::FAILURE.terminal)["reason"] == "BackoffLimitExceeded" {
         true => minictl(&["logs", &format!("job/{}", stored.name()), "--gone"], &stored.meta().namespace),
         false => ProblemObject::of(Kind::Job, stored.meta()).command("why"),
     };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_compose_file::{Located, PortMapping, PortProtocol};
 use minipod_proto::Kind;
-use minipod_routing::{CLASS, HTTP_PORT, HTTPS_PORT, NAMESPACE, POD_LABEL};
+use minipod_routing::{CLASS, HTTP_PORT, HTTPS_PORT, NAMESPACE, POD_LABEL_KEY, POD_LABEL_VALUE};
 use serde_json::{Value, json};
 
 use crate::{
@@ -250,7 +250,7 @@ impl<'a> ProjectAccessPoints<'a> {
         draft.add_own(member, Kind::Ingress, &member.id, (location, KEY), json!({"spec": spec}));
         let gateway = json!({
             "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": NAMESPACE}},
-            "podSelector": {"matchLabels": {POD_LABEL.0: POD_LABEL.1}},
+            "podSelector": {"matchLabels": {POD_LABEL_KEY: POD_LABEL_VALUE}},
         });
         Some(json!({"from": [gateway], "ports": [{"port": port, "protocol": "TCP"}]}))
     }

@@ -37,8 +37,10 @@ pub const CONTROLLER: &str = "minipod.dev/gateway";
 pub const CLASS: &str = "minipod";
 /// The namespace of the gateway's settings and certificates. NetworkPolicies see the gateway as a pod of it.
 pub const NAMESPACE: &str = "kube-system";
-/// The label that the gateway has for NetworkPolicies.
-pub const POD_LABEL: (&str, &str) = ("app.kubernetes.io/name", "minipod-gateway");
+/// The key of the pod label by which NetworkPolicies select the gateway.
+pub const POD_LABEL_KEY: &str = "app.kubernetes.io/name";
+/// The value of that label.
+pub const POD_LABEL_VALUE: &str = "minipod-gateway";
 /// The ConfigMap in [`NAMESPACE`] with the administrator's settings.
 pub const SETTINGS: &str = "minipod-gateway";
 /// The ConfigMap in [`NAMESPACE`] that says which namespace owns which host name.

@@ -64,7 +64,7 @@ pub(super) fn decide(
     let is_overdue = deadline.is_some_and(|due| context.has_come(due, plan));
     let completions = spec.completions;
     let failed_indexes = count(&tally.failed_indexes);
-    let fails = |reason, message| Some((FAILURE.0, reason, message));
+    let fails = |reason, message| Some((FAILURE.interim, reason, message));
 
     if let Some(message) = &tally.fatal {
         fails("PodFailurePolicy", message.clone())
@@ -83,9 +83,9 @@ pub(super) fn decide(
     } else if failed_indexes > 0 && completions.is_some_and(|all| failed_indexes + succeeded >= all) {
         fails("FailedIndexes", format!("{failed_indexes} indexes have failed"))
     } else if let Some(number) = spec.success_policy().rules.iter().position(|rule| is_met(rule, tally)) {
-        Some((SUCCESS.0, "SuccessPolicy", format!("the job meets successPolicy.rules[{number}]")))
+        Some((SUCCESS.interim, "SuccessPolicy", format!("the job meets successPolicy.rules[{number}]")))
     } else if tally.active.is_empty() && succeeded >= completions.unwrap_or(1) {
-        Some((SUCCESS.0, "CompletionsReached", format!("{succeeded} pods have succeeded")))
+        Some((SUCCESS.interim, "CompletionsReached", format!("{succeeded} pods have succeeded")))
     } else {
         None
     }

@@ -110,8 +110,8 @@ impl<'a> JobPodCounts<'a> {
             ..JobPodCounts::default()
         };
 
-        let has_succeeded = conditions.is_true(SUCCESS.0);
-        let has_failed = conditions.is_true(FAILURE.0);
+        let has_succeeded = conditions.is_true(SUCCESS.interim);
+        let has_failed = conditions.is_true(FAILURE.interim);
         let index_of = |pod: &Pod| annotation(pod, INDEX).filter(|index| *index < spec.index_count());
 
         // The failure count orders the pods of an index even if the clock has jumped between them.

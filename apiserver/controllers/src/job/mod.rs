@@ -44,7 +44,7 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
     let jumped_at = Time::from_unix_ms(context.steady_since_ms);
     let counted_start = start.map(|time| if context.is_ahead(time) { jumped_at } else { time });
 
-    if !conditions.is_true(SUCCESS.0) && !conditions.is_true(FAILURE.0) {
+    if !conditions.is_true(SUCCESS.interim) && !conditions.is_true(FAILURE.interim) {
         if let Some((kind, reason, message)) =
             completion::decide(job, &tally, counted_start.filter(|_| !is_suspended), context, plan)
         {
@@ -70,8 +70,8 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
     let mut status = tally.status();
     status["active"] = tally.active.len().into();
     status["ready"] = count(tally.active.iter().filter(|(_, pod)| is_ready(pod))).into();
-    status["startTime"] = json!(if conditions.is_true(SUCCESS.1) { counted_start } else { start });
-    status["completionTime"] = json!(conditions.is_true(SUCCESS.1).then_some(context.now));
+    status["startTime"] = json!(if conditions.is_true(SUCCESS.terminal) { counted_start } else { start });
+    status["completionTime"] = json!(conditions.is_true(SUCCESS.terminal).then_some(context.now));
     status["conditions"] = conditions.into_json();
     job.set_status(status, plan);
 }
@@ -79,15 +79,16 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
 /// Deletes the active pods of a Job whose result is decided. When all pods are counted and have stopped, this sets the
 /// final condition.
 fn finish(owned: &[SharedObject], tally: &JobPodCounts, conditions: &mut Conditions, plan: &mut ControllerPlan) {
-    let (target, last) = if conditions.is_true(FAILURE.0) { FAILURE } else { SUCCESS };
+    let result = if conditions.is_true(FAILURE.interim) { FAILURE } else { SUCCESS };
     plan.delete_pods(tally.active.iter().map(|(pod, _)| *pod), "the job has its result");
     if tally.is_settled && pods::pods(owned).all(|(_, pod)| pod.is_terminal()) {
-        let reason = conditions.reason(target).to_owned();
-        let message = conditions.message(target).to_owned();
-        conditions.set(last, "True", &reason, &message);
-        match last == SUCCESS.1 {
-            true => plan.events.push(("Completed", format!("Job completed - {message}"))),
-            false => plan.warning = Some(("Failed", message)),
+        let reason = conditions.reason(result.interim).to_owned();
+        let message = conditions.message(result.interim).to_owned();
+        conditions.set(result.terminal, "True", &reason, &message);
+        if result.terminal == SUCCESS.terminal {
+            plan.events.push(("Completed", format!("Job completed - {message}")));
+        } else {
+            plan.warning = Some(("Failed", message));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use minipod_proto::v1::{Node, Object, ObjectMeta, Pod, PodStatus};
 pub(super) use minipod_routing::NAMESPACE;
-use minipod_routing::POD_LABEL;
+use minipod_routing::{POD_LABEL_KEY, POD_LABEL_VALUE};
 
 /// The address from which the node's gateway calls pods.
 #[must_use]
@@ -14,7 +14,7 @@ pub fn address_of_gateway(node: &Node) -> Option<Ipv4Addr> {
 }
 
 pub(super) fn labels() -> BTreeMap<String, String> {
-    [(POD_LABEL.0.to_owned(), POD_LABEL.1.to_owned())].into()
+    [(POD_LABEL_KEY.to_owned(), POD_LABEL_VALUE.to_owned())].into()
 }
 
 /// No real pod has a colon in its name.

@@ -13,7 +13,7 @@ use minipod_proto::{
     sleep_ignore::{Client, GATEWAYS, Ignored},
     templates::SLEEPING_KINDS,
 };
-use minipod_routing::{NAMESPACE, POD_LABEL};
+use minipod_routing::{NAMESPACE, POD_LABEL_KEY, POD_LABEL_VALUE};
 
 use super::groups::{Groups, Namespaces, Peer, Query};
 use crate::ClusterView;
@@ -75,7 +75,7 @@ impl IgnoredClients {
 /// `None` for a range of addresses.
 fn peer_of(name: &str) -> Option<Peer> {
     if name == GATEWAYS {
-        let pods = LabelSelector::default().and(POD_LABEL.0, POD_LABEL.1, false).ok()?;
+        let pods = LabelSelector::default().and(POD_LABEL_KEY, POD_LABEL_VALUE, false).ok()?;
         return Some(Peer { namespaces: Namespaces::Named(NAMESPACE.to_owned()), pods });
     }
     let Client::Pods(namespace, pods) = Client::parse(name)? else { return None };

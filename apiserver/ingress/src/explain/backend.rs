@@ -12,7 +12,7 @@ use minipod_decisions::{
 };
 use minipod_proto::Kind;
 use minipod_routing::{
-    NAMESPACE, POD_LABEL,
+    NAMESPACE, POD_LABEL_KEY, POD_LABEL_VALUE,
     route::{Action, Route},
     table::{BACKEND_PREFIX, Backend, Row},
 };
@@ -200,6 +200,6 @@ fn in_namespace(name: &str) -> String {
 }
 
 fn from_gateway() -> String {
-    let is_gateway = format!("podSelector: {{matchLabels: {{{}: {}}}}}", POD_LABEL.0, POD_LABEL.1);
+    let is_gateway = format!("podSelector: {{matchLabels: {{{POD_LABEL_KEY}: {POD_LABEL_VALUE}}}}}");
     format!("from: [{{{}, {is_gateway}}}]", in_namespace(NAMESPACE))
 }

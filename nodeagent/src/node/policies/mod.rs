@@ -1,6 +1,6 @@
-//! Keeps the cluster's NetworkPolicies, and makes the node's packet rules follow them.
+//! Caches the cluster's NetworkPolicies, and enforces them with nftables rules.
 //!
-//! The rules know a pod from before it is connected to the bridge ([`NodePolicies::admit`]) until its sandbox is gone
+//! The rules cover a pod from before it is connected to the bridge ([`NodePolicies::admit`]) until its sandbox is gone
 //! ([`NodePolicies::release`]). Neither depends on what the API server knows about the pod's address or state.
 
 mod file;
@@ -24,15 +24,16 @@ use super::problems::Subsystem;
 use crate::net::{KnownPolicies, Network, PolicyRules};
 use crate::paths::Paths;
 
-/// How often the agent checks that no other program has deleted the packet rules, and tries again after an error.
+/// How often the agent checks that no other program has deleted the nftables rules, and tries again after an error.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-/// Stands for a pod's uid in the gateway's address, veth and cgroup.
+/// The placeholder pod uid for the gateway's address, veth and cgroup.
 pub const GATEWAY_UID: &str = "gateway";
 
 /// The pod that policies see in place of the node's gateway.
 pub(super) fn gateway_pod() -> Pod {
-    let (key, value) = minipod_routing::POD_LABEL;
+    let key = minipod_routing::POD_LABEL_KEY;
+    let value = minipod_routing::POD_LABEL_VALUE;
     let meta = ObjectMeta {
         namespace: minipod_routing::NAMESPACE.to_owned(),
         uid: GATEWAY_UID.to_owned(),
@@ -59,7 +60,7 @@ pub struct NodePolicies {
 struct State {
     known: KnownPolicies,
     sync_state: SyncState,
-    /// The pods that were on the node when the agent started, until the network is open and tells their addresses.
+    /// The pods that were on the node when the agent started, until the network is open and provides their addresses.
     adopted: Vec<Pod>,
     /// The records that the file lacks.
     unsaved: Vec<u8>,
@@ -85,7 +86,7 @@ impl NodePolicies {
         }
     }
 
-    /// Takes the policies out of a message of the API server. [`NodePolicies::keep`] acts on them.
+    /// Extracts the policies from an API server message. [`NodePolicies::run`] applies them.
     pub fn update(&self, message: &mut NetworkRules) {
         let own = NetworkRules {
             policies: mem::take(&mut message.policies),
@@ -113,7 +114,7 @@ impl NodePolicies {
         }
     }
 
-    /// Waits until the file has all policies. Call it before the agent takes a pod from an API server. Otherwise an
+    /// Waits until the file has all policies. Call it before the agent accepts a pod from an API server. Otherwise an
     /// agent that restarts without an API server could find the pod, and start it without its policy.
     pub async fn save(self: &Arc<Self>) {
         // In this order, because a writer takes the records while it has the file's lock.
@@ -122,11 +123,11 @@ impl NodePolicies {
             return;
         }
         let this = Arc::clone(self);
-        // An error means that the agent is ending.
+        // An error means that the agent is shutting down.
         let _ = tokio::task::spawn_blocking(move || this.write_file(|_| ())).await;
     }
 
-    /// Takes the API server's list of all pods of this node.
+    /// Records the API server's list of all pods of this node.
     pub fn note_snapshot(&self, pods: &[Pod]) {
         let uids: HashSet<&str> = pods.iter().map(Pod::uid).chain([GATEWAY_UID]).collect();
         let mut state = self.state();
@@ -139,7 +140,7 @@ impl NodePolicies {
         pods.iter().for_each(|pod| self.note_pod(pod));
     }
 
-    /// Takes a new or changed pod of this node.
+    /// Records a new or changed pod of this node.
     pub fn note_pod(&self, pod: &Pod) {
         let mut state = self.state();
         if state.known.note_pod(pod) && !state.known.awaits_pods() {
@@ -147,12 +148,12 @@ impl NodePolicies {
         }
     }
 
-    /// Notes that the API server has removed a pod.
+    /// Records that the API server has removed a pod.
     pub fn note_gone(&self, uid: &str) {
         self.state().known.note_gone(|known| known == uid);
     }
 
-    /// The clients that sleeping workloads ignore. They come with the policies, as groups with names.
+    /// The clients whose traffic does not wake idle workloads. They arrive with the policies, as named address groups.
     #[must_use]
     pub fn named_groups(&self) -> BTreeMap<String, Members> {
         self.state().known.named_groups()
@@ -196,8 +197,8 @@ impl NodePolicies {
         }
     }
 
-    /// Makes the node follow each change, and repairs what others have changed. Never returns.
-    pub async fn keep(self: &Arc<Self>) {
+    /// Applies each change, and repairs rules that other software has modified. Never returns.
+    pub async fn run(self: &Arc<Self>) {
         let mut check_at = Instant::now() + CHECK_EVERY;
         loop {
             // Cancel safe: `Notify` keeps a wake-up.
@@ -210,7 +211,7 @@ impl NodePolicies {
         }
     }
 
-    /// Makes the node follow the present state.
+    /// Applies the current policies.
     pub async fn apply(self: &Arc<Self>) {
         self.reconcile_in_background(false).await;
     }
@@ -225,7 +226,7 @@ impl NodePolicies {
             this.reconcile(&network)
         };
 
-        // `follow` has noted its own error. Another error means that the agent is ending.
+        // `reconcile` has recorded its own error. Any other error means that the agent is shutting down.
         let _ = tokio::task::spawn_blocking(work).await;
     }
 
