@@ -28,16 +28,16 @@ const DEFAULT_RUN_DIR: &str = "/run/minipod";
 #[derive(Debug, Clone, Parser)]
 #[command(name = "minipod-nodeagent", version = minipod_component_base::version::full())]
 pub struct Config {
-    /// Addresses of API servers, https://HOST:PORT or http://HOST:PORT, separated by commas. The agent connects to one of
-    /// them, and to another one when that one is gone. If the node has a login, its addresses are the default.
+    /// Comma-separated API server addresses, https://HOST:PORT or http://HOST:PORT. The agent connects to one of them
+    /// and fails over to another. If the node has a kubeconfig, its addresses are the default.
     #[arg(long, default_value = minipod_client::DEFAULT_SERVER, env = minipod_client::SERVER_VARIABLE)]
     pub server: Servers,
-    /// The token of `minictl token create`, with which the node joins the cluster. The agent needs it only once, and then
-    /// has a login in --kubeconfig.
+    /// Join token from `minictl token create`. The agent needs it only once, to join the cluster, and then uses the
+    /// credentials in --kubeconfig.
     #[arg(long, env = "MINIPOD_JOIN", hide_env_values = true, value_name = "TOKEN")]
     pub join: Option<JoinToken>,
-    /// Kubeconfig file with the node's login. The agent renews the certificate in it [default: node.conf in the data
-    /// directory].
+    /// Kubeconfig file with the node's credentials. The agent renews the client certificate in it [default: node.conf
+    /// in the data directory].
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
     /// The node's name [default: the host name].
@@ -54,8 +54,8 @@ pub struct Config {
     /// Directory for images, volumes and logs.
     #[arg(long, default_value = "/var/lib/minipod")]
     pub data_dir: PathBuf,
-    /// A file on another disk, which the agent writes when it has a login. While this file exists and --data-dir lacks
-    /// the agent's files, the agent waits instead of beginning without them.
+    /// Marker file on another disk, which the agent writes once it has credentials. If this file exists but the agent's
+    /// files are missing from --data-dir, the agent waits for them instead of starting empty.
     #[arg(long, env = "MINIPOD_DATA_MARK", value_name = "FILE")]
     pub data_mark: Option<PathBuf>,
     /// Which /var/lib/kubelet, /var/log/pods and /var/log/containers the node and its pods use. Drain the node before
@@ -68,23 +68,23 @@ pub struct Config {
     /// Name of the bridge that connects the pods.
     #[arg(long, default_value = "minipod0")]
     pub bridge: String,
-    /// When packets to pods of other nodes go through a tunnel (VXLAN). needed: to nodes on another link, and where the
-    /// network drops packets with pod addresses, as in most clouds; always: to all nodes; never: to none. Use the same
-    /// value on all nodes.
+    /// When to send traffic for pods on other nodes through a VXLAN tunnel. needed: for nodes on another link, and
+    /// where the network drops packets with pod addresses, as in most clouds; always: for all nodes; never: for none.
+    /// Use the same value on all nodes.
     #[arg(long, value_enum, default_value_t)]
     pub tunnel: crate::net::Tunnel,
     /// UDP port of the tunnel. Use the same port on all nodes. The agent accepts packets on it from other nodes only.
     #[arg(long, default_value_t = 7659, value_parser = clap::value_parser!(u16).range(1..))]
     pub tunnel_port: u16,
-    /// UDP port for WireGuard, which encrypts the packets between nodes. Each node may have another port.
+    /// UDP port for WireGuard, which encrypts the packets between nodes. Each node may use a different port.
     #[arg(long, env = "MINIPOD_WIREGUARD_PORT", value_name = "PORT", default_value_t = encryption::DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     pub wireguard_port: u16,
-    /// Size of the largest packet that the network between the nodes carries, from 1280 to 65535 [default: that of the
-    /// machine's link, or less where a probe finds a narrow path].
+    /// Path MTU of the network between the nodes, from 1280 to 65535 [default: the MTU of the machine's interface, or
+    /// less where probing finds a smaller one].
     #[arg(long, env = "MINIPOD_PATH_MTU", value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1_280..=65_535))]
     pub path_mtu: Option<u32>,
-    /// Keeps the way to this node open with regular packets, for a firewall that lets in only answers. The API server
-    /// detects NAT without this flag.
+    /// Send keepalive packets, so that this node stays reachable behind a stateful firewall. The API server detects NAT
+    /// without this flag.
     #[arg(long, env = "MINIPOD_BEHIND_NAT", value_parser = clap::builder::BoolishValueParser::new())]
     pub behind_nat: bool,
     /// Address for /metrics and /healthz. Port 0: any free port.
@@ -106,17 +106,18 @@ pub struct Config {
     /// File with the nameservers and search domains for pods that use the node's DNS settings.
     #[arg(long, default_value = "/etc/resolv.conf")]
     pub resolv_conf: PathBuf,
-    /// Longest delay before a container that ends again and again is restarted, in milliseconds.
+    /// Maximum back-off before a crash-looping container is restarted, in milliseconds.
     #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u64).range(1..=300_000))]
     pub max_restart_backoff_ms: u64,
-    /// The agent renews the token of a pod after half of its life, and at this age at the latest, in milliseconds.
+    /// Maximum age of a pod's ServiceAccount token, in milliseconds. The agent renews a token at this age or after half
+    /// of its lifetime, whichever comes first.
     #[arg(long, default_value_t = 86_400_000, value_parser = clap::value_parser!(u64).range(100..))]
     pub max_token_age_ms: u64,
     /// A registry, `HOST[:PORT]`, that the agent contacts without TLS. May be given several times.
     #[arg(long = "registry-http", value_parser = parse_plain)]
     pub registry_http: Vec<String>,
-    /// Whether the agent may use plain HTTP for registries on this machine (localhost, 127.0.0.1) that have no TLS. It
-    /// looks at the registry in the image's name. false: only for those of --registry-http.
+    /// Whether the agent may use plain HTTP for registries on this machine (localhost, 127.0.0.1) that have no TLS.
+    /// This depends on the registry in the image's name. false: only for those of --registry-http.
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set)]
     pub registry_http_localhost: bool,
     /// A mirror that the agent tries before the registry, REGISTRY=MIRROR. May be given several times; the agent tries
@@ -128,18 +129,17 @@ pub struct Config {
     /// each pull.
     #[arg(long)]
     pub registry_credentials: Option<PathBuf>,
-    /// Directory with certificates for registries. `HOST[:PORT]/*.crt` are trusted beside the system's authorities;
-    /// `NAME.cert` and `NAME.key` are the certificate that the agent shows to the registry, and its key. The agent
-    /// reads them for each pull.
+    /// Directory with TLS certificates for registries. `HOST[:PORT]/*.crt` are trusted in addition to the system CAs;
+    /// `NAME.cert` and `NAME.key` are the agent's client certificate and its key. The agent reads them for each pull.
     #[arg(long, default_value = DEFAULT_CERTS_DIR)]
     pub registry_certs: PathBuf,
     /// Directories with the CDI specs of devices, separated by commas. A later one overrides an earlier one.
     #[arg(long, value_delimiter = ',', default_value = "/etc/cdi,/var/run/cdi")]
     pub cdi_spec_dirs: Vec<PathBuf>,
-    /// Time that a device plugin has to answer a call, in milliseconds.
+    /// Timeout for calls to a device plugin, in milliseconds.
     #[arg(long, default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(100..=600_000))]
     pub device_plugin_timeout_ms: u64,
-    /// Kernel parameters that pods may set in addition to the safe ones, such as net.core.somaxconn,kernel.msg*.
+    /// Sysctls that pods may set in addition to the safe ones, such as net.core.somaxconn,kernel.msg*.
     #[arg(long, value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
     /// Maximum number of processes and threads in one pod [default: the node's maximum].
@@ -159,13 +159,13 @@ pub struct Config {
     /// Agents on the same machine need different ranges.
     #[arg(long, default_value_t)]
     pub pod_user_ids: IdPool,
-    /// When the agent evicts pods at once, such as memory.available<100Mi,nodefs.available<10%. The signals are
-    /// memory.available, nodefs.available, nodefs.inodesFree, imagefs.available, imagefs.inodesFree and pid.available.
-    /// Empty: never.
+    /// Thresholds at which the agent evicts pods immediately, such as memory.available<100Mi,nodefs.available<10%. The
+    /// signals are memory.available, nodefs.available, nodefs.inodesFree, imagefs.available, imagefs.inodesFree and
+    /// pid.available. Empty: never.
     #[arg(long, default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%")]
     pub eviction_hard: EvictionLimits,
-    /// When the agent evicts pods after a delay and with a grace period. Same format as --eviction-hard; the delays are
-    /// in --eviction-soft-grace-period.
+    /// Thresholds at which the agent evicts pods after a delay and with a grace period. Same format as --eviction-hard;
+    /// the delays are in --eviction-soft-grace-period.
     #[arg(long, default_value = "")]
     pub eviction_soft: EvictionLimits,
     /// How long each soft threshold has to be crossed before the agent evicts a pod, such as memory.available=1m30s.
@@ -178,24 +178,24 @@ pub struct Config {
     /// such as 5m.
     #[arg(long = "eviction-pressure-transition-period", default_value = "5m", value_parser = duration::parse_ms)]
     pub eviction_pressure_transition_period_ms: u64,
-    /// Time that all pods together have to end when the machine shuts down, such as 45s. The signal PWR tells the agent
-    /// about the shutdown. TERM ends only the agent.
+    /// Total time that pods get to terminate when the machine shuts down, such as 45s. SIGPWR notifies the agent of the
+    /// shutdown. SIGTERM stops only the agent.
     #[arg(long = "shutdown-grace-period", value_name = "TIME", default_value = "45s", value_parser = duration::parse_ms)]
     pub shutdown_grace_period_ms: u64,
-    /// The part of --shutdown-grace-period that is reserved for critical pods, which end last [default: a third].
+    /// The part of --shutdown-grace-period that is reserved for critical pods, which terminate last [default: a third].
     #[arg(long = "shutdown-grace-period-critical-pods", value_name = "TIME", value_parser = duration::parse_ms)]
     pub shutdown_grace_period_critical_pods_ms: Option<u64>,
-    /// The agent begins to remove unused images when this share of the disk is used, in percent. 100: never.
+    /// Disk usage, in percent, at which garbage collection of unused images starts. 100: never.
     #[arg(long, default_value_t = 85, value_parser = clap::value_parser!(u64).range(0..=100))]
     pub image_gc_high_threshold: u64,
-    /// The agent stops removing images when the used share of the disk is down to this, in percent. Must be below the
-    /// high threshold.
+    /// Disk usage, in percent, at which image garbage collection stops. Must be below the high threshold.
     #[arg(long, default_value_t = 80, value_parser = clap::value_parser!(u64).range(0..=100))]
     pub image_gc_low_threshold: u64,
     /// Images that were used or pulled within this time are not removed, such as 2m.
     #[arg(long = "image-minimum-gc-age", default_value = "2m", value_parser = duration::parse_ms)]
     pub image_minimum_gc_age_ms: u64,
-    /// Images that were unused for longer than this are removed even if the disk has room, such as 720h. 0s: never.
+    /// Images that were unused for longer than this are removed even if the disk has free space, such as 720h. 0s:
+    /// never.
     #[arg(long = "image-maximum-gc-age", default_value = "0s", value_parser = duration::parse_ms)]
     pub image_maximum_gc_age_ms: u64,
     /// Size at which a container's log file is rotated, such as 10Mi. At least 128Ki.
@@ -204,16 +204,16 @@ pub struct Config {
     /// Number of log files that are kept of each run of a container, including the current one.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(2..=100))]
     pub container_log_max_files: u32,
-    /// How long the node keeps the logs of a pod that is gone, such as 72h. 0s: the node keeps none.
+    /// How long the node retains the logs of a deleted pod, such as 72h. 0s disables retention.
     #[arg(long = "kept-logs-time", value_name = "TIME", default_value = "24h", value_parser = duration::parse_ms)]
     pub kept_logs_time_ms: u64,
-    /// Disk space for the logs of all gone pods together. At least 128Ki.
+    /// Total disk space for the retained logs of deleted pods. At least 128Ki.
     #[arg(long = "kept-logs-max-size", value_name = "SIZE", default_value = "256Mi", value_parser = parse_log_size)]
     pub kept_logs_max_bytes: u64,
-    /// Number of gone pods whose logs the node keeps at most.
+    /// Maximum number of deleted pods whose logs the node retains.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     pub kept_logs_max_pods: u64,
-    /// How much the node keeps of the end of each container's log. At least 128Ki.
+    /// How much of the tail of each container's log the node retains. At least 128Ki.
     #[arg(long = "kept-logs-tail-size", value_name = "SIZE", default_value = "256Ki", value_parser = parse_log_size)]
     pub kept_logs_tail_bytes: u64,
     /// How often the agent measures the disk use of pods, and the machine's memory and disk, in milliseconds.
@@ -225,8 +225,8 @@ pub struct Config {
     /// The pause binary [default: in the same directory as the agent].
     #[arg(long)]
     pub pause: Option<PathBuf>,
-    /// Do not run pods. Instead kill all pods of this machine, remove what the agent has made, and exit. The agent must
-    /// be stopped. Give the same other flags as to the agent.
+    /// Instead of running pods, kill all pods on this machine, remove what the agent has created, and exit. The agent
+    /// must be stopped. Pass the same other flags as to the agent.
     #[arg(long, value_enum, value_name = "EXTENT")]
     pub reset: Option<ResetExtent>,
 }
@@ -236,16 +236,16 @@ pub struct Config {
 pub enum ResetExtent {
     /// Processes, cgroups, mounts and the pod network, as a reboot does.
     Pods,
-    /// Also the files: images, logs, volumes and the node's login.
+    /// Also the files: images, logs, volumes and the node's credentials.
     All,
 }
 
-/// The times that pods have to end when the machine shuts down.
+/// How long pods get to terminate when the machine shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShutdownPeriods {
     /// The time for all pods that are not critical.
     pub ordinary_ms: u64,
-    /// The time for the critical pods, after the others have ended.
+    /// The time for the critical pods, after the others have terminated.
     pub critical_ms: u64,
 }
 
@@ -265,8 +265,8 @@ impl Config {
         self.name.clone().unwrap_or_else(|| hostname.to_lowercase())
     }
 
-    /// The view of the kubelet's directories. Only one agent of a machine can have the default run directory, so no two
-    /// agents take the machine's directories unasked.
+    /// Which kubelet directories to use. Only one agent on a machine can have the default run directory, so by default
+    /// no two agents use the host's directories.
     #[must_use]
     pub fn kubelet_view(&self) -> View {
         match self.kubelet_dirs {
@@ -275,7 +275,7 @@ impl Config {
         }
     }
 
-    /// The kubeconfig file with the node's login.
+    /// The kubeconfig file with the node's credentials.
     #[must_use]
     pub fn kubeconfig_path(&self) -> PathBuf {
         self.kubeconfig.clone().unwrap_or_else(|| self.data_dir.join("node.conf"))
@@ -285,7 +285,7 @@ impl Config {
     ///
     /// # Errors
     /// When the file does not exist.
-    pub fn helper(flag: Option<&PathBuf>, name: &str) -> Result<PathBuf, String> {
+    pub fn companion_binary(flag: Option<&PathBuf>, name: &str) -> Result<PathBuf, String> {
         let path = match flag {
             Some(path) => path.clone(),
             None => {
@@ -327,7 +327,7 @@ impl Config {
         })
     }
 
-    /// The limits for the logs of gone pods.
+    /// The limits for the retained logs of deleted pods.
     #[must_use]
     pub fn log_retention_limits(&self) -> RetentionLimits {
         RetentionLimits {
@@ -369,7 +369,7 @@ impl Config {
         })
     }
 
-    /// The times that pods have to end when the machine shuts down.
+    /// How long pods get to terminate when the machine shuts down.
     ///
     /// # Errors
     /// When the time for the critical pods is longer than the whole grace period.

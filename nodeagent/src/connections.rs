@@ -1,11 +1,12 @@
-//! Limits the connections of a port. Every pod can open connections without a login. So at the limit, the address
-//! with the most connections loses its oldest one, and cannot lock the others out.
+//! Limits the number of connections to one of the agent's listeners. Any pod can connect without authenticating. So at
+//! the limit, the client address with the most connections loses its oldest one, and cannot lock the others out.
 
 use std::net::IpAddr;
 
 use tokio::task::AbortHandle;
 
-/// Prometheus keeps one connection for each page. Each may hold a page of some megabytes while its client reads.
+/// Prometheus keeps one connection per endpoint. Each may buffer a response of several megabytes while its client
+/// reads.
 const MAX_CONNECTIONS: usize = 64;
 
 /// The open connections with their clients, the oldest first.

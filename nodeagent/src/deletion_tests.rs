@@ -1,4 +1,4 @@
-//! Where the agent deletes user data, it must spare the files that only resemble that data.
+//! Tests that when the agent deletes user data, it leaves similar-looking files alone.
 
 use std::fs;
 use std::path::{Path, PathBuf};

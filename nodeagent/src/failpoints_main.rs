@@ -1,4 +1,4 @@
-//! The agent's program for the crash tests. The variable `FAILPOINTS` says where it kills itself, see
+//! The agent binary for the crash tests. The environment variable `FAILPOINTS` says where it kills itself, see
 //! `pod/failpoints.rs`.
 
 fn main() -> std::process::ExitCode {

@@ -1,7 +1,7 @@
 //! Returns the agent's freed memory to the kernel.
 //!
-//! Each thread has its own part of the heap. A block that another thread has freed stays there until the owner looks
-//! for it, and an idle owner never does. So each lasting thread must release its own part.
+//! Each thread has its own part of the heap. A block that another thread has freed stays there until the owner collects
+//! it, and an idle owner never does. So each long-lived thread must release its own part.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -3,9 +3,9 @@
 //!
 //! A single task works in rounds, one every few seconds. The task measures the "signals": the free memory, disk space,
 //! inodes and process ids. A signal below its threshold puts the node "under pressure", which a condition in the node's
-//! status shows. The modules [`disk_limits`] and [`eviction`] only decide; this task sets the conditions, removes
-//! kept logs and unused images, and evicts pods. To evict a pod, this task asks the pod's worker to end the pod.
-//! [`crate::node::admission`] decides whether a node under pressure accepts a new pod.
+//! status shows. The modules [`disk_limits`] and [`eviction`] only decide; this task sets the conditions, removes the
+//! retained logs of deleted pods and unused images, and evicts pods. To evict a pod, this task asks the pod's worker to
+//! terminate it. [`crate::node::admission`] decides whether a node under pressure accepts a new pod.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -77,7 +77,7 @@ impl Housekeeper {
         keeper
     }
 
-    /// Measures and protects the node until the agent ends.
+    /// Measures and protects the node until the agent exits.
     pub async fn run(mut self) {
         loop {
             tokio::time::sleep(self.settings.interval).await;
@@ -100,7 +100,8 @@ impl Housekeeper {
         let kept_logs = &self.host.kept_logs;
         let mut values = signals(&self.settings.data_dir);
 
-        // The logs of gone pods go first, and in the same round. So new ones cannot put off an eviction.
+        // Retained logs of deleted pods are removed first, and in the same round, so new ones cannot postpone an
+        // eviction.
         if eviction::is_disk_short(rules, &values) && kept_logs.evict_all(Timers::now()) {
             values = signals(&self.settings.data_dir);
         }
@@ -133,8 +134,8 @@ impl Housekeeper {
         // (`None`).
         let Some(crossed) = crossed.filter(|_| !(evicted || disk_is_short && freed != Some(false))) else { return };
 
-        // The agent removes a pod's data directory after the pod's processes have ended. So an evicted pod without this
-        // directory has freed its memory and its disk space.
+        // The agent removes a pod's data directory after the pod's processes have exited. So an evicted pod without
+        // this directory has freed its memory and its disk space.
         let paths = &self.host.paths;
         if self.pending.is_awaited(boot_ms(), |uid| paths.pod(uid).data.exists()) {
             tracing::info!(signal = %crossed.signal(), "the node is short until a pod that was evicted has ended");

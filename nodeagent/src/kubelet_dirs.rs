@@ -29,21 +29,21 @@ pub const PLUGIN_DIRS: [&str; 4] = ["plugins", "plugins_registry", "pods", "devi
 const LOG_DIR: &str = "/var/log";
 const POD_LOGS: &str = "/var/log/pods";
 const CONTAINER_LOGS: &str = "/var/log/containers";
-/// Entries of [`KUBELET_DIR`] that only a kubelet makes.
+/// Entries of [`KUBELET_DIR`] that only a kubelet creates.
 const KUBELET_MARKER_FILES: [&str; 3] = ["cpu_manager_state", "config.yaml", "pki"];
 
 /// The values of `--kubelet-dirs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum View {
-    /// The machine's, if the agent has the default --run-dir and no kubelet has used them.
+    /// Use the host's directories if the agent has the default --run-dir and no kubelet has used them.
     Auto,
-    /// The machine's.
+    /// Use the host's directories.
     Machine,
-    /// The node's own, below var in the data directory.
+    /// Use private directories below var in the data directory.
     Own,
 }
 
-/// The place of the kubelet's directories for this node.
+/// The location of the kubelet's directories for this node.
 #[derive(Debug, Clone, Default)]
 pub struct KubeletDirs(Arc<Shared>);
 
@@ -58,7 +58,7 @@ struct Shared {
 }
 
 impl KubeletDirs {
-    /// Chooses the place, and changes nothing.
+    /// Chooses the location, without side effects.
     #[must_use]
     pub fn choose(view: View, paths: &Paths) -> Self {
         let own_var = paths.own_var();
@@ -72,7 +72,7 @@ impl KubeletDirs {
         Self(Arc::new(Shared { root, mount_marker: paths.kubelet_mount_marker(), ..Shared::default() }))
     }
 
-    /// The real place of a path that a manifest or a plugin names.
+    /// Translates a path from a manifest or a plugin to its host path.
     #[must_use]
     pub fn on_machine(&self, path: &Path) -> PathBuf {
         match &self.0.root {
@@ -81,26 +81,26 @@ impl KubeletDirs {
         }
     }
 
-    /// The real place of [`KUBELET_DIR`].
+    /// The host path of [`KUBELET_DIR`].
     #[must_use]
     pub fn kubelet(&self) -> PathBuf {
         self.on_machine(Path::new(KUBELET_DIR))
     }
 
-    /// The real place of `/var/log/pods`.
+    /// The host path of `/var/log/pods`.
     #[must_use]
     pub fn pod_logs(&self) -> PathBuf {
         self.on_machine(Path::new(POD_LOGS))
     }
 
-    /// The real place of `/var/log/containers`.
+    /// The host path of `/var/log/containers`.
     #[must_use]
     pub fn container_logs(&self) -> PathBuf {
         self.on_machine(Path::new(CONTAINER_LOGS))
     }
 
-    /// Puts the logs in their place, and prepares the directories of plugins if the node has them already. The agent
-    /// calls this when it starts.
+    /// Sets up the log directory, and prepares the directories of plugins if the node has them already. The agent calls
+    /// this when it starts.
     ///
     /// # Errors
     /// When a directory or a mount cannot be made.
@@ -122,8 +122,8 @@ impl KubeletDirs {
         Ok(self.on_machine(path))
     }
 
-    /// Makes the [`PLUGIN_DIRS`] on a shared mount, so that the node sees the mounts that a plugin makes there. A node
-    /// without plugins never needs this. Blocks.
+    /// Creates the [`PLUGIN_DIRS`] on a shared mount, so that the node sees the mounts that a plugin makes there. A
+    /// node without plugins never needs this. Blocks.
     ///
     /// # Errors
     /// When a directory or the mount cannot be made.
@@ -174,8 +174,8 @@ impl KubeletDirs {
     }
 }
 
-/// Whether a node with its own view has its own version of the path. The machine's other logs stay in reach, such as
-/// its journal and the hostPaths that pods have written to before.
+/// Whether a node with private kubelet directories has its own version of this path. The host's other logs stay
+/// accessible, such as its journal and hostPaths that pods have written to before.
 fn is_in_view(path: &Path, exists: impl Fn(&Path) -> bool) -> bool {
     if [KUBELET_DIR, POD_LOGS, CONTAINER_LOGS].iter().any(|dir| path.starts_with(dir)) {
         return true;

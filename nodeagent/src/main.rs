@@ -1,4 +1,4 @@
-//! The program `minipod-nodeagent`. The program `minipod` runs the same code.
+//! The `minipod-nodeagent` binary. The multi-call binary `minipod` runs the same code.
 #![forbid(unsafe_code)]
 
 #[global_allocator]

@@ -114,13 +114,13 @@ impl Paths {
         self.data.join("logs")
     }
 
-    /// The logs of pods that are gone, see [`crate::logs::kept`]. Log collectors do not look here.
+    /// The retained logs of deleted pods. Log collectors do not look here.
     #[must_use]
     pub fn kept_logs(&self) -> PathBuf {
         self.data.join("kept-logs")
     }
 
-    /// The directory that stands for `/var` if the node has its own view, see [`crate::kubelet_dirs`].
+    /// The directory that stands for `/var` if the node has private kubelet directories, see [`crate::kubelet_dirs`].
     #[must_use]
     pub fn own_var(&self) -> PathBuf {
         self.data.join("var")
@@ -162,7 +162,7 @@ impl Paths {
         self.run.join("gateway")
     }
 
-    /// The directory of the process that holds moving addresses, see [`crate::node::virtual_ips`].
+    /// The directory of the virtual IP daemon, see [`crate::node::virtual_ips`].
     #[must_use]
     pub fn virtual_ips(&self) -> PathBuf {
         self.run.join("addresses")
@@ -180,7 +180,7 @@ impl Paths {
         self.data.join("api-servers")
     }
 
-    /// The file with the random id of each start of the agent, see [`crate::api::starts`].
+    /// The file with the random id of each start of the agent, see [`crate::api::start_ids`].
     #[must_use]
     pub fn starts(&self) -> PathBuf {
         self.data.join("starts")
@@ -204,7 +204,7 @@ impl Paths {
         self.data.join("mounts")
     }
 
-    /// Everything that the agent makes in its run directory.
+    /// Everything that the agent creates in its run directory.
     #[must_use]
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
         let daemon_paths = [self.dns_lock(), self.gateway(), self.virtual_ips()];
@@ -218,7 +218,7 @@ impl Paths {
         ["node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name))
     }
 
-    /// Everything that the agent makes in its data directory.
+    /// Everything that the agent creates in its data directory.
     #[must_use]
     pub fn in_data_dir(&self) -> Vec<PathBuf> {
         let mut all = vec![self.pods_data(), self.claims(), self.images(), self.logs(), self.users(), self.devices()];
@@ -233,7 +233,7 @@ impl Paths {
             self.generated(),
         ]);
 
-        // The images' layers, and the files of the pod network and of the node's login.
+        // The images' layers, and the files of the pod network and of the node's credentials.
         all.extend(["layers", "ipam", "ports"].map(|name| self.data.join(name)));
         all.extend(self.credential_files());
         all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
@@ -288,13 +288,13 @@ impl PodPaths {
         self.data.join("shm")
     }
 
-    /// A file that exists when the pod's volumes are ready for uploads of their first content.
+    /// A file that exists when the pod's volumes are ready for uploads of their initial content.
     #[must_use]
     pub fn upload_ready_marker(&self) -> PathBuf {
         self.run.join("takes-uploads")
     }
 
-    /// The mount point of an image from which a volume gets its first content.
+    /// The mount point of an image from which a volume gets its initial content.
     #[must_use]
     pub fn fill_image(&self) -> PathBuf {
         self.data.join("fill").join("image")
@@ -306,7 +306,7 @@ impl PodPaths {
         self.data.join("etc")
     }
 
-    /// The directory with the answers of device plugins, in a file for each container.
+    /// The directory with the responses of device plugins, in a file for each container.
     #[must_use]
     pub fn device_grants(&self) -> PathBuf {
         self.run.join("devices")
@@ -324,7 +324,7 @@ impl PodPaths {
         self.roots().join(sanitize(container))
     }
 
-    /// The directory with the `files` of a helper. The name of each file is its position among them.
+    /// The directory with the `files` of an injected sidecar. The name of each file is its position among them.
     #[must_use]
     pub fn sidecar_files(&self, container: &str) -> PathBuf {
         self.attempts(container).join("files")
@@ -344,7 +344,7 @@ impl PodPaths {
     }
 }
 
-/// A path as a text for a message of a protocol.
+/// Converts a path to a string for a protocol message.
 #[must_use]
 pub fn path_text(path: &Path) -> String {
     path.to_string_lossy().into_owned()

@@ -13,7 +13,7 @@ use crate::api::sources::KnownObjects;
 use crate::api::tokens::PodTokens;
 use crate::kubelet_dirs::KubeletDirs;
 
-/// Facts about the node and the running pod that a manifest can refer to.
+/// Information about the node and the running pod that a manifest can refer to.
 #[derive(Debug, Clone, Default)]
 pub struct PodContext {
     /// The node's name.
@@ -36,9 +36,9 @@ pub struct PodContext {
     pub account_volume: Option<PathBuf>,
     /// The address at which the pod reaches the API.
     pub api: Option<SocketAddrV4>,
-    /// The variables that device plugins give to the container.
+    /// The environment variables that device plugins give to the container.
     pub device_variables: Vec<(String, String)>,
-    /// The Services for which the container gets variables.
+    /// The Services for which the container gets environment variables.
     pub services: Vec<Arc<ServiceRoute>>,
     /// The directories of the pod's emptyDir volumes, by volume name.
     pub volumes: BTreeMap<String, PathBuf>,

@@ -1,6 +1,6 @@
-//! The agent's process. It locks its directories, takes over the pods that are running, and connects to the API server.
-//! When the agent ends, the containers keep running. Only SIGPWR, which announces the machine's shutdown, makes the
-//! agent stop the containers first.
+//! The agent's main function. It locks its directories, takes over the pods that are running, and connects to the API
+//! server. When the agent exits, the containers keep running. Only SIGPWR, which announces the machine's shutdown,
+//! makes the agent stop the containers first.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -32,7 +32,7 @@ pub fn command() -> clap::Command {
     <Config as clap::CommandFactory>::command()
 }
 
-/// Runs the agent with this command line, until a signal ends it.
+/// Runs the agent with this command line, until a signal stops it.
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     match words.get(1).and_then(|first| first.to_str()) {
@@ -98,7 +98,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         load_credentials(&config).await
     };
     let login = tokio::select! {
-        // An agent that can log in at once must get SIGPWR later, when it can stop its pods.
+        // If credentials are available immediately, SIGPWR must be handled later, once the agent can stop its pods.
         biased;
         login = log_in_with_data => login?,
         _ = power_off.recv() => return Ok(()),
@@ -167,11 +167,11 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.host.network.run_path_updates() => {}
         // Never returns.
-        () = agent.host.services.keep(|refused| agent.host.node.note(|node| node.refused_ports = refused)) => {}
+        () = agent.host.services.run(|refused| agent.host.node.note(|node| node.refused_ports = refused)) => {}
         // Never returns.
-        () = agent.host.policies.keep() => {}
+        () = agent.host.policies.run() => {}
         // Never returns.
-        () = agent.gateway.keep(|gateway| agent.host.node.note(|node| node.gateway = gateway)) => {}
+        () = agent.gateway.run(|gateway| agent.host.node.note(|node| node.gateway = gateway)) => {}
         // Never returns.
         () = agent.keep_access_log() => {}
         // Never returns.
@@ -179,7 +179,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.run_sleep_manager() => {}
         // Never returns.
-        () = agent.warnings.keep() => {}
+        () = agent.warnings.run() => {}
         () = until_end => {}
     }
 

@@ -19,7 +19,7 @@ use crate::pod::shim::find::running_supervisors;
 use crate::volumes::removal::{remove_tree, unmount_below};
 use crate::{apparmor, net, report};
 
-/// The `--data-mark` of the systemd unit. A reset from a shell lacks the unit's variables.
+/// The `--data-mark` of the systemd unit. A reset from a shell lacks the unit's environment variables.
 const INSTALLED_DATA_MARKER: &str = "/etc/minipod/nodeagent.data";
 
 /// Every agent leaves this file in its run directory.
@@ -125,7 +125,7 @@ fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
     // The supervisors are killed first, so that none of them starts a process meanwhile.
     if let Ok(pods) = paths.pods_run().canonicalize() {
         for (pid, _) in running_supervisors(&pods)? {
-            // An error means that the process has ended already.
+            // An error means that the process has already exited.
             let _ = Pidfd::open(pid).and_then(|supervisor| supervisor.signal(libc::SIGKILL));
         }
     }

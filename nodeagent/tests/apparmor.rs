@@ -71,7 +71,7 @@ async fn check_confinement(node: &Node) {
     let uid = "uid-profiles";
     let mount = format!("{PRINT_PROFILE}mkdir /tmp/m; mount -t tmpfs none /tmp/m 2>&1 && echo mounted; echo end");
     let write = format!("{PRINT_PROFILE}echo x >/tmp/yes; (echo x >/tmp/no) 2>&1; ls /tmp; echo end; sleep 1000");
-    // These containers have many rights, so that only the profile can block the mount.
+    // These containers have many privileges, so that only the profile can block the mount.
     let admin = "capabilities: {add: [SYS_ADMIN]}, allowPrivilegeEscalation: true, seccompProfile: {type: Unconfined}";
     let own = format!("{{appArmorProfile: {{type: Localhost, localhostProfile: {PROFILE}}}}}");
     let missing = "{appArmorProfile: {type: Localhost, localhostProfile: minipod-test-none}}";

@@ -1,4 +1,5 @@
-//! The images that belong to the cluster: the node as their keeper, and as a node that fetches them for its pods.
+//! Cluster images, which are loaded into the cluster instead of pulled from a registry. Tests the node as a replica
+//! holder ("keeper" in the API), and as a node that fetches them for its pods.
 
 use minipod_cluster_images::{ArchiveFile, ImageBlob, ImageRow, ImageVersion, ImageWork, ImageWorkResponse};
 use minipod_nodeagent::image::Digest;
@@ -30,7 +31,7 @@ fn rootfs(version: &str) -> (Vec<u8>, ImageBlob) {
     (bytes, blob)
 }
 
-/// Sends a request with its data. Returns the agent's frames, and the code of their end.
+/// Sends a request with its data. Returns the agent's frames, and the final status code.
 async fn send_request(node: &Node, request: Request, data: &[u8]) -> (Vec<Frame>, Code) {
     let mut tunnel = node.api.open("", request).await;
     let mut frames = Vec::new();
@@ -51,7 +52,7 @@ async fn answer(node: &Node, work: ImageWork) -> ImageWorkResponse {
     frames.into_iter().find_map(ImageWorkResponse::in_frame).unwrap_or_else(|| panic!("{code:?}\n{}", node.agent_log()))
 }
 
-/// Plays the first half of a load. Returns a current version without keepers.
+/// Performs the first half of an image load. Returns a current version without replica holders.
 async fn upload(node: &Node, (bytes, blob): &(Vec<u8>, ImageBlob), load: u64) -> ImageVersion {
     let missing = answer(node, ImageWork::Missing(vec![blob.clone()])).await;
     assert!(
@@ -65,7 +66,7 @@ async fn upload(node: &Node, (bytes, blob): &(Vec<u8>, ImageBlob), load: u64) ->
     ImageVersion { load, current: true, ..images.remove(0).version }
 }
 
-/// Gives the node a whole table in which `keeper` keeps these versions.
+/// Sends the node a full image table in which `keeper` is the replica holder of these versions.
 async fn put_table(node: &Node, keeper: &str, versions: &[&ImageVersion]) {
     let versions = versions.iter().map(|&version| ImageVersion { nodes: vec![keeper.into()], ..version.clone() });
     let row = ImageRow { image: NAME.into(), versions: versions.collect() };
@@ -113,7 +114,7 @@ fn a_replica_holder_keeps_its_blobs_until_the_cluster_removes_them() {
         let data = |frame| if let Frame::Data(chunk) = frame { chunk.to_vec() } else { Vec::new() };
         assert!(code == Code::Ok && frames.into_iter().flat_map(data).eq(bytes.iter().copied()), "{code:?}");
 
-        // The keeper needs no other node for its own pods.
+        // The replica holder needs no other node for its own pods.
         put_pod(&node, "uid-own", NAME, "Never").await;
         node.wait_log("uid-own", "app", "first").await;
         let removal = ClusterImageChanges { removed_rows: vec!["app".into()], ..Default::default() };

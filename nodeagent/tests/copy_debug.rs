@@ -212,7 +212,7 @@ fn files_go_into_containers_and_out_of_them() {
         );
         assert!(!std::path::Path::new("/etc/made").exists(), "written to the node");
 
-        // The agent copies with the rights of the container's user.
+        // The agent copies with the permissions of the container's user.
         let (_, end) = copy_out(&node, uid, "user", "/tmp/mine").await;
         assert_eq!(end, "");
         let file = || vec![entry("", Kind::File, ""), data("x"), Part::Complete(true)];
@@ -345,7 +345,7 @@ fn debug_containers_join_a_running_pod() {
         node.api.put(pod.clone()).await;
         assert_eq!(node.wait_log(uid, "d2", "\n").await, "sh\n");
 
-        // A user attaches to the first one and ends it. The status must show its exit code.
+        // A user attaches to the first one and makes it exit. The status must show its exit code.
         let attach = AttachStart { container: "d1".into(), stdin: true, ..AttachStart::default() };
         let tunnel = node.api.open(uid, Request::Attach(attach)).await;
         tunnel.send(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin("hello\n".into())) })).await;
@@ -357,7 +357,7 @@ fn debug_containers_join_a_running_pod() {
         assert_eq!((status.phase.as_str(), ready.status.as_str()), ("Running", "True"), "it counts for nothing");
         assert_eq!(state(&status, "d1").restart_count, 0);
 
-        // The other containers must not have restarted. A new agent must not start the ended debug container again.
+        // The other containers must not have restarted. A new agent must not start the exited debug container again.
         let others = |all: Vec<(String, u32, u64)>| -> Vec<_> {
             all.into_iter().filter(|(name, _, _)| !name.starts_with('d')).collect()
         };
@@ -369,7 +369,7 @@ fn debug_containers_join_a_running_pod() {
         let status = node.wait(uid, "d1 still ended", |status| terminated(&state(status, "d1")).is_some()).await;
         assert!(running(&state(&status, "d2")).is_some() && state(&status, "d1").restart_count == 0);
 
-        // When the target ends, the kernel also kills the debug container in its PID namespace. The target restarts,
+        // When the target exits, the kernel also kills the debug container in its PID namespace. The target restarts,
         // but the debug container does not.
         let pod = with_debug(&pod, "d3", "app", "sleep 1000");
         node.api.put(pod).await;

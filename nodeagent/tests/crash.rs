@@ -2,7 +2,7 @@
 //! still run once, and the removed pod must leave nothing.
 //!
 //! A failpoint is a named place in the agent's code, such as `before:spawn-shim`. A special build of the agent kills
-//! itself there if the variable `FAILPOINTS` names it.
+//! itself there if the environment variable `FAILPOINTS` names it.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -88,9 +88,9 @@ pub async fn wait_until_it_dies_or(node: &mut Node, done: impl Fn(&Node) -> bool
 
 /// The failpoints of a pod's removal if `deletion` is set, else those of its creation.
 ///
-/// Some have tests of their own and are left out: hooks, resizes, helpers, `clean-up-shim` (reached only after the
-/// supervisor process has died), and those before and after `remove-pod-data` (reached only if a pod ends by itself).
-/// The failpoint inside `remove-pod-data` is included, because every removal reaches it.
+/// Some have tests of their own and are left out: hooks, resizes, injected sidecars, `clean-up-shim` (reached only
+/// after the supervisor process has died), and those before and after `remove-pod-data` (reached only if a pod finishes
+/// by itself). The failpoint inside `remove-pod-data` is included, because every removal reaches it.
 fn names(deletion: bool) -> Vec<&'static str> {
     let is_removal = |name: &&str| {
         ["kill-container", "stop-sandbox", "detach-network", "remove-pod-dir", "remove-pod-data:"]

@@ -1,5 +1,5 @@
 //! Pods that change, get deleted or lose their supervisor (the process that runs their containers) while the agent
-//! works on them. The tests also check the reported events. `Liar` is a fake registry with predefined answers.
+//! works on them. The tests also check the reported events.
 
 mod machine;
 
@@ -87,7 +87,7 @@ fn nothing_waits_for_an_image_that_nobody_wants_any_more() {
         node.wait(uid, "the same under a new supervisor", runs(1)).await;
         assert_eq!(node.api.event_messages(uid, "Pulling").len(), 1, "the image is fetched on");
 
-        // SIGTERM must end the agent with success, even during a pull.
+        // The agent must exit successfully on SIGTERM, even during a pull.
         let status = node.end(Signal::SIGTERM);
         assert!(status.success(), "{status}\n{}", node.agent_log());
         node.start(&[]);

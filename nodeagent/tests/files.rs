@@ -1,5 +1,5 @@
-//! Files of a pod: host names and resolvers, termination messages, variables from files, volumes with many values, and
-//! directories of the node.
+//! Files of a pod: host names and resolvers, termination messages, environment variables from files, volumes with many
+//! values, and hostPath volumes.
 
 use crate::support::*;
 use minipod_proto::v1::open_stream::Request;
@@ -81,7 +81,7 @@ fn termination_messages_come_from_the_file_or_the_log() {
         ];
 
         // A single container may have a message of 4 KiB, or 2 KiB if it comes from the log. This also holds for one
-        // long line, which the log stores in several pieces.
+        // long line, which the log stores in several chunks.
         let alone = scripts("uid-alone", "Never", 0, &[("a:long", cases[2].2)]);
         let mut line =
             scripts("uid-line", "Never", 0, &[("a:line", "yes xy | tr -d '\n' | head -c 50000; echo end; exit 1")]);

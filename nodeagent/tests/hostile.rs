@@ -8,10 +8,10 @@ use prost::Message as _;
 use crate::support::fake_registry::{FakeRegistry, MANIFEST, Reply, config_of, digest, layer, manifest_of};
 use crate::support::{Node, container, ended, on_a_node, pod, scripts, terminated, waiting_reason};
 
-/// Maximum size of a pod's status. The agent must shorten the texts in it that come from the image's config.
+/// Maximum size of a pod's status. The agent must truncate the strings in it that come from the image's config.
 const MAX_STATUS_BYTES: usize = 32 << 10;
 
-/// Adds an image to a registry's answers. `more` holds additional fields of the image's config.
+/// Adds an image to a registry's replies. `more` holds additional fields of the image's config.
 fn add(replies: &mut BTreeMap<String, Reply>, name: &str, more: &str) {
     let layer = layer(b"nothing to run");
     let config = config_of(&[&layer], more);

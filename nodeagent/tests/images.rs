@@ -1,7 +1,7 @@
-//! The node's images: pulling them on request, volumes that show an image, and removing unused images when the disk is
-//! full or a user requests it.
+//! The node's images: pulling them on request, image volumes, and removing unused images when the disk is full or a
+//! user requests it.
 //!
-//! `Liar` is a fake registry with predefined answers. A supervisor is the process that runs one pod's containers.
+//! A supervisor (shim) is the process that runs one pod's containers.
 
 use std::path::PathBuf;
 
@@ -303,7 +303,7 @@ fn a_pull_that_takes_its_time_says_how_far_it_is() {
         // A second pull of the same image must show the progress of the first one.
         node.wait_event("uid-slow", "Pulling").await;
         let mut tunnel = node.api.open("", pull_request(image.clone(), &[])).await;
-        // During a pull, the agent must still start a spare supervisor for the next pod.
+        // During a pull, the agent must still start a spare (pre-started) supervisor for the next pod.
         let spares = || node.agent_log().matches("a spare supervisor waits").count();
         let before = spares();
         node.api.put(scripts("uid-beside", "Always", 0, &[("a:app", "sleep 1000")])).await;
@@ -395,7 +395,7 @@ fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
         // The node already has this image and its layer under another name.
         assert_eq!(pulled, [private_image.as_str(), BUSYBOX]);
 
-        // Before a move, the node answers as it would for the pod.
+        // Before a pod's volume moves here, the node checks the image as it would for that pod.
         registry.push_as(&images()[0], "team/moving:1", &["--dest-creds=user:word"]);
         for (policy, words, refusal) in [
             ("Never", "word", "is not on this node"),

@@ -1,4 +1,5 @@
-//! Replaces the helper of a running pod, also while the agent dies before and after each step of the hand-over.
+//! Updates an injected sidecar (`PodHelper`, a container that a Sidecar object adds) in a running pod, also while the
+//! agent crashes before and after each step of the handover between versions.
 
 use minipod_podshim::cleanup;
 use minipod_proto::container_id::{SCHEME, run_of};
@@ -11,7 +12,7 @@ use crate::support::*;
 
 const UID: &str = "uid-helpers";
 
-/// A version that notes its start in the pod's volume, and listens on a port of its own.
+/// A sidecar version that records its start in the pod's volume, and listens on a port of its own.
 fn version(pod: &Pod, revision: i32, overlaps: bool) -> PodHelper {
     let port = 8000 + revision;
     let container = Container {

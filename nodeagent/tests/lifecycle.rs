@@ -1,6 +1,6 @@
-//! The life of pods from start to end, with a real agent, supervisor and kernel. The test plays the API server. A
-//! supervisor (`shim`) is the process that runs one pod's containers, and `pause` is the process that holds the pod's
-//! namespaces, its "sandbox".
+//! The pod lifecycle, with a real agent, supervisor and kernel. The test plays the API server. A supervisor (`shim`) is
+//! the process that runs one pod's containers, and `pause` is the process that holds the pod's namespaces, its
+//! "sandbox".
 
 use crate::support::*;
 use minipod_proto::v1::server_message::Message as ToAgent;
@@ -207,8 +207,8 @@ fn the_agents_death_restarts_nothing_and_loses_nothing() {
         node.wait_running(uid).await;
         assert_eq!(node.processes(uid), before);
 
-        // The same must hold when SIGTERM ends the agent. Then a container ends while no agent runs, and the next agent
-        // must report its real exit code.
+        // The same must hold when SIGTERM stops the agent. Then a container exits while no agent runs, and the next
+        // agent must report its real exit code.
         assert_eq!(node.end(Signal::SIGTERM).code(), Some(0), "{}", node.agent_log());
         assert_eq!(node.processes(uid), before);
 
@@ -281,7 +281,7 @@ fn a_pod_begins_anew_in_its_sandbox_when_a_rule_says_so() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-round";
-        // The worker handles one item per round and ends successfully after the second.
+        // The worker handles one item per round and exits successfully after the second.
         let worker =
             "until [ -e /v/go ]; do sleep 0.02; done; rm /v/go; [ $(wc -l < /v/items) -lt 2 ] && exit 88; exit 0";
         let containers = [
@@ -367,7 +367,7 @@ fn how_a_container_ended_outlives_agent_and_supervisor() {
         node.wait_running(uid).await;
         node.end(Signal::SIGKILL);
 
-        // The container ends while no agent runs. Then the supervisor, which has seen the exit code, dies too.
+        // The container exits while no agent runs. Then the supervisor, which has seen the exit code, dies too.
         let shim = node.shim_pid(uid);
         std::fs::write(node.data_dir().join("pods").join(uid).join("volumes/v/go"), b"").expect("tell it");
         let left = || (node.processes(uid).len() == 1).then_some(());

@@ -220,7 +220,7 @@ fn a_node_under_pressure_restricts_admission_and_keeps_its_pods() {
         }
 
         assert_eq!(node.processes("uid-admit-early"), before);
-        // These uids are used only here, because other tests of this program search all processes for their own uids.
+        // These uids are used only here, because other tests of this binary search all processes for their own uids.
         let all = ["uid-admit-early", "uid-admit-plain", "uid-admit-asks", "uid-admit-critical", "uid-admit-late"];
         for uid in all {
             node.api.delete(uid, 0).await;
@@ -294,7 +294,8 @@ fn nobody_is_evicted_while_another_one_still_ends() {
             signal_times.push(uptime.parse::<f64>().expect("seconds"));
         }
 
-        // If the agent did not wait for the first pod's end, both pods would get their signals at nearly the same time.
+        // If the agent did not wait for the first pod to terminate, both pods would get their signals at nearly the
+        // same time.
         assert!(
             signal_times[1] - signal_times[0] > 1.0,
             "the second was to wait for the first one's three seconds: {signal_times:?}"

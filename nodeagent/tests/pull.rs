@@ -1,5 +1,5 @@
-//! Pulling images: from Debian's docker-registry, and from test servers that answer wrongly, slowly or not at all. Such
-//! a test server is a `Liar`: it has a predefined `Answer` for each path.
+//! Pulling images: from Debian's docker-registry, and from a `FakeRegistry`, which responds incorrectly, slowly or not
+//! at all. It has a scripted `Reply` for each path.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -32,13 +32,13 @@ fn puller(dir: &Path, registry: &str) -> (Arc<ImageStore>, Puller) {
     puller_with_timeout(dir, registry, Duration::from_secs(20))
 }
 
-/// A puller with a short timeout, for registries that do not answer. For good registries, [`puller`] has a longer one,
-/// because a busy machine can delay their answers.
+/// A puller with a short timeout, for registries that do not respond. For good registries, [`puller`] has a longer one,
+/// because a busy machine can delay their responses.
 fn short_timeout_puller(dir: &Path, registry: &str) -> (Arc<ImageStore>, Puller) {
     puller_with_timeout(dir, registry, Duration::from_secs(1))
 }
 
-/// A store in `dir` with a puller that uses plain HTTP for `registry` and waits `time_limit` for an answer.
+/// An image store in `dir` with a puller that uses plain HTTP for `registry` and waits `time_limit` for a response.
 fn puller_with_timeout(dir: &Path, registry: &str, time_limit: Duration) -> (Arc<ImageStore>, Puller) {
     let store = store(dir);
     let registries =
@@ -232,12 +232,12 @@ async fn a_registry_over_tls_is_one_that_its_operator_trusts() {
     let untrusted =
         [&format!("registry {0}: get the manifest: {0} is not trusted", registry.host), "UnknownIssuer", &place];
     refused(&registry.host, &untrusted).await;
-    // The registry must stay untrusted with another authority's certificate, and with a certificate in the directory of
+    // The registry must stay untrusted with another CA's certificate, and with a certificate in the directory of
     // another host.
     trust(certs.path(), &registry.host, keys.path(), &[("other.pem", "ca.crt")]);
     trust(certs.path(), "127.0.0.1", keys.path(), &[("ca.pem", "ca.crt")]);
     refused(&registry.host, &untrusted).await;
-    // The authority is right, but the registry's certificate is for another name.
+    // The CA is right, but the registry's certificate is for another name.
     trust(certs.path(), &by_name, keys.path(), &[("ca.pem", "ca.crt")]);
     refused(&by_name, &["is not trusted", "not valid for name \"localhost\""]).await;
     std::fs::write(certs.path().join(&registry.host).join("new.crt"), "nonsense").expect("written");
@@ -635,7 +635,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
     }
 }
 
-/// The registry answers for the image in an archive, as the repository `a/b`, and the image's manifest.
+/// The registry replies for the image in an archive, as the repository `a/b`, and the image's manifest.
 fn replies_for(archive: &Path) -> (BTreeMap<String, Reply>, Vec<u8>) {
     let mut files = BTreeMap::new();
     let mut packed = tar::Archive::new(std::fs::File::open(archive).expect("open"));
@@ -661,7 +661,7 @@ fn replies_for(archive: &Path) -> (BTreeMap<String, Reply>, Vec<u8>) {
 fn an_image_that_goes_while_its_registry_is_asked_comes_again() {
     on_a_node(|| async {
         let (mut replies, manifest) = replies_for(&archive("busybox"));
-        // The slow answer gives the test time to remove the image before the registry confirms it.
+        // The slow response gives the test time to remove the image before the registry confirms it.
         let slow = Reply::Slowly(manifest, 8, Duration::from_secs(1));
         replies.insert("/v2/a/b/manifests/1".to_owned(), slow);
         let fake_registry = FakeRegistry::start(replies);
@@ -743,11 +743,11 @@ async fn credentials_give_access_to_private_images() {
     for bad in ["", "7", r#"{"auths": {"x": {"username": "u"}}}"#, r#"{"auths": {"x": {"auth": "%%"}}}"#] {
         assert!(Registries::docker_config(bad.as_bytes()).is_err(), "{bad}");
     }
-    // docker writes this if it keeps the credentials in another program.
+    // docker writes this if it uses a credential helper.
     let text = r#"{"auths": {"https://index.docker.io/v1/": {}, "x": {"auth": "dXNlcjp3b3Jk"}}, "credsStore": "pass"}"#;
     let read = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
     assert!(read.for_repository("docker.io/a").is_empty() && read.for_repository("x/a") == [&own]);
-    // In that case, the error must name the program that has the credentials.
+    // In that case, the error must name the credential helper.
     let text = format!(r#"{{"auths": {{"{}": {{}}}}, "credsStore": "pass"}}"#, fake_registry.host);
     let helper_config = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
     let error = puller.pull(&reference, &helper_config, &Progress::default()).await.expect_err("closed").to_string();
@@ -973,7 +973,7 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
     let small = (config.len() as u64, layer_bytes.len() as u64);
     let token = ("/token".to_owned(), Reply::Body("application/json", br#"{"token": "x"}"#.to_vec()));
 
-    // For each case: a description, the changed answers, the expected error and the maximum number of requests.
+    // For each case: a description, the changed replies, the expected error and the maximum number of requests.
     type Overrides = Vec<(String, Reply)>;
     let cases: Vec<(&str, Overrides, &str, usize)> = vec![
         ("endless manifest", vec![(tag.clone(), Reply::Endless("200 OK"))], "more than 4194304 bytes", 1),
@@ -1077,7 +1077,7 @@ async fn a_redirect_target_gets_no_credentials() {
     let refused = puller.pull(&format!("{}/a/b:1", fake_registry.host), &keys, &Progress::default()).await;
     assert!(matches!(refused, Err(PullError::Unauthorized { .. })), "{refused:?}");
 
-    // The client must stop after the other server's first answer, which asks for a token. A request for a token would
+    // The client must stop after the other server's first response, which asks for a token. A request for a token would
     // contain the password.
     assert_eq!((fake_registry.requests(), stranger.requests()), (1, 1));
 }
@@ -1179,7 +1179,7 @@ async fn a_registry_that_fails_for_a_moment_is_asked_again() {
     outcome.expect("it has it in the end");
     assert_eq!(requests, 12);
 
-    // If a registry asks for a long pause, the pull fails at once. The pod's next attempt comes later.
+    // If a registry asks for a long delay, the pull fails at once. The pod's next attempt comes later.
     let away = Reply::Status("503 Service Unavailable\r\nRetry-After: 3600", Vec::new());
     let replies = good.into_keys().map(|path| (path, away.clone())).collect();
     let (outcome, requests) = pull_from(replies, "HOST/a/b:1").await;
@@ -1200,7 +1200,7 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
     let (may_answer, of_small, of_large): (Arc<AtomicBool>, Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
     let broken = Reply::Status("500 Internal Server Error", Vec::new());
 
-    // The last answer breaks off after 600,000 bytes. So the pull succeeds only if it asks for the rest of the layer
+    // The last response breaks off after 600,000 bytes. So the pull succeeds only if it asks for the rest of the layer
     // and not for all of it.
     let parts = vec![
         Reply::BreaksOff(large.clone(), CUT),

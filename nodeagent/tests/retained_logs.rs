@@ -1,4 +1,4 @@
-//! The logs of pods that are gone: the agent keeps them, also across a reboot, until its disk runs short.
+//! Logs of deleted pods: the agent retains them, even across a reboot, until it runs low on disk space.
 
 use crate::support::*;
 use minipod_podshim::cleanup;
@@ -14,7 +14,7 @@ const CRASH: &str = "uid-kept-crash";
 const CALM: &str = "uid-kept-calm";
 const AWAY: &str = "uid-kept-away";
 
-/// All frames of an answer, including its end.
+/// All frames of a response, including the final one.
 async fn query(node: &Node, namespace_uid: &str, question: Question) -> Vec<Frame> {
     let asked = KeptLogsQuestion { namespace_uid: namespace_uid.into(), question: Some(question) };
     let mut tunnel = node.api.open("", open_stream::Request::KeptLogs(asked)).await;
@@ -33,7 +33,7 @@ async fn find(node: &Node, namespace_uid: &str, pod: &str) -> Option<GonePod> {
     }
 }
 
-/// The text of a kept log, and then the message of the error.
+/// The text of a retained log, and then the message of the error.
 async fn read(node: &Node, namespace_uid: &str, uid: &str, logs: LogsRequest) -> String {
     let logs = Some(LogsRequest { pod: uid.into(), ..logs });
     let question = Question::Logs(GonePodLogsRequest { logs, uid: uid.into(), node: String::new() });

@@ -44,7 +44,7 @@ done
 echo "# end"
 "##;
 
-/// The user, groups and rights of the program in both containers.
+/// The user, groups and capabilities of the process in both containers.
 struct Case {
     name: &'static str,
     user: (u32, u32),

@@ -84,7 +84,7 @@ fn the_spare_serves_pods_of_every_kind() {
             let status = node.wait_running(&uid).await;
             assert_eq!(node.shim_pid(&uid), spare, "{uid}");
 
-            // A container can reach the supervisor's program through /proc/self/exe. The program must be on a read-only
+            // A container can reach the supervisor's binary through /proc/self/exe. The binary must be on a read-only
             // mount, so that the container cannot overwrite it (CVE-2019-5736).
             let file = nix::sys::statvfs::statvfs(format!("/proc/{spare}/exe").as_str()).expect("it runs");
             assert!(file.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY), "{uid}: {:?}", file.flags());

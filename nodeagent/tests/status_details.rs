@@ -1,4 +1,4 @@
-//! Compares details in the statuses of a pod and its node with the facts on the machine.
+//! Compares details in the statuses of a pod and its node with the actual state of the machine.
 
 use crate::support::*;
 use minipod_proto::v1::{

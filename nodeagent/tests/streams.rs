@@ -84,7 +84,7 @@ fn programs_run_in_containers() {
             assert!(end.as_ref().is_err_and(|error| error.contains(part)), "{command:?}: {end:?}");
         }
 
-        // When the user disconnects, the agent must end the process.
+        // When the user disconnects, the agent must kill the process.
         let mut tunnel = node.api.open(uid, exec_request("one", &["sh", "-c", "echo $$; exec sleep 987"], false)).await;
         assert!(matches!(tunnel.next().await, Some(Frame::Exec(_))));
 
@@ -161,7 +161,7 @@ fn users_attach_to_a_container() {
         let (screen, _, end) = output(&mut two).await;
         assert!(screen.contains("got bye\r\n") && !screen.contains("begun") && end == Ok(6), "{end:?} {screen:?}");
 
-        // The container has ended, so attaching must fail.
+        // The container has exited, so attaching must fail.
         node.wait(uid, "the end", |status| status.phase == "Failed").await;
         let mut late = node.api.open(uid, attach(false)).await;
         let (_, _, end) = output(&mut late).await;

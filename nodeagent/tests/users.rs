@@ -172,7 +172,7 @@ fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
     });
 }
 
-/// If all ids are taken, a pod must wait until another one ends.
+/// If all ids are taken, a pod must wait until another one terminates.
 #[test]
 fn ids_that_are_all_taken_are_waited_for() {
     on_a_node(|| async {

@@ -1,4 +1,4 @@
-//! Volumes on the real kernel: directories of the node, subpaths, and the group that owns a volume.
+//! Volumes on the real kernel: hostPath, subPath and fsGroup.
 
 use crate::support::{Node, container, ended, on_a_node, pod, terminated};
 

@@ -1,4 +1,4 @@
-//! HTTP probes and hooks: the requests that the agent sends and how it judges the answers. The pods use the node's
+//! HTTP probes and hooks: the requests that the agent sends and how it evaluates the responses. The pods use the node's
 //! network, and the test runs the server.
 
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -11,7 +11,7 @@ use crate::support::certificates::certificates;
 use crate::support::registry::Registry;
 use crate::support::*;
 
-/// An HTTP server whose answers depend on the path. It records the header of each request.
+/// An HTTP server whose responses depend on the path. It records the header of each request.
 struct Server {
     address: SocketAddr,
     heads: Arc<Mutex<Vec<String>>>,
@@ -126,7 +126,7 @@ fn answers_redirects_and_tls_are_judged_as_kubernetes_does() {
             node.wait(&uid, "ready", is_ready).await;
         }
 
-        // The agent does not follow a redirect to another host. It counts the answer as a success and reports a
+        // The agent does not follow a redirect to another host. It counts the response as a success and reports a
         // warning.
         node.wait_event("uid-elsewhere", "ProbeWarning").await;
         for path in bad {
@@ -176,7 +176,7 @@ fn headers_are_the_manifests_and_hooks_find_ports_by_their_names() {
                 Some(LifecycleHandler { http_get: Some(action), ..LifecycleHandler::default() })
             };
 
-            // For a hook, any answer counts as a success.
+            // For a hook, any response counts as a success.
             let lifecycle =
                 Lifecycle { post_start: hook("/started"), pre_stop: hook("/missing"), ..Lifecycle::default() };
             spec.containers[0].lifecycle = Some(Box::new(lifecycle));

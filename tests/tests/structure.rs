@@ -45,7 +45,7 @@ const KERNEL_CLOCK_ALLOWED: &[&str] = &[
     "libs/clock/",
     // These compare the time with the times of files, or set those.
     "libs/tree-copy/src/sync_point.rs",
-    "nodeagent/src/node/moving_addresses/plan.rs",
+    "nodeagent/src/node/virtual_ips/plan.rs",
     // A supervisor has no environment, so no test can shift the times of its log lines.
     "nodeagent/podshim/",
     "nodeagent/src/streams/logs.rs",

@@ -1,8 +1,9 @@
-//! Saves claims in a repository, and restores them. The API server gives access to the files of that one repository, so
-//! a node never learns where backups are kept, nor the keys of S3.
+//! Backs up PersistentVolumeClaims (PVCs) to a backup repository, and restores them. The API server proxies access to
+//! the files of that one repository, so a node never learns the backup destination or its S3 keys.
 //!
-//! A plain directory is saved twice: first while its pods run, and then as of the instant at which they are frozen.
-//! The freeze lasts only for a local copy of the files that have changed meanwhile. A disk needs only a snapshot.
+//! A plain directory is saved in two passes: first while its pods run, and then as of the moment when they are frozen.
+//! The freeze lasts only as long as a local copy of the files that changed in between. A btrfs-backed volume needs only
+//! a snapshot.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use crate::volumes::{claims, quota};
 const PAUSE_ADVICE: &str = "while the changed files are copied: raise spec.maxPauseSeconds, or use a class with a \
                             standby copy, whose backups need no pause";
 
-/// One backup of claims that belong together.
+/// One backup of a group of PVCs that must be consistent with each other.
 pub(super) struct BackupJob<'a> {
     pub claim_copies: &'a ClaimCopies,
     pub freezer: &'a Freezer,
@@ -38,19 +39,19 @@ pub(super) struct BackupJob<'a> {
     pub max_pause: Duration,
 }
 
-/// A claim before the instant.
+/// A volume that is ready for the point-in-time capture.
 enum PreparedVolume {
     Directory(Box<PreCopy>),
     Disk(BtrfsDisk),
 }
 
-/// A claim as of the instant.
+/// A volume's point-in-time capture.
 enum CapturedVolume {
     Directory(Box<minipod_backup::VolumeCapture>),
     Disk(SyncPoint, BackupSnapshot),
 }
 
-/// A later attempt does not help if the cause lies in the claim's own files.
+/// Converts a backup error to a gRPC status. Errors caused by the volume's own files are not retryable.
 fn backup_error_status(error: minipod_backup::Error) -> Status {
     if error.is_about_volume() { Status::failed_precondition(crate::report::chain(&error)) } else { failed(error) }
 }
@@ -121,7 +122,7 @@ impl BackupJob<'_> {
         Ok(PreparedVolume::Disk(disk))
     }
 
-    /// Captures all claims as of one instant. Returns its time too.
+    /// Captures all volumes at the same point in time, and also returns that time.
     fn capture(&self, prepared: Vec<PreparedVolume>, dirs: &[PathBuf]) -> Result<(i64, Vec<CapturedVolume>), Status> {
         if let [PreparedVolume::Disk(_)] = prepared[..] {
             return capture_all(prepared, dirs, Instant::now() + self.max_pause);
@@ -157,7 +158,7 @@ fn capture_all(
     Ok((time_ms, captured))
 }
 
-/// The place of a claim in a backup.
+/// Identifies a volume within a backup.
 pub(super) struct RestoreSource {
     pub snapshot: String,
     /// The name of the claim that was saved.

@@ -1,4 +1,5 @@
-//! The blocking end of a work's tunnel. [`OperationFeed`] is the other end, which the tunnel's task holds.
+//! Connects the blocking thread of a volume operation, such as a move or a backup, to its tunnel: the gRPC stream to
+//! the API server. The thread holds the `OperationChannel`, and the tunnel's async task holds the `OperationFeed`.
 
 use std::error::Error;
 use std::io;
@@ -12,32 +13,32 @@ use prost::bytes::Bytes;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-/// The frames that wait for the work's thread: 2 MiB, which keep it busy while the next ones arrive.
+/// How many frames are queued for the operation's thread: 2 MiB, which keep it busy while more arrive.
 const QUEUED_FRAMES: usize = 8;
-/// The API server sends an order only after the answer to the previous one, except for `Seal`.
+/// The API server sends a command (`Order`) only after the response to the previous one, except for `Seal`.
 const QUEUED_ORDERS: usize = 4;
 
-/// The connection of one work.
+/// One operation's connection to the API server.
 #[derive(Debug)]
 pub struct OperationChannel {
     /// The bytes from the other side.
     pub(super) input: Reader,
     /// The bytes to the other side, and the reports.
     pub(super) output: Output,
-    /// The API server's orders.
+    /// The API server's commands.
     pub(super) orders: Orders,
-    /// The bytes that are done. The tunnel's task reports each change.
+    /// The number of bytes processed. The tunnel's task reports each change.
     pub(super) progress: Arc<AtomicU64>,
-    /// Set when the tunnel is gone.
+    /// Set when the tunnel has closed.
     pub(super) stop: Arc<AtomicBool>,
 }
 
-/// Takes the frames from the API server. If it is dropped, the work's next read fails.
+/// Forwards the API server's frames to the operation. If it is dropped, the operation's next read fails.
 #[derive(Debug)]
 pub struct OperationFeed {
-    /// An empty piece marks the end of the data.
+    /// An empty chunk marks the end of the data.
     pub data: mpsc::Sender<Bytes>,
-    /// All orders but [`Order::EndOfData`].
+    /// All commands except [`Order::EndOfData`].
     pub orders: mpsc::Sender<Order>,
     /// The same counter as in the [`OperationChannel`].
     pub progress: Arc<AtomicU64>,
@@ -55,7 +56,7 @@ pub(super) type Output = Writer<TunnelFrame>;
 #[derive(Debug)]
 pub(super) struct Orders(mpsc::Receiver<Order>);
 
-/// Makes both ends. `frames` leads to the API server.
+/// Creates both ends. `frames` sends to the API server.
 #[must_use]
 pub fn pair(frames: mpsc::Sender<TunnelFrame>) -> (OperationFeed, OperationChannel) {
     let (data, chunks) = mpsc::channel(QUEUED_FRAMES);
@@ -68,7 +69,7 @@ pub fn pair(frames: mpsc::Sender<TunnelFrame>) -> (OperationFeed, OperationChann
     (feed, OperationChannel { input: Reader::new(chunks), output, orders: Orders(ordered), progress, stop })
 }
 
-/// The answer for a failed operation of this node.
+/// The gRPC status for an operation that failed on this node.
 pub(super) fn failed(error: impl Error + 'static) -> Status {
     Status::internal(crate::report::chain(&error))
 }

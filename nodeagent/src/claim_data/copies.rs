@@ -1,12 +1,14 @@
-//! The copies of a claim on this node.
+//! Manages the copies of a PersistentVolumeClaim's (PVC's) data on this node. Each copy belongs to an *epoch*, a
+//! generation number that every move, promotion and restore increments.
 //!
 //! ```text
-//! claims/NAMESPACE_NAME_ID            a complete copy; pods get it while the claim names this node and this epoch
-//! claims/.partial-UID                 a copy that a move or a restore has begun
+//! claims/NAMESPACE_NAME_ID            a complete copy; pods use it while the PVC refers to this node and this epoch
+//! claims/.partial-UID                 the incomplete copy of a move or a restore
 //! claims/.former-NAMESPACE_NAME_ID    a copy that was replaced or set aside
 //! ```
 //!
-//! A copy gets its plain name in one step, when it is complete and on the disk. No work writes to it afterwards.
+//! A copy is atomically renamed to its final name ("sealed") once it is complete and synced to disk. No operation
+//! writes to it afterwards.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,7 +31,7 @@ use crate::volumes::claims;
 use crate::volumes::disk::{self, BtrfsDisk};
 use crate::volumes::quota::Quota;
 
-/// With less free room, index files go to the run directory. A full disk is a common reason for a move.
+/// With less free space, index files go to the run directory. A full disk is a common reason for a move.
 const MIN_SCRATCH_BYTES: u64 = 512 << 20;
 
 #[derive(Debug)]
@@ -43,7 +45,7 @@ impl ClaimCopies {
         std::path::absolute(self.paths.claims()).unwrap_or_else(|_| self.paths.claims())
     }
 
-    /// The plain name of a copy. This also checks the request's names before they become a part of any path.
+    /// The final path of a copy. This also checks the request's names before they become a part of any path.
     pub fn directory(&self, copy: &CopyName) -> Result<PathBuf, Status> {
         let name = claims::file_name(&copy.namespace, &copy.name, &copy.id()).filter(|_| !copy.uid.contains('.'));
         Ok(self.claims().join(name.ok_or_else(|| Status::invalid_argument(format!("{copy:?} names no claim")))?))
@@ -84,7 +86,7 @@ impl ClaimCopies {
         if self.free_bytes() < MIN_SCRATCH_BYTES { self.paths.pods_run() } else { self.claims() }
     }
 
-    /// The uids of the pods that have this directory and may still have a process.
+    /// The uids of the pods that use this directory and may still have a process.
     pub fn users(&self, dir: &Path) -> Vec<String> {
         let has_ended =
             |pod: PodState| pod.is_known && pod.pod.is_terminal() && pod.runs.values().all(|it| !it.running);
@@ -100,7 +102,7 @@ impl ClaimCopies {
         }
     }
 
-    /// Refuses the data of an epoch, if this node has the claim in a later one.
+    /// Rejects the data of an epoch if this node already has a later epoch of the volume.
     pub fn check_epoch(&self, copy: &CopyName) -> Result<(), Status> {
         let listed = claims::list(&self.claims()).map_err(failed)?;
         let epochs = listed.paths.keys().map(|id| split_copy_id(id)).filter(|(uid, _)| *uid == copy.uid);
@@ -128,7 +130,7 @@ impl ClaimCopies {
             let bytes = if exists { usage.bytes } else { usage.bytes.max(self.standby_disk(copy)?.file_bytes()) };
             let is_used = !self.users(&dir).is_empty();
 
-            // A second walk is cheap if the first one has ended in time.
+            // A second walk is cheap if the first one finished in time.
             let quota = if usage.is_complete { Quota::measure(&dir) } else { Quota::of_directory(&dir) };
             let quota = quota.map_err(failed)?;
             claims.push(InspectedClaim {
@@ -146,8 +148,8 @@ impl ClaimCopies {
         Ok(Inspection { free_bytes: self.free_bytes(), why_no_disks, claims, newest_snapshot })
     }
 
-    /// Renames a copy that is no longer the claim's. If the store is restored to an earlier state, the claim then
-    /// becomes `Lost`, and no pod starts on the old data.
+    /// Sets a superseded copy aside. If the datastore is later restored to an earlier state, the PVC becomes `Lost`, so
+    /// no pod starts on stale data.
     pub fn retire(&self, copy: &CopyName) -> Result<PathBuf, Status> {
         let dir = self.directory(copy)?;
         let former = self.former(copy)?;
@@ -174,7 +176,7 @@ impl ClaimCopies {
         Err(Status::not_found(format!("the replaced data of claim {} is gone", present.name)))
     }
 
-    /// Deletes a spare copy. See [`minipod_proto::claim_work::Work::Remove`].
+    /// Deletes a copy that is not the active one. See [`minipod_proto::claim_work::Work::Remove`].
     pub fn remove(&self, copy: &CopyName, role: Role, present_epoch: Option<u64>) -> Result<(), Status> {
         let claims = self.claims();
         match role {
@@ -196,7 +198,7 @@ impl ClaimCopies {
         self.check_unused(&dir)?;
         claims::discard(&dir).and_then(|()| claims::discard(&self.former(copy).unwrap_or(dir))).map_err(failed)?;
         if role == Role::Unused || present_epoch.is_some_and(|present| present < copy.epoch) {
-            // A promotion has made it in the disk of the standby copy, which stays.
+            // A promotion created this copy inside the standby copy's disk, which is kept.
             for disk in BtrfsDisk::all(&claims).iter().filter(|disk| split_copy_id(disk.id()).0 == copy.uid) {
                 disk.delete_subvolume(&live_name(copy.epoch)).map_err(failed)?;
             }
@@ -207,12 +209,12 @@ impl ClaimCopies {
     }
 }
 
-/// The name of the subvolume that a promotion makes.
+/// The name of the subvolume that a promotion creates.
 pub(super) fn live_name(epoch: u64) -> String {
     format!("live-{epoch}")
 }
 
-/// Renames without replacing anything, and safe from a power cut.
+/// Renames durably, and never replaces an existing entry.
 pub(super) fn rename_new(from: &Path, to: &Path) -> Result<(), FileError> {
     let renamed = renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE).map_err(io::Error::from);
     renamed.and_then(|()| sync_parent(to)).map_err(file_error("rename a copy to", to))

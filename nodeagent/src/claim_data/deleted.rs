@@ -1,5 +1,5 @@
-//! Remembers recently deleted claims. A transfer that an API server has begun before the deletion may arrive after it,
-//! and would create a copy that nothing ever deletes.
+//! Remembers recently deleted PersistentVolumeClaims (PVCs). A transfer that an API server started before the deletion
+//! may arrive after it, and would create a copy that nothing ever deletes.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use minipod_component_base::lock;
 
-/// Longer than a request can be under way. It is limited, because a restored datastore brings the same uid back.
+/// Longer than a request can be in flight. It is limited, because a restored datastore brings the same uid back.
 const RETENTION: Duration = Duration::from_secs(60);
 
 /// The time of each deletion, by the claim's uid.

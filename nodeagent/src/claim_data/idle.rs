@@ -1,4 +1,5 @@
-//! Checks that a standby copy is still current. Once a volume has come to rest, these checks write nothing.
+//! Checks that a standby copy (a volume's asynchronous replica on a second node) is still up to date. While the volume
+//! is idle, these checks write nothing.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -71,7 +72,8 @@ impl Generations {
     }
 }
 
-/// Frees the space of the snapshots before the recorded one. An idle volume has no next round that would do so.
+/// Frees the space of the snapshots before the one that the PVC records. An idle volume has no next replication round
+/// that would do so.
 fn delete_older(disk: &BtrfsDisk, recorded: u64) -> Result<(), Status> {
     for number in standby::numbers(disk).into_iter().filter(|number| *number < recorded) {
         standby::delete(disk, number).map_err(failed)?;
@@ -95,7 +97,7 @@ struct Confirmation {
 }
 
 impl Confirmations {
-    /// Notes that the volume was equal to `snapshot` at `time_ms`, if this node has that snapshot.
+    /// Records that the volume was equal to `snapshot` at `time_ms`, if this node has that snapshot.
     pub fn confirm(
         &self,
         claim_copies: &ClaimCopies,

@@ -1,17 +1,21 @@
-//! Performs the API server's [`Work`] on the data of claims. The API server decides everything. The agent only refuses
-//! work that would harm a directory that a pod has. All functions block, and each work has a thread of its own.
+//! Performs the operations ([`Work`]) that the API server requests on the data of PersistentVolumeClaims (PVCs, or
+//! claims): moves, replication, backups and restores. The API server makes all decisions. The agent only rejects
+//! operations that would harm a directory that a pod uses. All functions block, and each operation has its own thread.
+//!
+//! A *standby copy* is a volume's asynchronous replica on a second node. A volume's *epoch* is the generation number of
+//! its directory, which each move, promotion and restore increments.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `link.rs` | the connection to the API server |
-//! | `places.rs` | the names of a claim's copies; seals, retires and deletes them |
+//! | `channel.rs` | the connection to the API server |
+//! | `copies.rs` | the paths of a volume's copies; finalizes, retires and deletes them |
 //! | `transfer.rs` | sends and receives plain directories |
-//! | `standby.rs` | sends and receives snapshots, and promotes them |
-//! | `idle.rs` | checks, without writing, that a standby copy is still current |
-//! | `verify.rs` | reads a standby copy from the disk to find damage |
-//! | `deleted.rs` | remembers deleted claims, so that a late transfer creates no copy |
-//! | `pause.rs` | freezes the pods of claims for a limited time |
-//! | `backup.rs` | saves and restores |
+//! | `standby.rs` | sends and receives btrfs snapshots, and promotes them |
+//! | `idle.rs` | checks, without writing, that a standby copy is still up to date |
+//! | `verify.rs` | scrubs a standby copy to detect corruption |
+//! | `deleted.rs` | remembers deleted PVCs, so that a late transfer creates no copy |
+//! | `pause.rs` | freezes the pods that use some PVCs, for a limited time |
+//! | `backup.rs` | backs up and restores |
 
 mod backup;
 pub mod channel;
@@ -44,23 +48,23 @@ use crate::paths::Paths;
 use crate::pod::state::PodStates;
 use crate::volumes::claims;
 
-/// A work waits this long for an earlier one on the same claim. A work whose server is gone ends within 9 s.
+/// How long an operation waits for an earlier one on the same PVC. One that has lost its API server stops within 9 s.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The parts of the agent that the work needs.
+/// The parts of the agent that volume operations need.
 #[derive(Debug)]
 pub struct ClaimData {
     node: String,
     claim_copies: ClaimCopies,
     freezer: Freezer,
-    /// The uids of the claims whose copies a work changes now.
+    /// The uids of the PVCs that are locked by a running operation.
     busy: Mutex<HashSet<String>>,
     freed: Condvar,
     confirmations: Confirmations,
     deleted: DeletedClaims,
 }
 
-/// The right to change a claim's copies.
+/// An exclusive lock on a PVC's copies.
 struct ClaimLock<'a> {
     data: &'a ClaimData,
     uid: String,
@@ -88,10 +92,10 @@ impl ClaimData {
         }
     }
 
-    /// Does a work.
+    /// Performs an operation.
     ///
     /// # Errors
-    /// UNAVAILABLE if a later attempt may succeed. Any other code ends the user's operation.
+    /// UNAVAILABLE if a retry may succeed. Any other code fails the user's operation.
     pub fn perform(&self, work: Work, link: OperationChannel) -> Result<(), Status> {
         let claim_copies = &self.claim_copies;
         match work {
@@ -187,7 +191,7 @@ impl ClaimData {
             .map_err(|error| Status::failed_precondition(crate::report::chain(&error)))
     }
 
-    /// The caller has the claim's turn, so that a removal either is known here or waits for the transfer.
+    /// The caller holds the PVC's lock, so that a removal either is known here or waits for the transfer.
     fn check_not_deleted(&self, claim: &CopyName) -> Result<(), Status> {
         if self.deleted.contains(&claim.uid, Instant::now()) {
             return Err(Status::unavailable(format!("claim {} has just been deleted", claim.name)));
@@ -201,7 +205,7 @@ impl ClaimData {
         work()
     }
 
-    /// The partial copy has a turn of its own, so that a long restore stops neither snapshots nor a promotion.
+    /// The partial copy has its own lock, so that a long restore blocks neither snapshots nor a promotion.
     fn with_partial_lock<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
         self.with_lock(&CopyName { uid: format!("partial-{}", claim.uid), ..claim.clone() }, work)
     }

@@ -1,4 +1,4 @@
-//! Freezes the pods of some claims, so that the claims can be copied as of one instant.
+//! Freezes the pods that use a set of PersistentVolumeClaims, so that the volumes can be copied at one point in time.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,12 +10,12 @@ use super::channel::failed;
 use super::copies::ClaimCopies;
 use crate::freezer::{Freezer, PauseError};
 
-/// The terms of a freeze.
+/// The parameters of a freeze.
 pub(super) struct ClaimPause<'a> {
     pub claim_copies: &'a ClaimCopies,
     pub freezer: &'a Freezer,
     pub limit: Duration,
-    /// The end of the error's message if the limit is exceeded.
+    /// Appended to the error message if the time limit is exceeded.
     pub advice: &'a str,
 }
 

@@ -1,4 +1,6 @@
-//! Keeps a standby copy: makes snapshots of a claim's [`BtrfsDisk`], sends their differences, and promotes a received one.
+//! Maintains a standby copy, the asynchronous replica of a PersistentVolumeClaim (PVC) on a second node. Each
+//! replication round snapshots the volume's `BtrfsDisk` and sends the incremental difference. Promotion turns a
+//! received snapshot into the live volume.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -42,16 +44,16 @@ pub(super) fn complete(disk: &BtrfsDisk) -> Vec<u64> {
     numbers(disk).into_iter().filter(|number| done_marker_path(disk, *number).exists()).collect()
 }
 
-/// The snapshots that stay: the one that the claim records, and the newest, which the API server may be recording.
-/// `recorded` may be the number of a round that has skipped this claim because it was unchanged.
+/// The snapshots to keep: the one recorded in the PVC, and the newest, which the API server may be recording right now.
+/// `recorded` may be the number of a round that skipped this volume because it was unchanged.
 fn retained_snapshots(complete: &[u64], recorded: u64) -> Vec<u64> {
     let own = complete.iter().rfind(|number| **number <= recorded);
 
     complete.iter().copied().filter(|number| Some(number) == own || Some(number) == complete.last()).collect()
 }
 
-/// Numbers only rise, also after the clock was ahead. The step then varies, because equal numbers of two claims stand
-/// for one instant.
+/// Snapshot numbers are timestamps that always increase, even if the clock was once ahead. In that case the increment
+/// varies, because equal numbers on two volumes mean the same point in time.
 fn next_number(highest: u64, now_ms: u64) -> u64 {
     if now_ms > highest { now_ms } else { highest + 1 + now_ms % 1_000 }
 }
@@ -76,7 +78,7 @@ pub(super) fn disk_of(dir: &Path) -> Result<BtrfsDisk, Status> {
     BtrfsDisk::of_directory(dir).ok_or_else(|| Status::failed_precondition(plain()))
 }
 
-/// Makes snapshots of all claims as of one instant. Returns their number.
+/// Snapshots all volumes at one point in time. Returns the snapshot number.
 pub(super) fn snapshot(
     claim_copies: &ClaimCopies,
     freezer: &Freezer,
@@ -89,7 +91,7 @@ pub(super) fn snapshot(
         let dir = claim_copies.existing(claim)?;
         let disk = disk_of(&dir)?;
 
-        // The other node may also have a snapshot whose mark a power cut has taken here.
+        // The other node may also have a snapshot whose completion marker was lost here in a power failure.
         highest = numbers(&disk).into_iter().fold(highest, u64::max);
         prune(&disk, recorded).map_err(failed)?;
         BackupSnapshot::sweep(&disk);
@@ -119,7 +121,7 @@ pub(super) fn snapshot(
     Ok(number)
 }
 
-/// Lets the disk of a claim grow, and enforces the new size.
+/// Expands a volume's disk, and enforces the new size.
 pub(super) fn grow(claim_copies: &ClaimCopies, claim: &CopyName) -> Result<(), Status> {
     let dir = claim_copies.existing(claim)?;
     let disk = disk_of(&dir)?;
@@ -195,7 +197,8 @@ pub(super) fn receive(
     marked.map_err(file_error("create", &mark)).map_err(failed)
 }
 
-/// Runs btrfs while `transfer` uses its pipe. The program's own error comes first, because it explains a broken pipe.
+/// Runs btrfs while `transfer` uses its pipe. The command's own error takes precedence, because it explains a broken
+/// pipe.
 fn with_child(command: &mut Command, transfer: impl FnOnce(&mut Child) -> io::Result<()>) -> Result<(), Status> {
     let started = command.stderr(Stdio::piped()).spawn();
     let mut child = started.map_err(|error| failed(disk::not_started("btrfs", &error)))?;

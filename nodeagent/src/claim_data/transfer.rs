@@ -1,4 +1,4 @@
-//! Moves a plain directory: sends it in passes, and receives them.
+//! Moves a volume that is a plain directory between nodes: sends it in incremental passes, and receives those passes.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub(super) fn send(claim_copies: &ClaimCopies, claim: &CopyName, link: Operation
         let mut count = |totals: &Totals| progress.store(totals.bytes, Ordering::Relaxed);
         let totals = sender.pass(if is_last { Pass::Last } else { Pass::Live }, &mut count).map_err(failed)?;
 
-        // A pod that was bound and deleted by force just before the hold may have reached this node only now.
+        // A pod that was bound and force-deleted just before the PVC was locked may have reached this node only now.
         check_unused()?;
         report(&output, &Report::Passed { sent_bytes: totals.sent_bytes })?;
         if is_last {
@@ -46,7 +46,7 @@ pub(super) fn receive(claim_copies: &ClaimCopies, claim: &CopyName, link: Operat
     match minipod_tree_copy::receive(&partial, &claim_copies.scratch(), input, output.clone(), seal) {
         Ok(()) => report(&output, &Report::Sealed { path: sealed.to_string_lossy().into_owned() }),
         Err(error) if error.is_disk_full() => {
-            // The node's own pods need the room more than a second try does.
+            // The node's own pods need the space more than a retry does.
             crate::volumes::claims::discard(&partial).map_err(failed)?;
             Err(Status::resource_exhausted(crate::report::chain(&error)))
         }

@@ -1,4 +1,5 @@
-//! Finds damage in a standby copy. Rounds send only changes, so nothing else reads the copy's old blocks.
+//! Detects corruption in a standby copy (a volume's replica on a second node) with a btrfs scrub. Replication sends
+//! only changes, so nothing else reads the copy's old blocks.
 
 use std::fs::File;
 use std::io;

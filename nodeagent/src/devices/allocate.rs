@@ -1,4 +1,4 @@
-//! Gets the devices for a start of a container.
+//! Allocates devices from device plugins before a container starts.
 
 use std::sync::Arc;
 

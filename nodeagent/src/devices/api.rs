@@ -14,7 +14,7 @@ pub const REGISTRATION_SOCKET: &str = "kubelet.sock";
 /// The health of a device that a container may get.
 pub const HEALTHY: &str = "Healthy";
 
-/// A plugin's announcement.
+/// A plugin's registration request.
 #[derive(Clone, PartialEq, Message)]
 pub struct RegisterRequest {
     /// The version of the protocol.
@@ -99,7 +99,7 @@ pub struct Choice {
 /// The response of `Allocate`.
 #[derive(Clone, PartialEq, Message)]
 pub struct AllocateResponse {
-    /// The answer for each container.
+    /// The response for each container.
     #[prost(message, repeated, tag = "1")]
     pub containers: Vec<ContainerResponse>,
 }
@@ -116,7 +116,7 @@ pub struct ContainerResponse {
     /// Device files of the node.
     #[prost(message, repeated, tag = "3")]
     pub devices: Vec<DeviceSpec>,
-    /// Notes for the runtime. Those below `cdi.k8s.io/` name CDI devices.
+    /// Annotations for the runtime. Those with the prefix `cdi.k8s.io/` refer to CDI devices.
     #[prost(btree_map = "string, string", tag = "4")]
     pub annotations: BTreeMap<String, String>,
     /// Devices that a CDI spec describes.

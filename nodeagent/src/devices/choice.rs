@@ -56,7 +56,7 @@ impl Candidates {
         Self { reused, free }
     }
 
-    /// Chooses `count` devices. Of the plugin's wishes only the possible ones count.
+    /// Chooses `count` devices. The plugin's preferences are honored where possible.
     pub(super) fn choose(mut self, count: usize, preferred: &[String]) -> Vec<String> {
         let preferred: BTreeSet<&String> = preferred.iter().collect();
         self.free.sort_by_key(|id| !preferred.contains(id));
@@ -64,7 +64,7 @@ impl Candidates {
     }
 }
 
-/// Whether the earlier of two containers is an init container that ends before the next one starts.
+/// Whether the earlier of two containers is an init container that exits before the next one starts.
 fn never_run_together(spec: &PodSpec, one: &str, other: &str) -> bool {
     let are_known = [one, other].iter().all(|name| spec.all_containers().any(|it| it.name == *name));
     let earlier = spec.init_containers.iter().find(|it| it.name == one || it.name == other);

@@ -19,9 +19,9 @@ const OCI_VERSION: &str = "1.0.2";
 /// The additions to a container.
 #[derive(Debug, Clone, Default)]
 pub struct DeviceEdits {
-    /// The variables of plugins. They replace those of the image, and those of the manifest replace them.
+    /// Environment variables from plugins. They override the image's, and the manifest's override them.
     pub variables: Vec<(String, String)>,
-    /// The variables of CDI specs as `NAME=value`. They replace all others.
+    /// Environment variables from CDI specs, as `NAME=value`. They override all others.
     pub(super) env: Vec<String>,
     pub(super) mounts: Vec<Mount>,
     /// The sources of the plugins' mounts. As with containerd, a missing one becomes a directory.
@@ -107,7 +107,7 @@ impl DeviceEdits {
             return Ok(());
         }
 
-        // The file has no variables, so a pod cannot tell a hook to add devices.
+        // The file has no environment variables, so a pod cannot tell a hook to add devices.
         let config = json!({"ociVersion": OCI_VERSION, "root": {"path": paths.root.to_string_lossy()}});
         let file = paths.dir.join("config.json");
         std::fs::write(&file, config.to_string()).map_err(file_error("write", &file))?;

@@ -55,8 +55,8 @@ pub(super) fn add(spec: &mut ContainerSpec, device: Device) {
     }
 }
 
-/// Repeats each device at the paths where a mount shows it. The device keeps its permissions there. The supervisor
-/// makes it from its first path, so a container gains no other device by changing a volume meanwhile.
+/// Adds each device again at every path where a mount exposes it, with the same permissions. The pod supervisor (shim)
+/// creates it from its original path, so a container cannot gain another device by changing a volume in the meantime.
 pub(super) fn add_other_paths(spec: &mut ContainerSpec) {
     for device in spec.devices.clone() {
         let file = Path::new(&device.host_path).canonicalize().unwrap_or_default();
@@ -74,7 +74,7 @@ pub(super) fn add_other_paths(spec: &mut ContainerSpec) {
     }
 }
 
-/// The path at which a mount that forbids devices shows this one. The mount has the device or a directory above it.
+/// The path at which a `nodev` mount exposes this device. The mount's source is the device or a directory above it.
 fn path_in(mount: &Mount, file: &Path, number: DeviceNumber) -> Option<PathBuf> {
     if mount.kind() != MountKind::Bind || mount.devices {
         return None;

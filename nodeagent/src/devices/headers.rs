@@ -1,4 +1,4 @@
-//! Replaces the headers of the requests at the registration socket.
+//! Replaces the HTTP/2 request headers on the device plugin registration socket.
 //!
 //! Most plugins send the socket's path as `:authority`, which the crate h2 refuses. The socket has only one method, so
 //! every request gets the same valid headers, and the original ones need no decoding. RFC 9113 describes the frames.
@@ -14,7 +14,8 @@ const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// Copies a client's side of an HTTP/2 connection, with other headers. Ends with an error when the connection does.
+/// Copies the client's side of an HTTP/2 connection, replacing the headers. Returns an error when the connection
+/// closes.
 pub(super) async fn replace(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     copy(&mut (&mut from).take(PREFACE_BYTES), &mut to).await?;
     loop {

@@ -1,9 +1,10 @@
-//! Gives containers the devices of device plugins.
+//! The device manager, which assigns the devices of Kubernetes device plugins to containers.
 //!
 //! A plugin registers a resource and lists its devices (`registration`), which become the node's capacity. Before a
 //! container starts, the agent chooses devices (`choice`), saves the choice (`saved`), and asks the plugin what the
-//! container needs (`allocate`). The answer may refer to CDI specs (`cdi`). All of it becomes [`DeviceEdits`] of the
-//! container. The manifest gives only the number of devices, so no variable or annotation of a pod selects one.
+//! container needs (`allocate`). The response may refer to CDI specs (`cdi`). All of it becomes [`DeviceEdits`] of the
+//! container. The manifest gives only the number of devices, so no environment variable or annotation of a pod selects
+//! one.
 
 mod allocate;
 pub mod api;
@@ -37,7 +38,7 @@ use crate::paths::Paths;
 /// The reason why a container cannot get its devices now.
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
-    /// The plugin has ended, or has not registered since the agent's start.
+    /// The plugin has exited, or has not registered since the agent's start.
     #[error("its device plugin does not run on this node")]
     NoPlugin,
     /// Too many devices are unhealthy or taken.
@@ -60,7 +61,7 @@ pub enum DeviceError {
     /// The allocation cannot be saved.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The agent is ending.
+    /// The agent is shutting down.
     #[error("interrupted")]
     Interrupted(#[from] tokio::task::JoinError),
 }
@@ -70,7 +71,7 @@ pub enum DeviceError {
 pub struct DeviceSettings {
     /// The directories with CDI specs. A later one overrides an earlier one.
     pub cdi_dirs: Vec<PathBuf>,
-    /// The time that a plugin has for a call.
+    /// The timeout for each call to a plugin.
     pub call_timeout: Duration,
 }
 
@@ -132,7 +133,7 @@ impl DeviceManager {
         self.state().resources.iter().map(|(name, resource)| (name.clone(), count(resource))).collect()
     }
 
-    /// A number that grows when devices come, go, change their health or become free.
+    /// A counter that is incremented when devices appear, disappear, change their health or become free.
     #[must_use]
     pub fn generation(&self) -> watch::Receiver<u64> {
         self.generation.subscribe()
@@ -158,7 +159,7 @@ impl DeviceManager {
             let _ = std::fs::remove_file(self.paths.pod(&Uid(holder.pod)).device_grants().join(holder.container));
         }
 
-        // A full disk must not keep a pod from ending. The next allocation saves everything.
+        // A full disk must not keep a pod from terminating. The next allocation saves everything.
         if let Err(error) = self.save() {
             tracing::warn!(error = crate::report::chain(&error), "the release of devices is not saved");
         }

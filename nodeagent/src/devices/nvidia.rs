@@ -1,7 +1,7 @@
-//! Does the work of NVIDIA's container runtime with CDI specs.
+//! Replaces NVIDIA's container runtime by using Container Device Interface (CDI) specs.
 //!
-//! That runtime reads the GPUs from a variable of the container, which any pod or image can set. The agent reads the
-//! variable only in the answer of a plugin.
+//! That runtime selects GPUs by an environment variable of the container, which any pod or image can set. The agent
+//! reads the variable only from a device plugin's response.
 
 use minipod_nodeagent_seccomp::privileges::is_privileged;
 use minipod_proto::v1::{Container, PodSpec};

@@ -1,4 +1,4 @@
-//! The calls to one device plugin.
+//! The gRPC client for one device plugin.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,7 +24,7 @@ const CONNECT_EVERY: Duration = Duration::from_millis(100);
 /// A call has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The plugin has answered with an error, or the connection has ended.
+    /// The plugin returned an error, or the connection closed.
     #[error("{0} of the device plugin failed: {1:?}")]
     Failed(&'static str, String),
     /// The plugin hangs.
@@ -44,7 +44,7 @@ pub(super) struct Plugin {
 }
 
 impl Plugin {
-    /// Connects, and asks for the options. `timeout` is the time for each call.
+    /// Connects and fetches the plugin's options. `timeout` applies to each call.
     pub(super) async fn connect(socket: &Path, timeout: Duration) -> Result<Self, CallError> {
         let connected = within("a connection", timeout, async {
             loop {
@@ -66,12 +66,12 @@ impl Plugin {
         Ok(plugin)
     }
 
-    /// Waits for the end of other allocations. Plugins rely on the kubelet making one at a time.
+    /// Waits for other allocations to finish. Plugins rely on the kubelet serializing them.
     pub(super) async fn lock_allocations(&self) -> Result<MutexGuard<'_, ()>, CallError> {
         within("earlier calls", self.timeout, async { Ok(self.allocation_lock.lock().await) }).await
     }
 
-    /// This call has no time limit, because a plugin may answer only when it has found a device.
+    /// This call has no timeout, because a plugin may not respond until it has found a device.
     pub(super) async fn list_and_watch(&self) -> Result<Streaming<DeviceList>, Status> {
         let mut client = self.client().await?;
         let response = client.server_streaming(Request::new(()), path("ListAndWatch")?, ProstCodec::default()).await?;

@@ -1,4 +1,4 @@
-//! Serves the socket at which device plugins register, and follows each plugin's list of devices.
+//! Serves the socket at which device plugins register, and watches each plugin's list of devices.
 
 use std::convert::Infallible;
 use std::os::unix::fs::FileTypeExt;
@@ -22,7 +22,7 @@ use crate::kubelet_dirs::SocketPath;
 use crate::report::chain;
 
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// How long the devices of a plugin that has ended count in the node's capacity, as with the kubelet.
+/// How long the devices of a plugin that has exited count in the node's capacity, as with the kubelet.
 const CAPACITY_GRACE: Duration = Duration::from_secs(300);
 /// A registration has about a hundred bytes.
 const BUFFER_BYTES: usize = 4 << 10;
@@ -137,7 +137,7 @@ impl DeviceManager {
         if resource.plugin.as_ref().is_some_and(|current| Arc::ptr_eq(current, plugin)) {
             let before = resource.clone();
             change(resource);
-            // Some plugins repeat their list all the time, which must not end the back-off of pods.
+            // Some plugins repeat their list all the time, which must not reset the back-off of pods.
             if resource.is_online != before.is_online || resource.devices != before.devices {
                 self.note_change();
             }

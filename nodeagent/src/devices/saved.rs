@@ -1,5 +1,5 @@
-//! The files about devices. The ids that containers hold survive a reboot. The plugins' answers do not, because a
-//! device may have another path afterwards.
+//! Persists device allocations. The allocated device ids survive a reboot. The plugins' `Allocate` responses do not,
+//! because a device may have a different path afterwards.
 
 use std::path::Path;
 use std::{fs, io};
@@ -59,14 +59,14 @@ impl Checkpoint {
     }
 }
 
-/// The answers of the plugins for one container.
+/// The plugins' `Allocate` responses for one container.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Grants {
     #[prost(message, repeated, tag = "1")]
     pub(super) all: Vec<Grant>,
 }
 
-/// The answer of one plugin.
+/// The response of one plugin.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Grant {
     #[prost(string, tag = "1")]

@@ -1,8 +1,8 @@
-//! Freezes the processes of pods: while they sleep, and for a moment so that their volumes can be copied as of one
-//! instant. A frozen process notices nothing but the time that has passed.
+//! Freezes pods with the cgroup freezer: idle pods that sleep in `Freeze` mode, and briefly any pod whose volumes must
+//! be copied at one point in time. A frozen process notices nothing but the elapsed time.
 //!
-//! With cgroup version 1, a pod has no cgroup in the hierarchy `freezer`, because that would slow every start. It gets
-//! one while it is frozen.
+//! With cgroup v1, a pod normally has no cgroup in the `freezer` hierarchy, because that would slow every start. It
+//! gets one while it is frozen.
 
 mod pause;
 
@@ -20,9 +20,10 @@ pub use self::pause::PauseError;
 
 /// A process stops when it leaves the kernel. One that waits for a dead file server never does.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A pod that forks all the time must not keep its thaw from ending. Its empty cgroup then stays until the next freeze.
+/// Bounds the thaw of a pod that forks constantly. Its empty cgroup then remains until the next freeze.
 const MAX_MIGRATION_ROUNDS: usize = 100;
-/// A probe that ends soon after a thaw may have failed because of the freeze: for as long again, and at most for this.
+/// A probe that finishes soon after a thaw may have failed because of the freeze. That window is as long as the freeze
+/// was, up to this limit.
 const PROBE_SLACK: Duration = Duration::from_secs(2);
 
 /// The pods that are frozen, or were a moment ago. Clones share them.
@@ -31,7 +32,7 @@ pub struct Freezer {
     cgroup_root: String,
     /// By the pod's uid.
     pods: Arc<Mutex<HashMap<String, PodFreeze>>>,
-    /// The uids of the pods that are in a pause.
+    /// The uids of the pods in a time-limited freeze, see `pause.rs`.
     paused: Arc<Mutex<HashSet<String>>>,
 }
 
@@ -40,7 +41,7 @@ struct PodFreeze {
     /// The number of callers that need the pod frozen.
     holders: usize,
     began: Instant,
-    /// The end of the time in which probes do not count.
+    /// Probe results are ignored until this time.
     settled: Instant,
 }
 
@@ -112,7 +113,7 @@ impl Freezer {
 }
 
 impl FrozenPods {
-    /// Whether every process of the pods is frozen. In version 1, one that an exec or a restart has added is not.
+    /// Whether every process of the pods is frozen. In cgroup v1, one that an exec or a restart has added is not.
     #[must_use]
     pub fn is_intact(&self) -> bool {
         self.uids.iter().all(|uid| self.hierarchy.is_frozen(uid))
@@ -160,12 +161,12 @@ impl Hierarchy {
         self.cgroups.pod(&self.cgroup_root, uid).processes()
     }
 
-    /// Whether version 1 lacks the controller pids, so that each pod has a freezer for all its life.
+    /// Whether cgroup v1 lacks the pids controller, so that each pod has a freezer cgroup for its whole lifetime.
     fn is_permanent(&self) -> bool {
         matches!(&self.cgroups, Cgroups::V1(all) if all.iter().any(|(name, _)| *name == "freezer"))
     }
 
-    /// The pod's processes that are not in its freezer of version 1.
+    /// The pod's processes that are not in its v1 freezer cgroup.
     fn processes_outside_freezer(&self, uid: &str) -> Vec<u32> {
         if self.is_permanent() {
             return Vec::new();
@@ -185,7 +186,7 @@ impl Hierarchy {
 
         std::fs::create_dir_all(&dir)?;
         for pid in self.processes_outside_freezer(uid) {
-            // An error means that the process has ended.
+            // An error means that the process has exited.
             let _ = std::fs::write(dir.join("cgroup.procs"), pid.to_string());
         }
         std::fs::write(dir.join("freezer.state"), "FROZEN")
@@ -202,7 +203,7 @@ impl Hierarchy {
         }
     }
 
-    /// Ignores errors: they mean that the pod or the process has ended.
+    /// Ignores errors: they mean that the pod or the process has exited.
     fn thaw(&self, uid: &str) {
         self.cgroups.thaw_pod(&self.cgroup_root, uid);
         if matches!(self.cgroups, Cgroups::V2(_)) || self.is_permanent() {

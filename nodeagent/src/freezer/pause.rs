@@ -1,6 +1,6 @@
-//! A *pause* is a freeze that ends whatever happens to the agent. A *guard*, which is a process of its own, thaws the
-//! pods when the agent dies or the time is over. A pod's supervisor cannot do that, because it may be of an earlier
-//! release. systemd leaves the guard running, as it does the supervisors.
+//! Freezes pods for a limited time, whatever happens to the agent. During such a *pause*, a separate watchdog process
+//! thaws the pods if the agent dies or the time limit expires. The pod supervisor (shim) cannot do that, because it may
+//! be from an earlier release. systemd leaves the watchdog running, as it does the supervisors.
 
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
@@ -17,18 +17,19 @@ use minipod_podshim::cgroup::Cgroups;
 use super::{Freezer, Hierarchy};
 
 const SHELL: &str = "/bin/sh";
-/// The arguments are the seconds, the word that thaws, and the files. A line of input dismisses the guard, and only
-/// then is its exit code 0. A shell starts faster than the agent's program, and needs less memory.
+/// The arguments are the timeout in seconds, the value that thaws a cgroup, and the files to write it to. A line of
+/// input dismisses the watchdog, and only then is its exit code 0. A shell starts faster than the agent binary, and
+/// needs less memory.
 const WATCHDOG_SCRIPT: &str = r#"trap '' HUP INT TERM
 timeout -s KILL "$1" /bin/sh -c 'read -r line' && exit 0
 word=$2
 shift 2
 for file; do echo "$word" > "$file"; done
 exit 1"#;
-/// Pause between two looks at the pause of another caller.
+/// How often to check whether another caller's pause has finished.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Why the pods have not stood still for a whole work.
+/// Why the pods did not stay frozen for the whole operation.
 #[derive(Debug, thiserror::Error)]
 pub enum PauseError {
     /// The work has taken too long.
@@ -40,7 +41,7 @@ pub enum PauseError {
     /// Another pause has not ended within the time limit.
     #[error("the claims' pods are frozen for another backup or standby copy")]
     Busy,
-    /// The guard or its thread cannot start.
+    /// The watchdog or its thread cannot start.
     #[error("start the guard of a freeze")]
     Watchdog(#[from] io::Error),
     /// The pods cannot be frozen.
@@ -48,7 +49,8 @@ pub enum PauseError {
     Freeze(#[from] FileError),
 }
 
-/// The right to pause some pods. With two pauses of one pod, the guard of one could thaw it unseen by the other.
+/// An exclusive lock for pausing some pods. If a pod were paused twice, one watchdog could thaw it without the other
+/// noticing.
 struct PauseLock<'a> {
     freezer: &'a Freezer,
     uids: &'a [String],
@@ -88,7 +90,7 @@ impl Freezer {
             })?;
 
             let result = work(deadline);
-            // The pods thaw here. The guard must stay until then.
+            // The pods thaw here. The watchdog must stay until then.
             let is_intact = take_frozen().is_some_and(|frozen| frozen.is_intact());
             let _ = dismissal.write_all(b"\n");
             match waiter.join() {
@@ -116,11 +118,11 @@ impl Freezer {
         }
     }
 
-    /// A guard also thaws the pods that sleep.
+    /// The watchdog also thaws pods that were frozen because they are idle.
     fn refreeze_sleeping_pods(&self, hierarchy: &Hierarchy, uids: &[String]) {
         let pods = lock(&self.pods);
         for uid in uids.iter().filter(|uid| pods.get(*uid).is_some_and(|pod| pod.holders > 0)) {
-            // An error means that the pod has ended.
+            // An error means that the pod has terminated.
             let _ = hierarchy.freeze(uid);
         }
     }
@@ -128,12 +130,12 @@ impl Freezer {
 
 enum Watchdog {
     Process(Child),
-    /// An agent in a container may have no shell. It then keeps the time limit itself, as long as it runs.
+    /// An agent in a container may have no shell. It then enforces the time limit itself, as long as it runs.
     Timer(UnixStream),
 }
 
 impl Watchdog {
-    /// Returns whether the guard was dismissed in time.
+    /// Returns whether the watchdog was dismissed in time.
     fn wait(&mut self) -> bool {
         match self {
             Watchdog::Process(child) => child.wait().is_ok_and(|status| status.success()),
@@ -142,7 +144,7 @@ impl Watchdog {
     }
 }
 
-/// Returns the guard, and the stream for its dismissal.
+/// Returns the watchdog, and the stream for its dismissal.
 fn start_watchdog(
     shell: &str,
     hierarchy: &Hierarchy,
@@ -154,7 +156,7 @@ fn start_watchdog(
         Cgroups::V2(_) => ("cgroup.freeze", "0"),
     };
 
-    // For timeout, 0 means no limit.
+    // For timeout(1), 0 means no limit.
     let seconds = limit.as_millis().div_ceil(1_000).max(1) as u64;
     let (dismissal, input) = UnixStream::pair()?;
     let mut watchdog = Command::new(shell);

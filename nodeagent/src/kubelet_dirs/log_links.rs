@@ -1,5 +1,6 @@
-//! Keeps a link in `/var/log/containers` for each log. Collectors read the pod, the namespace and the container from
-//! the link's name, `POD_NAMESPACE_CONTAINER-ID.log`, and their patterns want an id of 64 hexadecimal digits.
+//! Maintains a symlink in `/var/log/containers` for each log. Log collectors read the pod, the namespace and the
+//! container from the link's name, `POD_NAMESPACE_CONTAINER-ID.log`, and their patterns expect an id of 64 hexadecimal
+//! digits.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -43,7 +44,7 @@ fn prefix(pod_dir: &str) -> Option<String> {
 }
 
 impl KubeletDirs {
-    /// Makes the link to a log. A failure is only logged, because a full `/var/log` must not stop containers.
+    /// Creates the link to a log. A failure is only logged, because a full `/var/log` must not stop containers.
     pub fn link_log(&self, log: &Path) {
         let Some(LogLink { name, target }) = LogLink::to(log) else { return };
         let dir = self.container_logs();
@@ -76,7 +77,7 @@ impl KubeletDirs {
         }
     }
 
-    /// Makes the missing links, such as those for the pods of an earlier release.
+    /// Creates the missing links, such as those for the pods of an earlier release.
     pub(super) fn link_all_logs(&self) -> Result<(), FileError> {
         let dir = self.container_logs();
         fs::create_dir_all(&dir).map_err(file_error("create", &dir))?;

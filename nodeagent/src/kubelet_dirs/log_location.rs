@@ -1,7 +1,7 @@
 //! Makes `/var/log/pods` and `DATA-DIR/logs` the same directory.
 //!
-//! Collectors mount only `/var/log`, so the files are there and `DATA-DIR/logs` is a link. The agent and the
-//! supervisors use the link, so a supervisor that started before the move still finds its files.
+//! Log collectors mount only `/var/log`, so the files are there and `DATA-DIR/logs` is a link. The agent and the pod
+//! supervisors (shims) use the link, so a supervisor that started before the move still finds its files.
 //!
 //! If `/var/log` is on another file system, the files stay in the data directory, which is mounted on `/var/log/pods`.
 //! So the logs are always on the disk that the agent watches, and open files need no copy.
@@ -23,7 +23,7 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     id(one).is_some_and(|one| Some(one) == id(other))
 }
 
-/// Makes the node's logs appear at `place`. If the agent dies meanwhile, the next call completes the work.
+/// Makes the node's logs appear at `location`. If the agent dies in the meantime, the next call completes the work.
 pub(super) fn establish(paths: &Paths, location: &Path) -> Result<(), FileError> {
     let logs = paths.logs();
     if is_same(&logs, location) && !location.is_symlink() {
@@ -62,7 +62,7 @@ fn move_logs_back(paths: &Paths) -> io::Result<()> {
 }
 
 fn move_or_mount(logs: &Path, location: &Path) -> io::Result<()> {
-    // A link to the logs is of no use in a pod. A link that leads nowhere is from an interrupted move.
+    // A link to the logs is of no use in a pod. A dangling link is from an interrupted move.
     if location.is_symlink() && (is_same(logs, location) || !location.exists()) {
         fs::remove_file(location)?;
     }
@@ -81,7 +81,7 @@ fn move_or_mount(logs: &Path, location: &Path) -> io::Result<()> {
         let relative = logs.parent().and_then(|data_dir| location.strip_prefix(data_dir).ok());
         symlink(relative.unwrap_or(location), location)?;
 
-        // One step, because a supervisor may rotate a log at any time.
+        // Swap atomically, because a supervisor may rotate a log at any time.
         if exchange(logs, location).is_ok() {
             return Ok(());
         }

@@ -1,7 +1,7 @@
-//! The certificate of the port.
+//! The TLS serving certificate of the kubelet-compatible port.
 //!
-//! The cluster's CA does not sign it. A node states its own name and address, so with such a certificate a node could
-//! pass for an API server.
+//! The cluster CA does not sign it. A node reports its own name and address, so with such a certificate it could
+//! impersonate an API server.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -45,8 +45,8 @@ impl ServingCertificate {
 }
 
 fn config(own: &KeyAndCertificate) -> Result<Arc<ServerConfig>, TlsError> {
-    // The handshake only proves that a client has the key of its certificate, and uses no authority for that. The API
-    // server checks who has signed the certificate.
+    // The handshake only proves that a client has the key of its certificate, and uses no CA for that. The API server
+    // checks who has signed the certificate.
     let clients = ClientCertificates::of(&own.certificate)?;
     let mut config = tls::server(OwnCertificate::new(own)?, clients)?;
     // With HTTP/1.1 a connection has one request at a time, so the limit of connections also limits the memory.

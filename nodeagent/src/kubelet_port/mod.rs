@@ -1,5 +1,6 @@
-//! Serves the node's pages at a port of its own, for programs that ask kubelets directly. The port opens only with
-//! `--kubelet-listen`. It speaks HTTP/1.1 over TLS, and each request needs a login and a role.
+//! Serves the kubelet's read-only endpoints ("pages": metrics, stats and the pod list) to clients that scrape kubelets
+//! directly. The port opens only with `--kubelet-listen`. It speaks HTTP/1.1 over TLS, and each request is
+//! authenticated and authorized.
 
 mod certificate;
 mod requests;
@@ -29,25 +30,25 @@ use reviews::AccessReviewer;
 
 /// Time limit for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection without a request ends after this time. It is longer than the usual time between two scrapes.
+/// An idle connection is closed after this time, which is longer than the usual scrape interval.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// A connection takes no more requests after this time, and ends at the latest [`IDLE_TIMEOUT`] later. So a client that
-/// does not read its answer cannot keep a page in memory.
+/// A connection accepts no more requests after this time, and closes at most [`IDLE_TIMEOUT`] later. So a client that
+/// does not read its response cannot keep it in memory.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum size of the head of a request.
 const HEAD_LIMIT_BYTES: usize = 64 << 10;
-/// Pause after a failed `accept`. The usual cause is that the process has too many open files.
+/// Back-off after a failed `accept`. The usual cause is that the process has too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The flags for the port.
 #[derive(Debug, Clone, clap::Args)]
 pub struct KubeletPortArgs {
     /// Address at which the node serves the kubelet's metrics, statistics and list of pods, such as 0.0.0.0:10250. The
-    /// port has TLS, and needs a login and a role [default: no port].
+    /// port uses TLS, and requires authentication and authorization [default: no port].
     #[arg(long, env = "MINIPOD_KUBELET_LISTEN", value_name = "ADDRESS:PORT", value_parser = parse_address)]
     pub kubelet_listen: Option<SocketAddr>,
     /// PEM file with the certificate for --kubelet-listen. The agent reads it for each connection [default: a
-    /// certificate that the agent signs itself].
+    /// self-signed certificate].
     #[arg(long, value_name = "FILE", requires_all = ["kubelet_listen", "kubelet_key"])]
     pub kubelet_certificate: Option<PathBuf>,
     /// PEM file with the key of --kubelet-certificate.
@@ -60,7 +61,7 @@ fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     address.ok_or("want an IP address and a port from 1 to 65535, such as 0.0.0.0:10250")
 }
 
-/// Opens the port if the flags ask for it, and serves it until the agent ends.
+/// Opens the port if the flags ask for it, and serves it until the agent exits.
 ///
 /// # Errors
 /// When the address or the certificate cannot be used.

@@ -1,4 +1,4 @@
-//! Answers one request at the port.
+//! Handles an HTTP request on the kubelet-compatible port. A "page" is one of its endpoints, such as `/metrics`.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(super) struct Handler {
 }
 
 impl Handler {
-    /// `certificates` is the chain that the client has shown in the handshake.
+    /// `certificates` is the chain that the client presented in the handshake.
     pub async fn answer(&self, head: Parts, certificates: Vec<Bytes>) -> HttpResponse {
         self.page(&head, certificates).await.unwrap_or_else(|status| error_response(&status))
     }

@@ -1,5 +1,6 @@
-//! Asks an API server about each request, so that a right ends with its binding. While no API server answers, a client
-//! keeps a recent permission for some minutes, because an outage is when its metrics matter most.
+//! Delegates authentication and authorization of each request on the kubelet-compatible port to an API server, so that
+//! deleting a role binding takes effect immediately. While no API server responds, recently granted access stays valid
+//! for a few minutes, because metrics matter most during an outage.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,16 +20,16 @@ use crate::clock::boot_ms;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of reviews at the same time. They share a connection with the node's heartbeats.
 const MAX_CONCURRENT_REVIEWS: usize = 4;
-/// How long a permission holds without an API server. A kubelet keeps its permissions for the same time.
+/// How long granted access stays valid without an API server. The kubelet's authorization cache has the same TTL.
 const CACHE_TTL_MS: u64 = 300_000;
-/// Maximum number of remembered permissions. A client needs one for each page.
+/// Maximum number of cached decisions. A client needs one per endpoint.
 const MAX_CACHE_ENTRIES: usize = 1_024;
 
-/// The hash of a login and a page. So the agent keeps no token.
+/// A hash of the credentials and the endpoint, so that the agent stores no token.
 type Key = [u8; 32];
 
 pub(super) struct AccessReviewer {
-    /// Has the connection of the session.
+    /// Provides the agent's connection to the API server.
     session: Arc<Tokens>,
     permits: Semaphore,
     permissions: Mutex<Permissions>,
@@ -53,7 +54,7 @@ impl AccessReviewer {
     }
 }
 
-/// The times of the last permissions, on the boot clock.
+/// When each access was last granted, on the boot clock.
 #[derive(Default)]
 struct Permissions(HashMap<Key, u64>);
 

@@ -9,7 +9,7 @@ use minipod_proto::v1::{Container, Pod};
 
 /// Pods with this priority or a higher one are critical (Kubernetes' system classes). The agent never evicts them.
 pub const CRITICAL_PRIORITY: i32 = 2_000_000_000;
-/// The longest grace period is a hundred years. With a longer one, the time of its end could overflow.
+/// The longest grace period is a hundred years. With a longer one, the deadline could overflow.
 const MAX_GRACE_MS: u64 = 100 * 366 * 24 * 3_600 * 1000;
 
 /// The uid of a pod. A new pod with the same name has another uid.

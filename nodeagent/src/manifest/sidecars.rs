@@ -1,12 +1,14 @@
-//! Turns the helpers of a pod into ordinary sidecars. A helper is a container that comes from a Sidecar object.
+//! Turns a pod's injected sidecars into ordinary sidecar containers. An injected sidecar (`PodHelper` in the API) is a
+//! container that a Sidecar object adds to pods, and that can be updated while the pod runs.
 //!
-//! For users a helper is one container. On the node each of its versions is a container of its own, under its *run
-//! name*. So images, probes, logs, cgroups and the supervisor need no idea of two versions.
+//! Users see it as one container. On the node, each of its versions is a separate container with a versioned name
+//! (`run_name`). So images, probes, logs, cgroups and the pod supervisor need not know about versions.
 
 use minipod_proto::helpers::{self, Role};
 use minipod_proto::v1::{Pod, PodHelper, PodSpec, ResourceFieldSelector, Volume};
 
-/// Gives a pod from the API server the form that the agent uses. `spec.helpers` and the status keep the users' names.
+/// Converts a pod from the API server to versioned container names. `spec.helpers` and the status keep the user-visible
+/// names.
 pub fn use_versioned_names(pod: &mut Pod) {
     if pod.spec().helpers.is_empty() {
         return;
@@ -58,15 +60,15 @@ fn with_versioned_names(helper: &PodHelper) -> PodHelper {
     renamed
 }
 
-/// The name under which users know a container. For all versions of a helper it is that of the current one.
+/// A container's user-visible name. All versions of an injected sidecar share that of the current version.
 #[must_use]
 pub fn public_name<'a>(spec: &'a PodSpec, name: &'a str) -> &'a str {
     let Some(helper) = spec.helper_run_as(name) else { return name };
     spec.helper_from(&helper.source, Role::Current).unwrap_or(helper).name()
 }
 
-/// The volumes of a helper's version, or with `None` those of the pod itself. The volume of the token is not among
-/// them, see [`crate::volumes::account`].
+/// The volumes of one version of an injected sidecar, or with `None` those of the pod itself. The volume of the token
+/// is not among them, see [`crate::volumes::account`].
 pub fn volumes_of<'a>(spec: &'a PodSpec, owner: Option<&'a PodHelper>) -> impl Iterator<Item = &'a Volume> {
     spec.ordinary_volumes().filter(move |volume| {
         let has_it =

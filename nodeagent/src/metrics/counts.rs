@@ -1,5 +1,5 @@
-//! Counts what the kubelet's metrics show of the past: steps, starts, ends, probes and evictions. The counts are
-//! plain numbers. They get their names and labels only when somebody reads a page.
+//! Accumulates the counters behind the kubelet-compatible metrics: pod lifecycle steps, starts, container exits, probes
+//! and evictions. They are plain numbers, which get their names and labels only at scrape time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Durations {
 /// The results of one probe of a container, over all of its runs.
 #[derive(Debug, Clone, Default)]
 pub struct ProbeCounts {
-    /// The container's name for users.
+    /// The container's user-visible name.
     pub container: String,
     /// `Startup`, `Liveness` or `Readiness`.
     pub kind: &'static str,
@@ -65,7 +65,7 @@ pub struct Counts {
     pub starts_with_users: u64,
     /// Those of these attempts that failed.
     pub failed_starts_with_users: u64,
-    /// The ends of containers, by their type, exit code and reason. There are only a few types and reasons.
+    /// Container exits, by their type, exit code and reason. There are only a few types and reasons.
     pub container_exits: BTreeMap<(&'static str, i32, String), u64>,
     /// The evictions, by their signal.
     pub evictions: BTreeMap<&'static str, u64>,

@@ -44,7 +44,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// The counts for the kubelet's pages.
+    /// The counters for the kubelet-compatible metrics.
     pub fn counts(&self) -> MutexGuard<'_, Counts> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -55,7 +55,7 @@ impl Metrics {
         self.counts().pod_starts.observe(took, false);
     }
 
-    /// Records that a step of a pod's life was done, how long it took and whether it failed.
+    /// Records a completed pod lifecycle step, its duration and whether it failed.
     pub fn step(&self, name: &'static str, took: Duration, failed: bool) {
         self.counts().steps.entry(name).or_default().observe(took, failed);
         let help = "Time that a step of a pod's life takes.";
@@ -66,7 +66,8 @@ impl Metrics {
         }
     }
 
-    /// Sets the gauges: the number of pods, whether a session is up, and the number of unacknowledged pod statuses.
+    /// Sets the gauges: the number of pods, whether the agent is connected to an API server, and the number of
+    /// unacknowledged pod statuses.
     pub fn note(&self, pods: usize, connected: bool, waiting: usize) {
         let count = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         self.pods.set(count(pods));

@@ -25,7 +25,7 @@ pub fn address_towards(server: &str) -> io::Result<IpAddr> {
 /// As [`address_towards`]. Also returns the source addresses of the routes to all addresses of the server.
 ///
 /// With `ignores_vpn`, the node's address is not that of a full-tunnel VPN. Only an encrypted node can afford this:
-/// unencrypted packets from other nodes may have no way to it but the VPN.
+/// unencrypted packets from other nodes may have no route to it but the VPN.
 pub(super) fn addresses_towards(server: &str, ignores_vpn: bool) -> io::Result<(IpAddr, Vec<IpAddr>)> {
     let targets: Vec<IpAddr> = host_and_port(server).to_socket_addrs()?.map(|target| target.ip()).collect();
     let sources: Vec<IpAddr> = targets.iter().copied().filter_map(ip::address_towards).collect();
@@ -47,7 +47,8 @@ fn is_private(address: IpAddr) -> bool {
 }
 
 /// Chooses among the source addresses of the routes to the server, and then those of the default routes. IPv4 comes
-/// first, because a plain pod network needs it. Loopback remains only for a lone machine with its own API server.
+/// first, because an unencrypted pod network needs it. Loopback remains only for a lone machine with its own API
+/// server.
 fn choose(towards_server: &[IpAddr], defaults: &[IpAddr]) -> Option<IpAddr> {
     let usable = towards_server.iter().chain(defaults).filter(|address| !address.is_loopback());
     let best = usable.min_by_key(|address| address.is_ipv6()).copied();
@@ -55,7 +56,7 @@ fn choose(towards_server: &[IpAddr], defaults: &[IpAddr]) -> Option<IpAddr> {
 }
 
 /// The machine's own addresses at which other nodes may reach it, the most likely first. `node_ip` may belong to a
-/// router. The API server takes a node that calls from any other address for one behind NAT.
+/// router. The API server assumes that a node is behind NAT if it connects from any other address.
 ///
 /// This function looks up no name, because the agent's other tasks would wait. `sources` are known from an earlier
 /// lookup.

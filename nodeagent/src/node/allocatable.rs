@@ -41,7 +41,7 @@ pub fn set(root: &str, allocatable: Option<&BTreeMap<String, Quantity>>) -> Resu
 }
 
 /// An error if the pods already use more memory than the new limit allows. In cgroups version 2 the kernel would kill
-/// processes until the pods are below the limit, but the start of an agent must not end a container. (In version 1 the
+/// processes until the pods are below the limit, but the start of an agent must not kill a container. (In version 1 the
 /// kernel refuses such a limit.)
 fn limit_below_usage_error(group: &CgroupHandle, limits: &Limits) -> Option<io::Error> {
     let limit = limits.memory_limit_bytes?;

@@ -1,12 +1,12 @@
-//! Starts and replaces a *resident*: a process of the agent's own program that outlives the agent. The DNS server and
-//! the gateway are residents.
+//! Starts and replaces *node daemons*: processes that run the agent's binary but outlive the agent, such as the DNS
+//! server and the gateway.
 //!
-//! A resident holds a lock on a file for as long as it lives. The file contains the process id, the inode number and
-//! modification time of the program, and a description of its settings. The resident ends when its file is gone.
+//! A daemon holds a lock on a file for as long as it runs. The file contains its pid, the inode number and modification
+//! time of its binary, and a description of its settings. The daemon exits when this file disappears.
 //!
-//! A new resident replaces a running one without a gap. It starts with a *draft* of the lock file, and copies the
-//! sockets of the running one. When it is ready, the agent renames the draft to the lock file. That ends the former
-//! one.
+//! A daemon is replaced without downtime. The new process starts with a temporary lock file, and duplicates the sockets
+//! of the old one. Once it is ready, the agent renames the temporary file over the lock file, which makes the old
+//! process exit.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -20,12 +20,12 @@ use std::time::Duration;
 use minipod_podshim::process::Pidfd;
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 
-/// The line that a resident prints when it listens.
+/// The line that a daemon prints once it is listening.
 const READY: &str = "ready";
-/// The path of the agent's running program. It works even if an upgrade has replaced the program's file.
+/// The path of the agent's running binary. It works even if an upgrade has replaced the file.
 const OWN_BINARY: &str = "/proc/self/exe";
 
-/// The agent's side of a resident.
+/// The agent's handle to a node daemon.
 #[derive(Debug)]
 pub(super) struct NodeDaemon {
     lock: PathBuf,
@@ -33,10 +33,10 @@ pub(super) struct NodeDaemon {
     children: Vec<Child>,
 }
 
-/// A resident that runs.
+/// A running node daemon.
 pub(super) struct RunningDaemon {
     pub pid: u32,
-    /// The inode number and the modification time of its program.
+    /// The inode number and the modification time of its binary.
     program: String,
     pub settings: String,
 }
@@ -46,14 +46,14 @@ impl NodeDaemon {
         Self { lock, children: Vec::new() }
     }
 
-    /// The command that runs the agent's program with this first argument.
+    /// The command that runs the agent's binary with this first argument.
     pub fn command(flag: &str) -> Command {
         let mut command = Command::new(OWN_BINARY);
         command.arg0("minipod-nodeagent").arg(flag).env_clear().process_group(0);
         command
     }
 
-    /// Whether the resident runs with the agent's program and these settings.
+    /// Whether the daemon is running with the agent's binary and these settings.
     pub fn runs_with(&mut self, settings: &str) -> io::Result<bool> {
         self.collect_exit_codes();
         let program = own_binary_id()?;
@@ -64,10 +64,10 @@ impl NodeDaemon {
         self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
     }
 
-    /// Starts a resident, and waits until it is ready. After an error, a former one goes on.
+    /// Starts the daemon and waits until it is ready. On failure, the previous process keeps running.
     pub fn start(&mut self, mut command: Command, settings: &str) -> io::Result<()> {
         let draft = temp_lock_path(&self.lock);
-        // A process with the draft runs only if an agent was killed before its rename.
+        // A process holds the temporary lock file only if an agent was killed before renaming it.
         let held = kill_holder(&draft)?;
         let mut child = command.stdin(held).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let pid = child.id();
@@ -95,20 +95,20 @@ fn temp_lock_path(lock: &Path) -> PathBuf {
     lock.with_extension("draft")
 }
 
-/// The resident that holds a lock file.
+/// The daemon that holds a lock file.
 pub(super) fn running(lock: &Path) -> Option<RunningDaemon> {
     File::open(lock).ok()?.try_lock().err()?;
     last_holder(lock)
 }
 
-/// The resident that holds a lock file, or held it until it ended.
+/// The daemon that holds a lock file, or held it until it exited.
 pub(super) fn last_holder(lock: &Path) -> Option<RunningDaemon> {
     let text = fs::read_to_string(lock).ok()?;
     let [pid, inode, time, settings] = text.splitn(4, ' ').collect::<Vec<_>>()[..] else { return None };
     Some(RunningDaemon { pid: pid.parse().ok()?, program: format!("{inode} {time}"), settings: settings.to_owned() })
 }
 
-/// Kills a resident if it runs, and also one that was about to replace it.
+/// Kills a daemon if it runs, and also one that was about to replace it.
 ///
 /// # Errors
 /// When a lock file cannot be opened, or stays locked.
@@ -124,11 +124,11 @@ pub fn stop(lock: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Kills the resident that holds a lock file. Returns the file, which the caller then holds locked. It is open only for
-/// reading, so that a resident without root cannot write another process id into it.
+/// Kills the daemon that holds a lock file. Returns the file, which the caller then holds locked. It is open only for
+/// reading, so that a daemon without root cannot write another process id into it.
 fn kill_holder(lock: &Path) -> io::Result<File> {
     if let Some(holder) = running(lock) {
-        // An error means that the process has ended already.
+        // An error means that the process has already exited.
         let _ = Pidfd::open(holder.pid).and_then(|process| process.signal(libc::SIGKILL));
     }
 
@@ -141,12 +141,12 @@ fn kill_holder(lock: &Path) -> io::Result<File> {
         std::thread::sleep(Duration::from_millis(10));
     }
 
-    // A resident whose process id is not known exits by itself when its lock file is deleted.
+    // A daemon whose process id is not known exits by itself when its lock file is deleted.
     fs::remove_file(lock)?;
     Err(io::Error::other("the former process does not end"))
 }
 
-/// The sockets of a new resident: the result of `copy` for the files of the former one, or else that of `bind`.
+/// Gets the sockets for a new daemon: with `copy` from the previous process's file descriptors, or else with `bind`.
 pub(super) fn take_sockets<T>(
     lock: &Path,
     copy: impl FnOnce(&mut dyn Iterator<Item = OwnedFd>) -> Option<T>,
@@ -157,13 +157,13 @@ pub(super) fn take_sockets<T>(
         return Ok(sockets);
     }
 
-    // The former one has another address, or the machine forbids the copy (Yama's ptrace_scope 3).
+    // The previous process listens on a different address, or the machine forbids the copy (Yama's ptrace_scope 3).
     if let Ok(sockets) = bind() {
         return Ok(sockets);
     }
 
     kill_holder(lock)?;
-    // The kernel may close the sockets of an ending process after its lock file.
+    // The kernel may close the sockets of an exiting process after its lock file.
     for _ in 0..100 {
         if let Ok(sockets) = bind() {
             return Ok(sockets);
@@ -174,8 +174,8 @@ pub(super) fn take_sockets<T>(
     bind()
 }
 
-/// Copies of the open files of a process (pidfd_getfd(2)). The process need not help, so this also works for the DNS
-/// server of version 0.1.1.
+/// Duplicates the file descriptors of a process (pidfd_getfd(2)). The process need not cooperate, so this also works
+/// for the DNS server of version 0.1.1.
 pub(super) fn files_of(pid: u32) -> Option<impl Iterator<Item = OwnedFd>> {
     let process = Pidfd::open(pid).ok()?;
     let entries = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
@@ -183,13 +183,13 @@ pub(super) fn files_of(pid: u32) -> Option<impl Iterator<Item = OwnedFd>> {
     Some(numbers.filter_map(move |number| pidfd_getfd(&process, number, PidfdGetfdFlags::empty()).ok()))
 }
 
-/// Tells the agent that this resident is ready, or why it ends.
+/// Reports to the agent that this daemon is ready, or why it is exiting.
 pub(super) fn announce(problem: Option<&str>) {
-    // Ignore an error: the agent, which reads this line, may have ended meanwhile.
+    // Ignore an error: the agent, which reads this line, may have exited meanwhile.
     let _ = writeln!(io::stdout(), "{}", problem.unwrap_or(READY));
 }
 
-/// A future that ends when this resident's lock file is deleted or replaced. Call it before [`announce`].
+/// A future that completes when this daemon's lock file is deleted or replaced. Call it before [`announce`].
 pub(super) fn until_replaced(lock: &Path) -> impl Future<Output = ()> + use<> {
     let (lock, draft) = (lock.to_owned(), temp_lock_path(lock));
     let inode = |file: &Path| fs::metadata(file).ok().map(|file| file.ino());

@@ -1,4 +1,5 @@
-//! Starts the node's DNS server as a [resident]. Also contains the main function of that process.
+//! Runs the node's DNS server as a node daemon, a process that outlives the agent (see `daemon.rs`). Also contains the
+//! main function of that process.
 
 use std::ffi::OsString;
 use std::fs;
@@ -14,7 +15,7 @@ use super::daemon::{self, NodeDaemon};
 use crate::net::{DNS_PORT, files};
 use crate::paths::Paths;
 
-/// With this first argument, the agent's program runs as the DNS server.
+/// With this first argument, the agent's binary runs as the DNS server.
 pub const FLAG: &str = "--serve-dns";
 
 /// The DNS server of this node.
@@ -32,11 +33,11 @@ impl DnsProcess {
         Self { node_daemon: NodeDaemon::new(paths.dns_lock()), paths, resolv_conf }
     }
 
-    /// Starts the server at this address, unless it already runs with the same program and arguments. Replaces a server
-    /// that runs with a different program or different arguments.
+    /// Starts the server at this address, unless it already runs with the same binary and arguments. Replaces a server
+    /// that runs with a different binary or different arguments.
     ///
     /// # Errors
-    /// When the server cannot be started, or cannot listen. A former server then goes on.
+    /// When the server cannot be started, or cannot listen. The previous server then keeps running.
     pub fn ensure(&mut self, address: Ipv4Addr) -> io::Result<()> {
         let arguments: [OsString; 4] = [
             address.to_string().into(),

@@ -1,7 +1,8 @@
-//! Describes this node's part in the network between the nodes, for `status.network`.
+//! Reports this node's WireGuard state in the Node's `status.network`. A *path* is the connection to one other node.
+//! The *stage* is the step of the cluster's encryption rollout: Off, Prepared, Sending or On.
 //!
-//! A node that joins changes a path of every other node twice: the path is undecided, and then it works. So a change of
-//! paths alone waits a moment, and mostly undoes itself before it costs a write.
+//! A joining node changes a path on every other node twice: first it is undecided, and then it works. So changes that
+//! affect only paths are debounced, and usually revert before they cost a write.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -11,10 +12,10 @@ use minipod_proto::v1::{self, EncryptionStage};
 
 use crate::net::encryption::{EncryptionReport, NodeKey, PublicKey, Stage};
 
-/// The longest problem in the node's status, in characters.
+/// Maximum length of the error message in the node's status, in characters.
 const MAX_PROBLEM_CHARS: usize = 1_000;
 
-/// The facts that other nodes need to reach this node with WireGuard.
+/// What other nodes need to reach this node with WireGuard.
 #[derive(Debug, Clone, Default)]
 pub struct LocalPeer {
     /// `None` while the agent cannot write the key.
@@ -23,12 +24,13 @@ pub struct LocalPeer {
     pub port: u16,
     /// The machine's own addresses.
     pub addresses: Vec<IpAddr>,
-    /// Whether the operator says so. The API server adds what it sees.
+    /// Set by `--behind-nat`. The API server also detects NAT itself.
     pub is_behind_nat: bool,
 }
 
 impl LocalPeer {
-    /// Reads or makes the key, unless it is known. A plain cluster works without it, also on a full disk.
+    /// Loads or generates the key, unless it is already known. An unencrypted cluster works without it, even on a full
+    /// disk.
     pub fn load_key(&mut self, data_dir: &Path) {
         if self.key.is_none() {
             match NodeKey::load_or_create(data_dir) {
@@ -38,7 +40,7 @@ impl LocalPeer {
         }
     }
 
-    /// The value of `status.network`. The key of the report counts, because the key's file may have changed.
+    /// The value of `status.network`. The key in the report takes precedence, because the key's file may have changed.
     #[must_use]
     pub fn status(&self, report: &EncryptionReport) -> v1::NodeNetwork {
         v1::NodeNetwork {
@@ -69,18 +71,18 @@ pub(super) enum ReportUrgency {
 pub(super) struct DebouncedReport {
     pub(super) latest: EncryptionReport,
     pub(super) shown: EncryptionReport,
-    /// The stage that a registration has brought to a plain node, until the routes bring the peers. A report without
-    /// peers has no paths, which would mean that all paths work.
+    /// The stage that an unencrypted node received when it registered, until its peers arrive with the routes. A report
+    /// without peers lists no paths, which would mean that all paths work.
     pub(super) without_peers: Option<Stage>,
 }
 
 impl DebouncedReport {
-    /// Notes the stage of a registration.
+    /// Records the stage from a registration response.
     pub(super) fn note_registration(&mut self, stage: Stage) {
         self.without_peers = (self.shown.wanted == Stage::Off && stage != Stage::Off).then_some(stage);
     }
 
-    /// Takes the network's report.
+    /// Records the network's latest report.
     pub(super) fn note(&mut self, report: EncryptionReport) -> ReportUrgency {
         self.latest = report;
         let summary = |report: &EncryptionReport| {
@@ -95,7 +97,7 @@ impl DebouncedReport {
         }
     }
 
-    /// Shows the latest report, unless the node waits for its peers. Returns whether the status changes.
+    /// Publishes the latest report, unless the node waits for its peers. Returns whether the status changes.
     pub(super) fn show_latest(&mut self) -> bool {
         let is_new = self.without_peers.is_none() && self.latest != self.shown;
         if is_new {
@@ -105,7 +107,7 @@ impl DebouncedReport {
     }
 }
 
-/// The likely cause of a broken plain network on a node with the address `named`, whose packets come from `seen`.
+/// The likely cause of a broken unencrypted network on a node with the address `named`, whose packets come from `seen`.
 pub(super) fn translated_address(named: IpAddr, seen: IpAddr) -> String {
     format!(
         "this node names the address {named}, but its packets come from {seen}: if the router passes all packets for \

@@ -1,4 +1,4 @@
-//! Serves the `healthCheckNodePort`s of Services. There an outside balancer asks whether this node has a ready
+//! Serves the `healthCheckNodePort`s of Services, where an external load balancer checks whether this node has a ready
 //! endpoint.
 
 use std::collections::BTreeMap;
@@ -24,9 +24,9 @@ use crate::net::ServiceHealth;
 
 /// The time in which a client must send the head of its request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The smallest limit that hyper takes.
+/// The smallest limit that hyper accepts.
 const HEAD_LIMIT_BYTES: usize = 8 << 10;
-/// An error such as "too many open files" comes again at once.
+/// Back-off after a failed `accept`. An error such as "too many open files" would recur immediately.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The open ports.
@@ -52,7 +52,7 @@ impl Drop for OpenPort {
 #[derive(Debug)]
 struct HealthReport {
     health: ServiceHealth,
-    /// Whether the kernel has taken the newest packet rules of Services.
+    /// Whether the latest nftables rules for Services are loaded.
     has_rules: bool,
 }
 
@@ -132,7 +132,7 @@ impl HealthReport {
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
         }
 
-        // With the weight 0, a balancer would send no connection that could wake a stopped workload.
+        // With weight 0, a load balancer would send no connection that could wake a workload that is scaled to zero.
         let weight = usize::from(*wants_connections).max(*local_endpoints);
         let headers = response.headers_mut();
         headers.insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/json"));

@@ -18,7 +18,7 @@ pub struct Interface {
     pub transmit: Traffic,
 }
 
-/// The work of a block device for a cgroup.
+/// A cgroup's I/O on one block device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "the kernel's names")]
 pub struct DeviceIo {

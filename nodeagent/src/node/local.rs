@@ -46,7 +46,7 @@ pub struct NodeSettings {
     pub configured_ip: Option<IpAddr>,
     /// The flags for WireGuard. The node adds its key and its addresses.
     pub peer: LocalPeer,
-    /// The port at which the node serves the kubelet's pages, if it has one.
+    /// The port at which the node serves the kubelet's endpoints, if it has one.
     pub kubelet_port: Option<u16>,
     /// The API servers. The node's address is the one that it uses to reach them.
     pub servers: Servers,
@@ -102,7 +102,7 @@ pub struct DeviceCount {
     pub healthy: usize,
 }
 
-/// The parts of the node's status that other tasks of the agent find out.
+/// The parts of the node's status that other agent tasks provide.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodeObservations {
     /// The conditions for memory, disk and process ids.
@@ -111,7 +111,7 @@ pub struct NodeObservations {
     pub refused_ports: Vec<RefusedPort>,
     /// The state of the gateway; `None` without routes.
     pub gateway: Option<NodeGateway>,
-    /// `None` in a cluster without moving addresses.
+    /// `None` in a cluster without virtual IPs.
     pub moving_addresses: Option<NodeMovingAddresses>,
     /// `None` on a healthy node.
     pub warnings: Option<NodeWarnings>,
@@ -139,7 +139,7 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    /// Determines the node's address, and reads or makes its key. Measures nothing yet.
+    /// Determines the node's address, and reads or generates its WireGuard key. Measures nothing yet.
     #[must_use]
     pub fn new(name: String, machine: Machine, settings: NodeSettings, inputs: StatusInputs) -> Self {
         let ip = Mutex::new(settings.find_ip().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
@@ -221,8 +221,8 @@ impl LocalNode {
 
     /// Measures the node now and reports its status if that has changed.
     ///
-    /// This is needed after the first registration, for example. The API server's answer contains the address range for
-    /// the pod network, and with that network the node becomes ready.
+    /// This is needed after the first registration, for example. The API server's response contains the address range
+    /// for the pod network, and with that network the node becomes ready.
     pub fn report_changed_status(&self) {
         let old = lock(&self.last_status).clone();
         let new = self.measure();
@@ -241,7 +241,7 @@ impl LocalNode {
         self.inputs.outbox.event(event);
     }
 
-    /// Whether the API server of the session belongs to another cluster than the node's pods.
+    /// Whether the connected API server belongs to a different cluster than the node's pods.
     pub fn is_connected_to_other_cluster(&self) -> bool {
         self.inputs.cluster.is_connected_to_other_cluster()
     }
@@ -252,7 +252,7 @@ impl LocalNode {
         lock(&self.observations).conditions
     }
 
-    /// Stores a finding. Reports the node's status if the finding is new.
+    /// Updates the observations, and reports the node's status if they changed.
     pub fn note(&self, change: impl FnOnce(&mut NodeObservations)) {
         let mut observations = lock(&self.observations);
         let before = observations.clone();

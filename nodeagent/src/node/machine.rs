@@ -18,7 +18,7 @@ const DEFAULT_PODS: i64 = 110;
 /// Disk space that pods cannot use, in percent (Kubernetes' default threshold for nodefs).
 const RESERVED_DISK_PERCENT: u64 = 10;
 
-/// Facts of the machine that do not change while the agent runs.
+/// Properties of the machine that do not change while the agent runs.
 #[derive(Debug, Clone, Default)]
 pub struct Machine {
     /// Kernel, operating system, and the machine's ids.
@@ -123,8 +123,8 @@ pub fn tasks() -> Option<(u64, u64)> {
 }
 
 impl Machine {
-    /// Reads the properties of this machine. `data_dir` is on the disk that pods use. `configured_allocatable` are the
-    /// resources of `--allocatable`, by name.
+    /// Reads the properties of this machine. `data_dir` is on the disk that pods use. `configured_allocatable` is the
+    /// value of `--allocatable`.
     #[must_use]
     pub fn read(data_dir: &Path, configured_allocatable: BTreeMap<String, Quantity>) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, |count| i64::try_from(count.get()).unwrap_or(1));

@@ -1,8 +1,8 @@
-//! Collects what keeps this node from doing its work. A node with such a problem is not ready, and its condition
-//! `Ready` says what it lacks.
+//! Tracks failures of the subsystems that pods depend on. While one is broken, the node is not ready, and its `Ready`
+//! condition says why.
 //!
-//! A part that has never worked since the agent's start counts at its first failure, so that the node gets no pods. A
-//! part that has worked counts only when it has failed for some time, so that one passing failure changes nothing.
+//! A subsystem that has not worked since the agent started counts as broken at its first failure, so that the node gets
+//! no pods. One that has worked must fail for some time, so that a transient failure changes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -12,25 +12,25 @@ use tokio::sync::Notify;
 use super::lock;
 use crate::clock::boot_ms;
 
-/// How long a part that has worked must fail without a success before the node is not ready.
+/// How long a subsystem that has worked must fail without a success before the node is not ready.
 const FAILURE_TOLERANCE_MS: u64 = 10_000;
 /// The longest cause in the node's status, in characters. An error of nft can quote a rule of any size.
 const MAX_CAUSE_CHARS: usize = 300;
 
-/// A part of the node that pods need. The order is that of the node's message: causes come before their effects.
+/// A subsystem that pods need. The order is that of the node's message: causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subsystem {
     /// The system calls and the file system that containers need.
     Kernel,
     /// The cgroups of pods.
     Cgroups,
-    /// Forwarding, and the packet rules of the pod network.
+    /// IP forwarding and the pod network's firewall rules.
     Firewall,
     /// The WireGuard device, in a cluster whose nodes send only through it.
     Encryption,
-    /// The packet rules of Services.
+    /// The nftables rules for Services.
     Services,
-    /// The packet rules of NetworkPolicies.
+    /// The nftables rules for NetworkPolicies.
     Policies,
     /// The DNS server, and the file from which it reads the names.
     Dns,
@@ -60,11 +60,11 @@ pub struct NotReadyReason {
     pub message: String,
 }
 
-/// The state of a part that has been tried.
+/// The state of a subsystem that has been tried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum State {
     Healthy,
-    /// The part fails since this time of the boot clock, which is not long enough yet.
+    /// Failing since this time on the boot clock, but not yet long enough to count as broken.
     Failing {
         since_ms: u64,
     },
@@ -99,8 +99,8 @@ pub struct ReadinessProblems {
 }
 
 impl ReadinessProblems {
-    /// Records the outcome of an attempt, and logs when a problem begins or ends. The caller must try a part that fails
-    /// again every few seconds, and record each outcome.
+    /// Records the outcome of an attempt, and logs when a subsystem breaks or recovers. The caller must retry a failing
+    /// subsystem every few seconds, and record each outcome.
     pub fn note(&self, part: Subsystem, outcome: Result<(), String>) {
         let mut parts = lock(&self.parts);
         let error = outcome.as_ref().err().cloned();
@@ -121,7 +121,7 @@ impl ReadinessProblems {
         }
     }
 
-    /// Whether the last attempt of a part has failed.
+    /// Whether the last attempt of a subsystem has failed.
     #[must_use]
     pub fn fails(&self, part: Subsystem) -> bool {
         lock(&self.parts).get(&part).is_some_and(|state| *state != State::Healthy)
@@ -143,7 +143,7 @@ impl ReadinessProblems {
         Some(NotReadyReason { reason: reason?, message: messages.join("; ") })
     }
 
-    /// Waits until [`ReadinessProblems::not_ready_reason`] has changed. Cancel safe.
+    /// Waits until `not_ready_reason` has changed. Cancel safe.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_transient_failure_does_not_count() {
-        // The second of an attempt and whether it works; then whether the part is broken after the last attempt.
+        // The time in seconds and the success of each attempt; then whether the subsystem is broken after the last one.
         let cases: [(&[(u64, bool)], bool); 7] = [
             (&[(0, false)], true),
             (&[(0, false), (1, true)], false),

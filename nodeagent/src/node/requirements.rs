@@ -1,4 +1,4 @@
-//! Checks that the machine has what every container needs. The checks try the real thing, because distributions add
+//! Checks that the machine has what every container needs. The checks exercise each feature, because distributions add
 //! features to old kernels and leave some out of new ones.
 
 use minipod_podshim::cgroup::Cgroups;
@@ -12,7 +12,7 @@ use crate::report::chain;
 /// Checks the system calls and the file system from which a container's root is made. `version` is the kernel's.
 ///
 /// # Errors
-/// A text that names the missing feature or right.
+/// A message that names the missing feature or privilege.
 pub fn check_kernel(version: &str) -> Result<(), String> {
     // The mount is attached to no directory, and ends with its descriptor.
     let mounted = new_mount(c"tmpfs", &[], 0).and_then(|tree| set_attributes(tree, false, libc::MOUNT_ATTR_RDONLY, 0));
@@ -35,7 +35,7 @@ fn evaluate_kernel(version: &str, mounted: Result<(), Errno>, has_overlay: bool)
     }
 }
 
-/// Checks that the agent can make the cgroups of pods below `root`. Creates `root` if it is missing.
+/// Checks that the agent can create the cgroups of pods below `root`. Creates `root` if it is missing.
 ///
 /// # Errors
 /// Why it cannot.

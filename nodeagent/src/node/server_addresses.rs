@@ -1,4 +1,4 @@
-//! Finds the IPv4 addresses of the API servers and of the store, which no Service may take.
+//! Resolves the IPv4 addresses of the API servers and the datastore, whose traffic no Service may intercept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, SocketAddrV4};
@@ -27,7 +27,7 @@ impl ServerAddresses {
         self.resolve(new).await;
     }
 
-    /// Resolves all names again. A name without an answer keeps its addresses.
+    /// Resolves all names again. A name that fails to resolve keeps its addresses.
     pub async fn refresh(&self) {
         let all = lock(&self.0).keys().cloned().collect();
         self.resolve(all).await;

@@ -1,5 +1,5 @@
-//! Keeps the cluster's Services, and makes the node follow them: its packet rules, its DNS server, and the ports
-//! for health checks. A copy on the disk serves the DNS server, and the next start of the agent.
+//! Caches the cluster's Services, and applies them to the node's data plane: the nftables rules, the DNS server and the
+//! health check node ports. A copy on disk is read by the DNS server, and by the agent after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,7 +25,7 @@ use crate::report::chain;
 
 /// How often the agent checks that the DNS server runs, and on which ports programs of the machine listen.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// How often it checks that no other program has deleted the packet rules, and resolves the names of the API servers.
+/// How often it checks that no other program has deleted the nftables rules, and resolves the names of the API servers.
 const REPAIR_EVERY: Duration = Duration::from_secs(30);
 
 /// The Services and the reserved addresses that the API servers have sent.
@@ -36,9 +36,9 @@ struct ServiceCache {
     reserved: ReservedAddresses,
     /// The zone of this node; empty: it has none.
     zone: String,
-    /// The changes of `services` that the followers do not have yet.
+    /// The changes to `services` that the data plane does not have yet.
     changes: ServiceChanges,
-    /// The Services as the packet rules have them. On a busy machine they are seconds behind `services`.
+    /// The Services as the nftables rules have them. On a busy machine they are seconds behind `services`.
     loaded: BTreeMap<String, Arc<ServiceRoute>>,
 }
 
@@ -92,7 +92,7 @@ impl ServiceCache {
     }
 }
 
-/// The parts that follow [`ServiceCache`].
+/// The components that are kept in sync with the `ServiceCache`.
 #[derive(Debug)]
 struct DataPlane {
     rules: ServiceRules,
@@ -112,7 +112,7 @@ pub struct NodeServices {
     network: Arc<NodeNetwork>,
     sleep: Arc<NodeSleep>,
     file: PathBuf,
-    /// `None`: no API server has sent Services, as none of version 0.1.0 does.
+    /// `None` if no API server has sent Services. Version 0.1.0 never does.
     known: Mutex<Option<ServiceCache>>,
     /// The URLs of the API servers that the agent may connect to.
     own_servers: Mutex<Vec<String>>,
@@ -166,7 +166,7 @@ impl NodeServices {
         services
     }
 
-    /// Takes a message of the API server. [`NodeServices::keep`] acts on it.
+    /// Records changes from the API server. [`NodeServices::run`] applies them.
     pub fn update(&self, message: NetworkRules) {
         lock(&self.known).get_or_insert_default().update(message);
         self.changed.notify_one();
@@ -194,14 +194,14 @@ impl NodeServices {
         known.iter().flat_map(|known| known.services.range(keys.clone())).map(|(_, it)| Arc::clone(it)).collect()
     }
 
-    /// Whether this address is an endpoint of a Service, or still is one in the packet rules. With `include_terminating` it
-    /// may be one that is about to stop.
+    /// Whether this address is a Service endpoint, or still is one in the nftables rules. With `include_terminating`,
+    /// terminating endpoints count too.
     #[must_use]
     pub fn is_endpoint(&self, ip: &str, include_terminating: bool) -> bool {
         lock(&self.known).as_ref().is_some_and(|known| known.is_endpoint(ip, include_terminating))
     }
 
-    /// Whether a Service still leads to one of these ports of an address, as far as this node knows.
+    /// Whether a Service still routes to one of these ports of an address, as far as this node knows.
     #[must_use]
     pub fn leads_to(&self, ip: &str, ports: &[u32]) -> bool {
         let known = lock(&self.known);
@@ -211,7 +211,7 @@ impl NodeServices {
         })
     }
 
-    /// Whether this node can serve the connections to a Service's moving address.
+    /// Whether this node can serve the connections to a Service's virtual IP.
     #[must_use]
     pub fn serves(&self, key: &str, address: &str, node: &str) -> bool {
         let known = lock(&self.known);
@@ -223,9 +223,9 @@ impl NodeServices {
             && !self.network.problems.fails(Subsystem::Services)
     }
 
-    /// Makes the node follow each change, and repairs what others have changed. After each round, `report` gets the
-    /// ports that the node does not give to Services. Never returns.
-    pub async fn keep(self: &Arc<Self>, report: impl Fn(Vec<RefusedPort>)) {
+    /// Applies each change, and repairs what other software has modified. After each pass, calls `report` with the
+    /// ports that the node refuses to Services. Never returns.
+    pub async fn run(self: &Arc<Self>, report: impl Fn(Vec<RefusedPort>)) {
         let following = async {
             loop {
                 // Cancel safe: `Notify` keeps a wake-up.
@@ -251,7 +251,7 @@ impl NodeServices {
                 self.network.next_check_of_rules().await;
                 let services = Arc::clone(self);
                 let has_lost_rules = move || lock(&services.data_plane).rules.has_lost_rules();
-                // An error means that the agent is ending.
+                // An error means that the agent is shutting down.
                 if tokio::task::spawn_blocking(has_lost_rules).await.unwrap_or_default() {
                     self.changed.notify_one();
                 }
@@ -260,14 +260,14 @@ impl NodeServices {
         tokio::join!(following, resolving, guarding);
     }
 
-    /// Makes the node follow the present state.
+    /// Applies the current Services.
     pub async fn apply(self: &Arc<Self>) {
         let Some(network) = self.network.now() else { return };
         let Some(mut servers) = lock(&self.known).as_ref().map(|known| known.reserved.servers.clone()) else { return };
         servers.extend_from_slice(&lock(&self.own_servers));
         self.server_addresses.reconcile(servers.into_iter().collect()).await;
         let services = Arc::clone(self);
-        // An error means that the agent is ending.
+        // An error means that the agent is shutting down.
         let _ = tokio::task::spawn_blocking(move || services.reconcile(&network)).await;
     }
 
@@ -322,7 +322,7 @@ impl NodeServices {
         checked
     }
 
-    /// Brings the file up to date. `facts` has the reserved addresses and the zone.
+    /// Updates the file. `settings` contains the reserved addresses and the zone.
     fn save(&self, data_plane: &mut DataPlane, changes: ServiceChanges, settings: NetworkRules) -> io::Result<()> {
         let has_new_facts = settings != data_plane.saved_settings;
         if data_plane.file.is_current() && (!changes.is_empty() || has_new_facts) {

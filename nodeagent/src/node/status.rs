@@ -45,7 +45,7 @@ pub struct NodeMeasurements<'a> {
 }
 
 impl<'a> NodeMeasurements<'a> {
-    /// Measures the current values. Leaves `other_cluster` and `lack` empty, and `is_shutting_down` false.
+    /// Measures the current values. Leaves `other_cluster` and `not_ready_reason` empty, and `is_shutting_down` false.
     #[must_use]
     pub fn now(data_dir: &Path, (network_ready, reach): (bool, &'a Reachability), short: PressureConditions) -> Self {
         let disk = FileSystem::of(data_dir).unwrap_or_default();

@@ -1,5 +1,6 @@
-//! The page `/metrics/cadvisor`. As with a kubelet, it has series for the machine (`id="/"`), for all pods together,
-//! for each pod (no `container` and no `image`) and for each container. The infra container has a pod's network.
+//! Renders the kubelet endpoint `/metrics/cadvisor`. As with a kubelet, it has series for the machine (`id="/"`), for
+//! all pods together, for each pod (no `container` and no `image`) and for each container. The infra container has a
+//! pod's network.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,10 +16,10 @@ use crate::stats::cgroup::{Details, Reader, Throttling};
 use crate::stats::node::{Interfaces, NodeStats, POD_INTERFACE, device_path};
 use crate::stats::pods::{self, CgroupStats};
 
-/// The usual size of the lines of one cgroup. With enough room from the start, the page is never copied.
+/// The typical output size per cgroup. Preallocating avoids copying the response.
 const BYTES_PER_CGROUP: usize = 8 << 10;
 
-/// The figures of one cgroup.
+/// The measurements of one cgroup.
 #[derive(Default)]
 struct Row {
     stats: CgroupStats,

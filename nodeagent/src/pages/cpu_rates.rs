@@ -1,12 +1,12 @@
-//! Turns counters of CPU time into the present use. The agent measures only on request, so the use is the average since
-//! an earlier request.
+//! Turns CPU time counters into usage rates. The agent measures only on request, so a rate is the average since an
+//! earlier request.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// The shortest time of an average. It covers five of the periods in which the kernel enforces a CPU limit.
+/// The shortest averaging window. It covers five of the periods in which the kernel enforces a CPU limit.
 pub(super) const MIN_WINDOW: Duration = Duration::from_millis(500);
-/// An average over a longer time is not the present use.
+/// An average over a longer window does not reflect current usage.
 const MAX_WINDOW: Duration = Duration::from_secs(150);
 
 /// The last counters and rates, by the path of the cgroup.
@@ -19,7 +19,7 @@ pub(super) struct CpuRates {
 }
 
 impl CpuRates {
-    /// Takes new counters. Returns `false` if there are no rates, so that the caller has to measure again.
+    /// Records new counters. Returns `false` if there are no rates, so that the caller has to measure again.
     pub fn update(&mut self, now: Duration, counters: HashMap<String, Duration>) -> bool {
         let window = self.at.map_or(Duration::MAX, |at| now.saturating_sub(at));
         if window >= MIN_WINDOW {

@@ -1,4 +1,5 @@
-//! The page `/metrics`: the kubelet's metrics that have a meaning for the agent, and then the agent's own.
+//! Renders the kubelet endpoint `/metrics`: the kubelet's metrics that have a meaning for the agent, and then the
+//! agent's own.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::metrics::counts::{Counts, Durations};
 use crate::node::pressure::thresholds::Signal;
 use crate::pod::state::PodState;
 
-/// A value of a label of the kubelet, and the agent's steps that count for it.
+/// A kubelet label value, and the agent's pod lifecycle steps that map to it.
 type Operation = (&'static str, &'static [&'static str]);
 
 const RUNTIME_OPERATIONS: &[Operation] = &[

@@ -1,5 +1,6 @@
-//! Makes the pages that a kubelet serves, with the kubelet's names and labels. They reach their readers through the API
-//! server ([`crate::streams`]) or at the node's own port ([`crate::kubelet_port`]).
+//! Renders the kubelet's read-only HTTP endpoints, such as `/metrics` and `/stats/summary`, with the kubelet's names
+//! and labels. The code calls each of them a *page*. Clients reach them through the API server ([`crate::streams`]) or
+//! on the node's own port ([`crate::kubelet_port`]).
 
 mod cadvisor;
 mod cpu_rates;
@@ -30,10 +31,10 @@ use crate::stats::node::NodeStats;
 use crate::stats::open_files::OpenFiles;
 use crate::stats::pods;
 
-/// Maximum number of pages that are made at the same time. Each takes a thread and some megabytes.
+/// Maximum number of pages that are rendered concurrently. Each takes a thread and some megabytes.
 const MAX_CONCURRENT_PAGES: usize = 2;
 
-/// Makes the node's pages.
+/// Renders the kubelet-compatible endpoints.
 #[derive(Debug)]
 pub struct KubeletPages {
     host: Arc<PodHost>,
@@ -49,7 +50,7 @@ pub struct KubeletPages {
 }
 
 impl KubeletPages {
-    /// Measures nothing yet. `login` is the node's kubeconfig file.
+    /// Measures nothing yet.
     #[must_use]
     pub fn new(host: Arc<PodHost>, kubeconfig_path: PathBuf) -> KubeletPages {
         KubeletPages {
@@ -64,7 +65,7 @@ impl KubeletPages {
         }
     }
 
-    /// Makes a page. `query` is the part of the URL after the question mark.
+    /// Renders a page. `query` is the part of the URL after the question mark.
     ///
     /// # Errors
     /// When the machine has no cgroups, and for [`Page::Health`] when the node cannot run pods.

@@ -1,4 +1,4 @@
-//! The page `/pods`: the node's pods, as the API server has last sent them.
+//! Renders the kubelet endpoint `/pods`: the node's pods, as the API server has last sent them.
 
 use minipod_proto::helpers;
 use minipod_proto::v1::Pod;
@@ -25,7 +25,7 @@ pub(super) fn page(states: &PodStates) -> serde_json::Result<String> {
     serde_json::to_string(&PodList { kind: "PodList", api_version: "v1", metadata: ListMeta {}, items })
 }
 
-/// Undoes [`crate::manifest::sidecars::use_versioned_names`].
+/// Restores the user-visible names of injected sidecars, undoing `use_versioned_names`.
 fn with_public_names(on_node: &Pod) -> Pod {
     let own = on_node.spec();
     let mut pod = on_node.clone();

@@ -1,4 +1,4 @@
-//! The page `/metrics/probes`.
+//! Renders the kubelet endpoint `/metrics/probes`.
 
 use minipod_component_base::exposition::{Exposition, labels};
 use minipod_proto::Resource;

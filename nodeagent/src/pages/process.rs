@@ -1,4 +1,4 @@
-//! The part of the page `/metrics` that describes the agent's process.
+//! Renders the metrics about the agent's own process, for the kubelet endpoint `/metrics`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(super) fn add(page: &mut Exposition, pages: &KubeletPages) {
     }
 }
 
-/// The time that is left of the certificate in a kubeconfig file.
+/// The remaining lifetime of the client certificate in a kubeconfig file.
 fn remaining_certificate_lifetime(path: &Path) -> Option<Duration> {
     let end = client_certificate(path)?.not_after;
     Some(end.duration_since(minipod_clock::now()).unwrap_or_default())

@@ -1,4 +1,5 @@
-//! The page `/metrics/resource`, which metrics-server reads. It computes rates from the times of the samples.
+//! Renders the kubelet endpoint `/metrics/resource`, which metrics-server reads. It computes rates from the times of
+//! the samples.
 
 use std::time::Duration;
 

@@ -23,10 +23,10 @@ pub struct Identity {
 
 impl Identity {
     /// Gives the calling thread this identity for its access to files. Other threads keep their identity. The thread
-    /// cannot change back, so it must end after its work.
+    /// cannot change back, so it must exit after its work.
     ///
     /// # Errors
-    /// When the agent has no right to do this. The thread must then stop.
+    /// When the agent lacks the privilege to do this. The thread must then stop.
     pub fn assume(&self) -> io::Result<()> {
         // SAFETY: the kernel reads `groups.len()` 32-bit numbers from the slice. The raw call changes only the
         // calling thread.

@@ -1,4 +1,4 @@
-//! The rights of pods on this node: user ids, security profiles and kernel parameters.
+//! Security settings for the pods on this node: user ids, seccomp and AppArmor profiles, and sysctls.
 
 #[allow(unsafe_code, reason = "the one module that may: see there")]
 pub mod identity;

@@ -1,8 +1,8 @@
 //! Opens the connections for `port-forward`, probes and hooks as the user `nobody`.
 //!
-//! An API server on this machine has a port without TLS, at which it gives all rights to sockets that root owns. The
+//! An API server on this machine has a port without TLS, at which it grants full access to sockets that root owns. The
 //! agent runs as root, and users choose where these connections go. If root owned the socket, a user could direct the
-//! connection to that port and get those rights.
+//! connection to that port and get that access.
 
 use std::io;
 use std::net::IpAddr;
@@ -37,7 +37,7 @@ pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     for address in lookup_host((host, port)).await? {
         let connect = async {
             let socket = socket(address.ip())?;
-            // Without the right to set a mark, the probe still works.
+            // Without the privilege to set `SO_MARK`, the probe still works.
             let _ = setsockopt(&socket, sockopt::Mark, &PROBE_MARK);
             socket.connect(address).await
         };

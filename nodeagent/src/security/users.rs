@@ -76,8 +76,8 @@ impl FromStr for IdPool {
 
 /// The first id of the next free range. The search begins at the range with the index `cursor` and wraps around.
 ///
-/// `owners` has the first id of each assigned range. The agent may have had a different span before its last restart,
-/// so an assigned range can overlap two ranges of this span.
+/// `owners` has the first id of each assigned range. The agent may have had a different pool before its last restart,
+/// so an assigned range can overlap two ranges of this pool.
 fn choose(span: IdPool, owners: &BTreeMap<u32, String>, cursor: u32) -> Option<u32> {
     let is_free = |first: u32| {
         let reach = IDS_PER_POD - 1;
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn the_next_free_range_is_chosen() {
         let k = IDS_PER_POD;
-        // Ranges in the span, first ids of assigned ranges, cursor, expected choice.
+        // Ranges in the pool, first ids of assigned ranges, cursor, expected choice.
         for (pods, owners, cursor, choice) in [
             (3, vec![], 0, Some(k)),
             (3, vec![k], 0, Some(2 * k)),
@@ -236,7 +236,7 @@ mod tests {
             (3, vec![3 * k], 3, Some(k)),
             (3, vec![k], 99, Some(2 * k)),
             (3, vec![k, 2 * k, 3 * k], 1, None),
-            // Ranges of another span. They overlap two ranges of this span, or none.
+            // Ranges of another pool. They overlap two ranges of this pool, or none.
             (3, vec![2 * k - 1], 0, Some(3 * k)),
             (2, vec![k + 1], 0, None),
             (2, vec![4 * k], 0, Some(k)),
@@ -257,8 +257,8 @@ mod tests {
         let b = ranges.hold("b").expect("hold").first;
         assert_eq!((a, b), (65_536, 131_072));
 
-        // Files that can be left: a draft whose hard link is missing, a draft whose hard link exists, an empty file
-        // after a power failure, a second range for the same pod, and an unrelated file.
+        // Files that can be left: a temporary file whose hard link is missing, a temporary file whose hard link exists,
+        // an empty file after a power failure, a second range for the same pod, and an unrelated file.
         for (name, text) in [(".draft-c", "c"), (".draft-a", "a"), ("196608", ""), ("999999", "b"), ("notes", "x")] {
             fs::write(dir.path().join(name), text).expect("write");
         }
@@ -288,7 +288,7 @@ mod tests {
         assert_eq!(error, "hostUsers: false: all 3 ranges of 65536 ids in --pod-user-ids 65536-262143 are taken");
     }
 
-    /// Pods come and go, and the agent restarts with other spans. Two pods must never share an id.
+    /// Pods come and go, and the agent restarts with other pools. Two pods must never share an id.
     #[test]
     fn no_id_has_two_pods() {
         for seed in 0..40 {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The times of a kind of measurement.
+/// The cache timing for one kind of measurement.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timing {
     /// A result of this age is measured again.
@@ -39,8 +39,8 @@ impl<K, V> Default for MeasurementCache<K, V> {
 }
 
 impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> MeasurementCache<K, V> {
-    /// Begins those of `jobs` that are due, and returns the results that there are. Forgets all other keys. Blocks for
-    /// at most `timing.patience`.
+    /// Starts those of `jobs` that are due, and returns the available results. Forgets all other keys. Blocks for at
+    /// most `timing.max_wait`.
     pub(super) fn get(&self, jobs: BTreeMap<K, impl FnOnce() -> V + Send + 'static>, timing: Timing) -> BTreeMap<K, V> {
         let mut entries = self.0.entries.lock().unwrap_or_else(PoisonError::into_inner);
         entries.retain(|key, entry| entry.running_since.is_some() || jobs.contains_key(key));
@@ -62,7 +62,7 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> MeasurementCach
         results.collect()
     }
 
-    /// Returns whether the thread has started. It is none of the runtime's, which the steps of pods need.
+    /// Returns whether the thread has started. It is not from the runtime's pool, which pod operations need.
     fn begin(&self, key: K, job: impl FnOnce() -> V + Send + 'static) -> bool {
         let shared = Arc::clone(&self.0);
         let work = move || {

@@ -1,6 +1,6 @@
 //! Reads the counters of cgroups, of version 1 and 2.
 //!
-//! A page needs thousands of these files, and their system calls are most of its cost. So each file takes one call,
+//! A scrape needs thousands of these files, and their system calls are most of its cost. So each file takes one call,
 //! and all files share one buffer.
 
 use std::os::fd::OwnedFd;
@@ -19,16 +19,16 @@ use crate::node::kernel_tables::{DeviceIo, device_io, numbers};
 /// bytes for each device.
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// The use of memory.
+/// Memory usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Memory {
-    /// All memory, with the cache of files.
+    /// All memory, including the page cache.
     pub usage_bytes: u64,
     /// The memory that the kernel cannot free at once.
     pub working_set_bytes: u64,
-    /// The memory that belongs to no file.
+    /// Anonymous memory.
     pub rss_bytes: u64,
-    /// The cache of files.
+    /// The page cache.
     pub cache_bytes: u64,
     /// The part of the cache that processes have mapped.
     pub mapped_bytes: u64,
@@ -40,12 +40,12 @@ pub struct Memory {
     pub major_faults: u64,
 }
 
-/// The use of CPU and memory.
+/// CPU and memory usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
     /// The CPU time so far.
     pub cpu: Duration,
-    /// The present memory.
+    /// Current memory usage.
     pub memory: Memory,
 }
 
@@ -60,7 +60,7 @@ pub struct Throttling {
     pub throttled: Duration,
 }
 
-/// Further counters of a container. `None`: the kernel does not have this one.
+/// Additional counters of a container. `None`: the kernel does not have this one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Details {
     /// The CPU time outside of the kernel.
@@ -73,7 +73,7 @@ pub struct Details {
     pub oom_kills: u64,
     /// The number of threads.
     pub threads: Option<u64>,
-    /// The work of disks. Empty in version 1, where pods have no cgroup of the controller blkio.
+    /// Block I/O. Empty in version 1, where pods have no cgroup of the controller blkio.
     pub io: Vec<DeviceIo>,
 }
 
@@ -162,7 +162,7 @@ impl Reader {
         Some(Throttling { periods, throttled_periods, throttled })
     }
 
-    /// The further counters; `None` if the cgroup is gone.
+    /// The additional counters; `None` if the cgroup is gone.
     pub fn details(&mut self, cgroup: &str) -> Option<Details> {
         let [user, system] = if self.is_v2 {
             self.table(cgroup, "cpu.stat", ["user_usec", "system_usec"])?.map(Duration::from_micros)

@@ -41,7 +41,7 @@ fn disk_of(dir: &Path) -> Option<MeasuredDisk> {
     Some(MeasuredDisk { file_system: FileSystem::of(dir)?, device: dir.metadata().ok()?.dev(), is_writable })
 }
 
-/// The file system behind a pod's link to a claim. A claim with an enforced size has the figures of its quota.
+/// The file system behind a pod's link to a claim. A claim with an enforced size reports the numbers of its quota.
 fn disk_of_claim(link: &Path) -> Option<MeasuredDisk> {
     let whole = disk_of(link)?;
     let quota = link.read_link().ok().and_then(|dir| Quota::of_directory(&dir).ok()?);

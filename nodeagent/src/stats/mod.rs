@@ -1,5 +1,5 @@
-//! Measures the machine, its pods and their volumes for the kubelet's pages and the node's warnings. Nothing runs until
-//! somebody asks.
+//! Measures the machine, its pods and their volumes for the kubelet-compatible endpoints and the node's warnings. All
+//! measurements are on demand.
 
 mod background;
 pub mod cgroup;

@@ -12,7 +12,7 @@ use crate::net::{is_veth_name, veth_names};
 use crate::node::kernel_tables::{Interface, interface, numbers};
 use crate::node::machine::CpuTimes;
 
-/// The use of the whole machine.
+/// Resource usage of the whole machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NodeStats {
     /// The time of the measurement.
@@ -25,7 +25,7 @@ pub struct NodeStats {
     pub memory_bytes: u64,
     /// The size of the swap space.
     pub swap_bytes: u64,
-    /// The use. The working set is all memory that is not available, as for evictions and `minictl top`.
+    /// CPU and memory usage. The working set is all memory that is not available, as for evictions and `minictl top`.
     pub usage: Usage,
 }
 

@@ -59,7 +59,7 @@ impl OpenFiles {
         Some(length)
     }
 
-    /// Closes the files of containers that have ended, and all files when the scrapes have ended. Never waits.
+    /// Closes the files of exited containers, and all files once scraping has stopped. Never blocks.
     pub fn close_unused(&self, now_ms: u64) {
         if let Ok(mut files) = self.files.try_lock() {
             files.retain(|_, open| now_ms < open.read_at_ms + KEEP_MS);

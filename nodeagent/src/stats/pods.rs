@@ -30,13 +30,13 @@ pub struct CgroupStats {
 /// A running container.
 #[derive(Debug, Clone)]
 pub struct ContainerStats {
-    /// The name for users.
+    /// The user-visible name.
     pub name: String,
-    /// The name on the node, which is another one for a helper.
+    /// The name on the node. For an injected sidecar, it includes the version.
     pub run_name: String,
     /// The id in the pod's status, without its scheme.
     pub id: String,
-    /// Whether a newer version of this helper runs too. Pages that allow each name only once leave this one out.
+    /// Whether a newer version of this injected sidecar is running too. Endpoints that need unique names omit this one.
     pub is_outgoing: bool,
     /// The image in the manifest.
     pub image: String,
@@ -57,7 +57,7 @@ pub struct PodStats {
     pub containers: Vec<ContainerStats>,
 }
 
-/// Measures all pods. A pod or a container that ends meanwhile is left out.
+/// Measures all pods. A pod or a container that exits meanwhile is left out.
 pub fn measure(states: &PodStates, reader: &mut Reader) -> Vec<PodStats> {
     let supervised = states.all().into_iter().filter(|(_, state)| state.shim.is_some());
     supervised.filter_map(|(uid, state)| measure_pod(uid, state, reader)).collect()

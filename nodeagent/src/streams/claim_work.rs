@@ -1,4 +1,5 @@
-//! Connects the tunnel of a work on claims' data with the thread that does the work.
+//! Runs an operation on PersistentVolumeClaim data, such as a move or a backup, on its own thread. Connects that thread
+//! to the tunnel, the gRPC stream to the API server for this request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +17,7 @@ use crate::claim_data::ClaimData;
 use crate::claim_data::channel::{self, OperationFeed};
 use crate::pod::images::Images;
 
-/// Pause between two reports of the progress.
+/// The interval between progress reports.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) async fn serve(
@@ -35,7 +36,7 @@ pub(super) async fn serve(
     let (done, outcome) = oneshot::channel();
     let data = data.clone();
 
-    // A copy may take hours. The runtime would wait for a thread of its pool when the agent ends.
+    // A copy may take hours. The runtime would wait for a thread of its pool when the agent exits.
     let thread = std::thread::Builder::new().name("claim-work".to_owned());
     let started = thread.spawn(move || drop(done.send(data.perform(work, link))));
     started.map_err(|error| Status::unavailable(format!("start a thread: {error}")))?;
@@ -48,7 +49,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Ends only with an error. Frames for a thread that has ended are dropped, because its own result says more.
+/// Returns only with an error. Frames for a thread that has exited are dropped, because its own result says more.
 async fn pass_on(incoming: &mut Streaming<TunnelFrame>, feed: OperationFeed) -> Result<(), Status> {
     while let Ok(Some(TunnelFrame { frame })) = incoming.message().await {
         match frame {

@@ -201,7 +201,8 @@ async fn upload(
     receive(tunnel, sender, outcome).await
 }
 
-/// Passes the user's parts to the thread that writes them, and answers with its `outcome`: whether it has taken them.
+/// Passes the user's parts to the thread that writes them, and responds with its `outcome`: whether it has accepted
+/// them.
 pub(super) async fn receive(
     tunnel: &mut Tunnel,
     sender: mpsc::Sender<Part>,

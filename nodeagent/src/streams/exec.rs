@@ -1,5 +1,5 @@
-//! Runs programs in containers for users, and connects users to running programs. Input and output travel as frames
-//! (messages) on a tunnel, the connection to the API server for this request.
+//! Serves `exec` and `attach`. Input and output travel as frames (messages) on a tunnel, the connection to the API
+//! server for this request.
 
 use minipod_podshim::protocol::{Empty, Input, Window};
 use minipod_proto::v1::tunnel_frame::Frame;
@@ -11,7 +11,7 @@ use super::RunningContainer;
 use super::tunnel::Tunnel;
 use crate::pod::shim::{ExecOutput, ExecProcess, ExecStreams, ShimError};
 
-/// Runs a program in a container.
+/// Runs a command in a container.
 pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, start: &ExecStart) -> Result<(), Status> {
     if start.command.is_empty() {
         return Err(Status::invalid_argument("no command"));
@@ -44,7 +44,7 @@ pub(super) async fn attach(
     forward_streams(tunnel, shim.attach(name, *attempt, streams, start.from_start).await).await
 }
 
-/// Passes a process's input and output on, until the process ends or the user is gone.
+/// Forwards a process's input and output until it exits or the user disconnects.
 async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, ShimError>) -> Result<(), Status> {
     let mut process = match start_result {
         Ok(process) => process,

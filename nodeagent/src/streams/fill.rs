@@ -1,5 +1,5 @@
-//! Receives the first content of a volume, for a pod that waits for it. The answer `Done(false)` says that the volume
-//! has content already, and may come before the user has sent everything.
+//! Receives the upload of a volume's initial content, for a pod that waits for it. The response `Done(false)` means
+//! that the volume is already populated, and may arrive before the user has sent everything.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Performs the API server's orders about the images that belong to the cluster. `ImageWork` describes each order.
+//! Handles the API server's requests about cluster images: images that were loaded into the cluster instead of pulled
+//! from a registry, and whose blobs are replicated on nodes. `ImageWork` lists the requests.
 
 use std::sync::Arc;
 
@@ -39,7 +40,7 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
             let wanted = NamedVersion { image, version };
             let record = tokio::select! {
                 record = images.cluster.provide(&wanted, &images.blob_client) => record,
-                // The API server sends nothing more, so this arm only notices its end.
+                // The API server sends nothing more, so this arm only notices a disconnect.
                 _ = tunnel.incoming.message() => return Err(Status::cancelled("the API server has ended the work")),
             };
             let record = record.map_err(|error| work_status(&error))?;
@@ -85,7 +86,7 @@ async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob
             _ => break,
         };
         awaited_bytes = awaited_bytes.saturating_sub(chunk.len() as u64);
-        // The thread has the reason for which it takes no more.
+        // The thread's result explains why it stopped reading.
         if !chunk.is_empty() && sender.send(chunk).await.is_err() {
             break;
         }

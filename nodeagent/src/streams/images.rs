@@ -32,7 +32,7 @@ const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// Longest time between two progress messages, so that the user sees that the pull is still running.
 const MAX_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Loads images from an archive that the user sends in pieces.
+/// Loads images from an archive that the user sends in chunks.
 pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -> Result<(), Status> {
     let (sender, receiver) = mpsc::channel::<std::io::Result<Vec<u8>>>(FRAME_QUEUE);
     let options = LoadOptions {
@@ -183,7 +183,7 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
     }
 }
 
-/// Finds, fetches or pulls an image for a pod that is about to follow its data to this node.
+/// Finds, fetches or pulls an image for a pod that is about to move to this node with its volume.
 pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage) -> Result<(), Status> {
     let mut keys = Keyring::default();
     for secret in &wanted.secrets {
@@ -207,7 +207,7 @@ pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage)
         Ok(())
     };
 
-    // The API server sends nothing more, so the second arm only notices its end.
+    // The API server sends nothing more, so the second arm only notices a disconnect.
     tokio::select! {
         provided = Box::pin(provided) => provided,
         _ = tunnel.incoming.message() => Err(Status::cancelled("the API server has ended the work")),
@@ -243,7 +243,7 @@ pub(super) async fn send_written(
     let writing = tokio::task::spawn_blocking(move || write(writer));
     loop {
         tokio::select! {
-            // Cancel safe: the next piece stays in the channel.
+            // Cancel safe: the next chunk stays in the channel.
             chunk = chunks.recv() => match chunk {
                 Some(chunk) => tunnel.send(chunk).await?,
                 None => break,

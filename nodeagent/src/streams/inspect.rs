@@ -29,7 +29,7 @@ use crate::pod::shim::find::running_supervisors;
 use crate::report::chain;
 use crate::volumes::removal::mounts_below;
 
-/// Maximum number of processes that the answer lists for one cgroup. A container can have thousands.
+/// Maximum number of processes that the response lists for one cgroup. A container can have thousands.
 const MAX_PROCESSES: usize = 8;
 /// The name of the cgroup of the process that holds a pod's namespaces.
 const PAUSE: &str = "pause";
@@ -58,7 +58,7 @@ fn inspect(host: &PodHost, network: &Network) -> Result<NodeInspection, InspectE
     let cgroup_root = host.cgroup_root();
     let mut found = PodInventory::default();
 
-    // Kept logs may outlive their pod, but not their time.
+    // Retained logs may outlive their pod, but not their retention period.
     for dir in host.kept_logs.leftovers(Timers::now()) {
         found.pod(&dir.file_name().unwrap_or_default().to_string_lossy()).log_directory = path_text(&dir);
     }

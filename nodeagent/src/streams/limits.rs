@@ -2,8 +2,8 @@
 //! the request lasts.
 //!
 //! Each kind of stream has its own limits, so a load test through `port-forward`, for example, does not block `exec`.
-//! Each *party* has a share of each kind: a user, the service accounts of a namespace together, a webhook, or the API
-//! server. All parties together get one and a half shares. Beyond that, each party still gets an eighth of a share, so
+//! Each *tenant* has a share of each kind: a user, the service accounts of a namespace together, a webhook, or the API
+//! server. All tenants together get one and a half shares. Beyond that, each tenant still gets an eighth of a share, so
 //! that nobody is locked out.
 
 use std::collections::HashMap;
@@ -14,26 +14,25 @@ use minipod_proto::v1::LogsRequest;
 use minipod_proto::v1::open_stream::Request;
 use tonic::Status;
 
-/// A party's connections to ports. A load test opens hundreds. Each connection costs two file descriptors and some
+/// Port-forward connections per tenant. A load test opens hundreds. Each connection costs two file descriptors and some
 /// buffers. A connection needs up to a megabyte only if its user requests much data and does not read it.
 const MAX_CONNECTIONS: usize = 512;
-/// A party's logs that are followed. These streams are nearly always idle, and each costs one file descriptor and a
-/// timer.
+/// Followed logs per tenant. These streams are nearly always idle, and each costs one file descriptor and a timer.
 const MAX_FOLLOWED_LOGS: usize = 256;
-/// A party's exec and attach streams. Each exec is a process in the container, and the pod's supervisor handles its
-/// input and output. A supervisor takes 128 connections, so the node's limit leaves room for probes.
+/// Exec and attach streams per tenant. Each exec is a process in the container, and the pod's supervisor handles its
+/// input and output. A supervisor accepts 128 connections, so the node's limit leaves room for probes.
 const MAX_EXEC_STREAMS: usize = 64;
-/// A party's short requests: logs that are not followed, files, images. Each can keep a thread and the disk busy, so
+/// Short requests per tenant: logs that are not followed, files, images. Each can keep a thread and the disk busy, so
 /// more requests at the same time would only slow each other down.
 const MAX_SHORT_REQUESTS: usize = 64;
-/// Measurements, inspections and work on claims. The API server reads their answers itself, so no user can keep them
-/// open.
+/// Measurements, inspections and volume operations. The API server reads their responses itself, so no user can keep
+/// them open.
 const MAX_REPORTS: usize = 256;
-/// Work on the cluster's images, most of it blobs for other nodes. Each holds a thread and up to two megabytes.
+/// Operations on cluster images, mostly blob transfers to other nodes. Each holds a thread and up to two megabytes.
 const MAX_IMAGE_OPERATIONS: usize = 128;
-/// A party's pages of metrics. Each holds some megabytes until its user has read it.
+/// Metrics responses per tenant. Each holds some megabytes until its user has read it.
 const MAX_PAGES: usize = 32;
-/// A party's finished requests whose last frames wait for a slow user. Each holds up to a megabyte.
+/// A tenant's finished requests whose last frames wait for a slow user. Each holds up to a megabyte.
 const MAX_CLOSING: usize = 128;
 
 /// The kinds of streams.
@@ -71,7 +70,7 @@ impl Kind {
         }
     }
 
-    /// A party's share of this kind, and its description in the error message.
+    /// A tenant's share of this kind, and its description in the error message.
     const fn share(self) -> (usize, &'static str) {
         match self {
             Self::Connection => (MAX_CONNECTIONS, "to ports of pods"),
@@ -85,7 +84,7 @@ impl Kind {
         }
     }
 
-    /// Whether a party with `own` streams of this kind gets one more, while the node has `all`.
+    /// Whether a tenant with `own` streams of this kind gets one more, while the node has `all`.
     fn admit(self, tenant: &str, own: usize, all: usize) -> Result<(), String> {
         let (share, what) = self.share();
         if own >= share {
@@ -98,7 +97,8 @@ impl Kind {
     }
 }
 
-/// The party of a request. API servers before version 0.1.2 name none, so the namespace of the pod stands in.
+/// The tenant of a request (`OpenStream.party`). API servers before version 0.1.2 send none, so the pod's namespace is
+/// used instead.
 pub(super) fn tenant_of(named: &str, request: Option<&Request>) -> String {
     let namespace = match request {
         _ if !named.is_empty() => return named.to_owned(),
@@ -112,14 +112,14 @@ pub(super) fn tenant_of(named: &str, request: Option<&Request>) -> String {
     format!("pods of namespace {namespace:?}")
 }
 
-/// The number of open streams, by kind and party.
+/// The number of open streams, by kind and tenant.
 type Open = HashMap<Kind, HashMap<String, usize>>;
 
 /// The open streams of the node.
 #[derive(Debug, Default, Clone)]
 pub struct StreamLimits(Arc<Mutex<Open>>);
 
-/// The place of one stream. Dropping it frees the place.
+/// The slot of one stream. Dropping it frees the slot.
 #[derive(Debug)]
 pub(super) struct Permit {
     limits: StreamLimits,
@@ -131,7 +131,7 @@ impl StreamLimits {
     /// Takes a permit for a stream.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` when the party may have no more streams of this kind.
+    /// `RESOURCE_EXHAUSTED` when the tenant may have no more streams of this kind.
     pub(super) fn take(&self, kind: Kind, tenant: &str) -> Result<Permit, Status> {
         let mut open = lock(&self.0);
         let tenants = open.entry(kind).or_default();

@@ -20,8 +20,8 @@ use crate::paths::Paths;
 use crate::pod::host::PodHost;
 use crate::pod::state::PodStates;
 
-/// Sends the log of a container's run, and follows it if the user asks for that. The log of a helper goes on with
-/// that of its next version.
+/// Sends the log of a container's run, and follows it if the user asks for that. The log of an injected sidecar
+/// continues with that of its next version.
 pub(super) async fn send(
     tunnel: &mut Tunnel,
     (paths, pods): (&Paths, &PodStates),
@@ -72,7 +72,7 @@ pub(super) async fn send(
     }
 }
 
-/// Answers a question about the logs of pods that are gone.
+/// Handles a query about the retained logs of deleted pods.
 pub(super) async fn send_retained(
     tunnel: &mut Tunnel,
     host: Arc<PodHost>,

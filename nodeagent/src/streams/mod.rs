@@ -58,9 +58,9 @@ pub struct Streams {
     pub dialer: Dialer,
     /// The cluster that the node's pods belong to.
     pub cluster: Arc<Membership>,
-    /// Makes the kubelet's pages.
+    /// Renders the kubelet-compatible endpoints.
     pub pages: Arc<KubeletPages>,
-    /// Moves, saves and restores the data of claims.
+    /// Moves, backs up and restores PersistentVolumeClaim data.
     pub claim_data: Arc<ClaimData>,
 }
 
@@ -78,7 +78,7 @@ struct RunningContainer {
     attempt: u32,
 }
 
-/// The name of a request that counts as use of its pod.
+/// The name of a request that counts as activity, and so wakes an idle pod.
 fn activity_name(request: &Request) -> Option<&'static str> {
     match request {
         Request::Exec(_) => Some("exec"),
@@ -99,7 +99,7 @@ impl Streams {
             let id = open.stream_id.clone();
             match streams.serve(&server, open).await {
                 Ok(()) => {}
-                // The user has ended the request. This is the usual way to stop following a log, so it needs no
+                // The user has cancelled the request. This is the usual way to stop following a log, so it needs no
                 // warning.
                 Err(status) if status.code() == Code::Cancelled => tracing::debug!(stream = id, "a user has gone"),
                 Err(status) => tracing::warn!(stream = id, error = status.message(), "a tunnel broke"),
@@ -134,7 +134,7 @@ impl Streams {
     async fn handle(&self, tunnel: &mut Tunnel, uid: &str, request: Option<Request>) -> Result<(), Status> {
         let PodHost { paths, states, images, security, network, sleep, .. } = &*self.host;
         let _awake =
-            request.as_ref().and_then(request_kind).map(|request_kind| sleep.wake_for_request(uid, request_kind));
+            request.as_ref().and_then(activity_name).map(|request_kind| sleep.wake_for_request(uid, request_kind));
         match request {
             Some(Request::Logs(request)) => {
                 let container = self.find(uid, &request.container).await?;

@@ -1,4 +1,5 @@
-//! Sends a page to the API server: one of the kubelet's for `nodes/NAME/proxy`, or an answer of the gateway.
+//! Streams a response body to the API server: that of a kubelet endpoint (a "page") for `nodes/NAME/proxy`, or the
+//! gateway's response to a query.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Measures the use of CPU and memory for `minictl top` and the autoscaler. The agent does this only on request, so
+//! Measures CPU and memory usage for `minictl top` and the autoscaler. The agent does this only on request, so
 //! measuring costs nothing at other times.
 
 use std::sync::LazyLock;
@@ -60,7 +60,7 @@ fn measure(containers: Vec<(ContainerUsage, CgroupHandle)>) -> NodeUsage {
     let before: Vec<_> = containers.iter().map(|(_, group)| (group.cpu_used_us(), Instant::now())).collect();
     std::thread::sleep(WINDOW);
     let measured = containers.into_iter().zip(before).filter_map(|((container, group), (used_before_us, then))| {
-        // A container that has ended meanwhile has no cgroup any more.
+        // A container that has exited meanwhile has no cgroup any more.
         let used_micros = group.cpu_used_us()?;
         let clock_micros = u64::try_from(CLOCK_START.elapsed().as_micros()).ok()?;
         let used_us = used_micros.checked_sub(used_before_us?)?;

@@ -1,5 +1,5 @@
-//! The volume of a pod's service account, with the files `token`, `ca.crt` and `namespace`. The agent makes it in
-//! place of the projected volume in the pod's spec. The agent also makes it for older pods, whose spec has no such
+//! The volume of a pod's service account, with the files `token`, `ca.crt` and `namespace`. The agent creates it in
+//! place of the projected volume in the pod's spec. The agent also creates it for older pods, whose spec has no such
 //! volume. Pods that an agent of version 0.1.0 has started never get the volume, not even when their containers
 //! restart.
 

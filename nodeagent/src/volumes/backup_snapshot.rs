@@ -1,5 +1,5 @@
-//! The snapshots of a [`BtrfsDisk`] that backups read. Each has a shared lock on the disk's top directory. So without a
-//! lock, all of them are left over from an agent that has died.
+//! Temporary btrfs snapshots from which backups read. Each holds a shared lock on the disk's top directory. So if
+//! nobody holds the lock, all such snapshots are leftovers from an agent that died.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -33,8 +33,8 @@ use crate::paths::Paths;
 use crate::pod_context::PodContext;
 use minipod_fs::{FileError, file_error, ignore_absence};
 
-/// Prefixes of directories that the agent is creating (`DRAFT`) or removing (`GONE`). No namespace begins with a dot,
-/// so these names differ from those of claims.
+/// Prefixes of directories that the agent is creating or deleting. No namespace begins with a dot, so these names
+/// differ from those of claims.
 const CREATING_PREFIX: &str = ".new-";
 const DELETING_PREFIX: &str = ".gone-";
 /// The name of the first subvolume of a claim's [`BtrfsDisk`].
@@ -46,7 +46,7 @@ pub enum RemoveError {
     /// The request does not name a valid claim.
     #[error("{0} names no claim")]
     Name(String),
-    /// A pod still uses the claim. The pod may be ending, or it has ended and is not removed yet.
+    /// A pod still uses the claim. The pod may be terminating, or terminated but not yet removed.
     #[error("pod {0} still uses it")]
     Used(String),
     /// The directory could not be renamed for its removal.
@@ -74,8 +74,8 @@ pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, facts: &PodContext) -> O
     Some(claims.join(file_name(pod.namespace(), claim, uid)?))
 }
 
-/// Whether the claim has had a directory, here or on a former machine with this node's name. The agent never makes
-/// another one, because the pod would take the empty directory for its data.
+/// Whether the claim has had a directory, here or on a former machine with this node's name. The agent never creates
+/// another one, because the pod would mistake the empty directory for its data.
 #[must_use]
 pub fn had_directory(claim: &str, facts: &PodContext) -> bool {
     let known = facts.sources.get(&Reference::Claim(claim.to_owned()));
@@ -86,7 +86,7 @@ fn text_of(claim: &str, facts: &PodContext, key: &str) -> Option<String> {
     String::from_utf8(facts.sources.get(&Reference::Claim(claim.to_owned()))?.file(key)?.clone()).ok()
 }
 
-/// Why no pod may begin to use the claim now.
+/// Why the claim is locked against new pods, such as during a move or a restore.
 #[must_use]
 pub fn lock_reason(claim: &str, facts: &PodContext) -> Option<String> {
     text_of(claim, facts, CLAIM_LOCKED)
@@ -98,10 +98,11 @@ pub fn disk_bytes(claim: &str, facts: &PodContext) -> Option<u64> {
     text_of(claim, facts, CLAIM_DISK_BYTES)?.parse().ok()
 }
 
-/// Creates the directory `dir` of a claim in a new [`BtrfsDisk`], unless it exists. See [`prepare`] for the other arguments.
+/// Creates the directory `dir` of a claim in a new [`BtrfsDisk`], unless it exists. See [`prepare`] for the other
+/// arguments.
 ///
 /// # Errors
-/// When the node lacks the room or the programs for the disk.
+/// When the node lacks the free space or the tools for the disk.
 pub fn create_on_disk(dir: &Path, size: u64, group: Option<u32>, creation_lock: &Mutex<()>) -> Result<(), FileError> {
     let _guard = creation_lock.lock().unwrap_or_else(PoisonError::into_inner);
     if dir.symlink_metadata().is_ok() {
@@ -199,7 +200,7 @@ pub(super) enum Files {
 /// Programs of other pods may change the files and directories at the same time. So the function opens each file
 /// relative to the descriptor of the claim's directory. Then a changed path cannot lead out of that directory.
 ///
-/// A file that cannot be changed does not end the work, but `stop` does.
+/// A file that cannot be changed does not abort the walk, but `stop` does.
 pub(super) fn change_group_of_tree(claim_dir: &Path, group: u32, files: Files, stop: &AtomicBool) -> io::Result<()> {
     let mut outcome = Ok(());
     let directory = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
@@ -280,8 +281,8 @@ pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveE
     Ok(())
 }
 
-/// Removes a directory of the claims' directory, if it exists: renames it, and lets a thread delete its content. Of a
-/// link into a disk, it removes only the link.
+/// Removes an entry of the claims directory, if it exists: renames it and deletes its contents in the background. For a
+/// symlink into a btrfs disk, only the link is removed.
 pub(crate) fn discard(dir: &Path) -> Result<(), FileError> {
     let Ok(found) = dir.symlink_metadata() else { return Ok(()) };
     if found.is_symlink() {
@@ -294,7 +295,8 @@ pub(crate) fn discard(dir: &Path) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Deletes the disks of a claim to which no directory leads, if `is_obsolete` holds for the epoch in their id.
+/// Deletes a claim's btrfs disks that no directory links to, if `is_obsolete` holds for the epoch (the data's
+/// generation number) in their id.
 pub(crate) fn delete_unlinked_disks(
     claims: &Path,
     uid: &str,

@@ -1,13 +1,14 @@
-//! The *disk* of a claim with a standby copy: btrfs in a file. It limits the claim's size, makes snapshots without a
-//! pause, and knows the difference between two of them, on any file system of the node.
+//! A *disk* is a loop-mounted btrfs image that backs a PersistentVolumeClaim with a standby copy (a replica on a second
+//! node). It enforces the volume's size, takes snapshots without pausing pods, and computes the difference between two
+//! snapshots, whatever file system the node uses.
 //!
 //! ```text
-//! claims/.disks/ID.img       the file, with all its blocks reserved
-//! claims/.disks/ID/live…     the subvolume that pods get; the claim's directory is a symbolic link to it
+//! claims/.disks/ID.img       the image file, fully preallocated
+//! claims/.disks/ID/live…     the subvolume that pods use; the claim's directory is a symbolic link to it
 //! claims/.disks/ID/snap-N    a read-only snapshot; it is complete if snap-N.done exists
 //! ```
 //!
-//! While a disk is not mounted, the link leads nowhere, and the claim's pods wait.
+//! While a disk is not mounted, the link dangles, and the claim's pods wait.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -29,7 +30,7 @@ pub const DISKS: &str = ".disks";
 /// Discards would give the file's reserved blocks back to the node.
 const MOUNT_OPTIONS: &str = "loop,noatime,nodiscard";
 
-/// A disk, which need not exist.
+/// A handle to a btrfs disk image, which need not exist yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BtrfsDisk {
     /// The mount point.
@@ -57,10 +58,10 @@ pub fn mount_all(claims: &Path) {
     }
 }
 
-/// Runs a program. The error has its output.
+/// Runs a command. The error has its output.
 ///
 /// # Errors
-/// When the program is missing or fails.
+/// When the command is missing or fails.
 pub fn run(command: &mut Command) -> io::Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output().map_err(|error| not_started(&program, &error))?;
@@ -70,13 +71,13 @@ pub fn run(command: &mut Command) -> io::Result<String> {
     Err(failure(&program, &output.stderr))
 }
 
-/// The error of a program that cannot be started.
+/// The error of a command that cannot be started.
 #[must_use]
 pub fn not_started(program: &str, error: &io::Error) -> io::Error {
     io::Error::other(format!("start {program}: {error}; a claim with a standby copy needs the package btrfs-progs"))
 }
 
-/// The error of a program that has failed with this output.
+/// The error of a command that has failed with this output.
 #[must_use]
 pub fn failure(program: &str, stderr: &[u8]) -> io::Error {
     let words: Vec<_> = String::from_utf8_lossy(stderr).split_whitespace().take(100).map(str::to_owned).collect();
@@ -145,10 +146,10 @@ impl BtrfsDisk {
         self.provide(claim_bytes).or_else(|error| if self.file().exists() { self.mount() } else { Err(error) })
     }
 
-    /// Creates the disk or lets it grow, so that it fits a claim of this size, and mounts it.
+    /// Creates or expands the disk, so that it fits a claim of this size, and mounts it.
     ///
     /// # Errors
-    /// When the node lacks the room or the programs.
+    /// When the node lacks the free space or the btrfs tools.
     pub fn provide(&self, claim_bytes: u64) -> Result<(), FileError> {
         let file = self.file();
         if !file.exists() {
@@ -161,7 +162,7 @@ impl BtrfsDisk {
         self.grow(claim_bytes).map_err(file_error("enlarge the disk", &file))
     }
 
-    /// The free room within a mounted disk.
+    /// The free space within a mounted disk.
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
         let size = nix::sys::statvfs::statvfs(&self.top)?;
         Ok(size.blocks_available().saturating_mul(size.fragment_size()))
@@ -172,12 +173,12 @@ impl BtrfsDisk {
         nix::sys::statvfs::statvfs(&self.top).is_ok_and(|state| state.flags().contains(FsFlags::ST_RDONLY))
     }
 
-    /// Lets a nearly full disk grow by a step, at most to that of a claim of twice the size. Snapshots can fill a disk,
-    /// because each keeps partly overwritten extents of its own.
+    /// Expands a nearly full disk by one step, up to what a claim of twice the size would get. Snapshots can fill a
+    /// disk, because each keeps partly overwritten extents of its own.
     pub fn grow_if_nearly_full(&self, claim_bytes: u64) {
         let claim_bytes = claim_bytes.min(self.claim_bytes());
         if self.free_bytes().is_ok_and(|free_bytes| free_bytes < claim_bytes / 4) {
-            // If the node has no room, the claim shows as nearly full, or its round fails.
+            // If the node has no free space, the volume is reported as nearly full, or its replication fails.
             let _ = self.grow((self.claim_bytes() + claim_bytes / 8).min(claim_bytes * 2));
         }
     }
@@ -192,7 +193,7 @@ impl BtrfsDisk {
         }
 
         let file = File::options().write(true).open(self.file())?;
-        // A failed reservation cuts the file back, which must not undo the growth by another thread.
+        // A failed preallocation truncates the file, which must not undo the growth by another thread.
         file.lock()?;
         reserve(&file, wanted_bytes)?;
         run(Command::new("losetup").arg("--set-capacity").arg(self.device()?))?;
@@ -273,7 +274,7 @@ impl BtrfsDisk {
         let path = self.top.join(name);
         if path.exists() {
             btrfs("subvolume delete", &[&path]).map_err(file_error("delete", &path))?;
-            // Before Linux 6.11 each deleted subvolume leaves a quota group. Older programs lack this command.
+            // Before Linux 6.11 each deleted subvolume leaves a quota group. Older btrfs-progs lack this command.
             let _ = btrfs("qgroup clear-stale", &[&self.top]);
         }
         Ok(())
@@ -286,7 +287,7 @@ impl BtrfsDisk {
         entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(|it| it.starts_with(prefix)).collect()
     }
 
-    /// Makes `dir` the claim's directory for a subvolume, after everything in the disk is safe from a power cut.
+    /// Makes `dir` the claim's directory for a subvolume, after everything in the disk is synced.
     ///
     /// # Errors
     /// When `dir` exists.

@@ -1,5 +1,6 @@
-//! Connects pods with the volumes that the crate `minipod_nodeagent_storage` mounts. Such a volume is mounted outside
-//! of the pod's directory, which has only a symbolic link to it. So the removal of a pod cannot reach the data.
+//! Connects pods with the external volumes (CSI and NFS) that the crate `minipod_nodeagent_storage` mounts. Such a
+//! volume is mounted outside of the pod's directory, which has only a symbolic link to it. So the removal of a pod
+//! cannot reach the data.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -23,7 +24,7 @@ use crate::node::local::LocalNode;
 use crate::paths::{Paths, PodPaths};
 use crate::pod_context::PodContext;
 
-/// Makes the node's mounter, which uses the same connection as `tokens`.
+/// Creates the node's mounter, which uses the same connection as `tokens`.
 ///
 /// # Errors
 /// When the record of a mount cannot be read.
@@ -44,7 +45,7 @@ pub fn mounter(
     })
 }
 
-/// Whether the volume is one of these. A claim that `find` does not know yet is not.
+/// Whether the volume is external. A claim that `find` does not know yet is not.
 #[must_use]
 pub fn is_external(pod: &Pod, volume: &Volume, find: impl FnOnce(&Reference) -> Option<Arc<Content>>) -> bool {
     let claim = minipod_proto::claims::of_volume(pod, volume).map(Reference::Claim);
@@ -52,7 +53,7 @@ pub fn is_external(pod: &Pod, volume: &Volume, find: impl FnOnce(&Reference) -> 
     volume.csi.is_some() || volume.nfs.is_some() || known.is_some_and(|known| known.file(CLAIM_VOLUME).is_some())
 }
 
-/// The place of a mounted volume on the machine. Blocks, on a dead file server without an end.
+/// The host path of a mounted volume. Blocks, indefinitely if the file server is down.
 ///
 /// # Errors
 /// When the volume is not what the pod needs.
@@ -69,9 +70,9 @@ pub fn path_on_host(
     }
 }
 
-/// Gives the files in `dir` to the pod's fsGroup. Blocks until that is done or `stop` is set.
+/// Changes the group of the files in `dir` to the pod's fsGroup. Blocks until that is done or `stop` is set.
 ///
-/// This happens only while no pod has a link to `dir`. A running database may not bear other modes of its files.
+/// This happens only while no pod has a link to `dir`. A running database may not tolerate changes to its file modes.
 ///
 /// # Errors
 /// When some file keeps its group.
@@ -87,7 +88,7 @@ pub fn change_group(pod: &Pod, dir: &Path, paths: &Paths, stop: &AtomicBool) -> 
     claims::change_group_of_tree(dir, group, Files::All, stop).map_err(file_error("give to the pod's group", dir))
 }
 
-/// Gives the files that a driver has added to the fsGroup of a running pod. Blocks.
+/// Applies a running pod's fsGroup to files that a driver has added. Blocks.
 ///
 /// # Errors
 /// When some file keeps its group.
@@ -100,7 +101,7 @@ pub fn reapply_fs_group(pod: &Pod, dir: &Path) -> Result<(), FileError> {
         .map_err(file_error("give to the pod's group", dir))
 }
 
-/// Whether the pod asks only that the volume's top directory has its group, and that is so.
+/// Whether `fsGroupChangePolicy` is `OnRootMismatch` and the volume's root already matches.
 fn can_skip_group_change(pod: &Pod, top: &Metadata, group: u32) -> bool {
     let policy = pod.spec().security_context.as_ref().map(|context| context.fs_group_change_policy.as_str());
     policy == Some("OnRootMismatch") && top.gid() == group && top.mode() & 0o2070 == 0o2070

@@ -1,4 +1,4 @@
-//! The place of generated files: the volumes of ConfigMaps, Secrets, the downward API and tokens.
+//! Storage for generated files: the volumes of ConfigMaps, Secrets, the downward API and tokens.
 //!
 //! These files must stay off the disk. All pods of a node share one tmpfs for them, because each mount on the node
 //! slows the start of every container. A volume is a directory in this tmpfs, and the pod's data directory has a link
@@ -23,7 +23,7 @@ use crate::paths::PodPaths;
 const OPTIONS: &str = "mode=0700,size=100%";
 
 /// Held from the mount until the tmpfs has an entry, and from the check for entries until the unmount. Otherwise the
-/// end of one pod could send the files of another pod to the disk.
+/// removal of one pod could send the files of another pod to the disk.
 static MOUNTING: Mutex<()> = Mutex::new(());
 
 /// Makes `dir`, a path in the pod's data directory, lead to a directory in memory. An existing volume keeps its files.
@@ -139,7 +139,7 @@ mod tests {
         std::fs::write(volume.join("key"), "old").expect("write");
         assert!(make(&pod, "v").join("key").exists());
 
-        // The first reboot leaves a mount point, and the second a link that leads nowhere.
+        // The first reboot leaves a mount point, and the second a dangling link.
         for _ in 0..2 {
             unmount_below(dir.path()).expect("unmount");
             assert!(!make(&pod, "v").join("key").exists());

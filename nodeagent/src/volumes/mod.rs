@@ -64,7 +64,7 @@ pub enum VolumeError {
         /// The reason.
         source: Box<MountError>,
     },
-    /// A volume has not got its first content.
+    /// A volume could not be populated with its initial content.
     #[error("fill volume {volume:?}")]
     Fill {
         /// The volume's name.
@@ -72,10 +72,10 @@ pub enum VolumeError {
         /// The reason.
         source: io::Error,
     },
-    /// A second mount of a volume stays.
+    /// A secondary bind mount of a volume could not be removed.
     #[error("remove the pod's volumes from /var/lib/kubelet/pods")]
     Mirror(#[source] Box<MountError>),
-    /// A container takes a block device for a directory, or the reverse.
+    /// A container uses a block volume as a file system, or the reverse.
     #[error("Unable to attach or mount volumes: volume {volume} has volumeMode {mode}, but is specified in {list}")]
     Mode {
         /// The volume's name.
@@ -129,14 +129,14 @@ pub enum VolumeError {
         /// The reason.
         why: String,
     },
-    /// The path of a hostPath volume is not of the type that the manifest demands.
+    /// The path of a hostPath volume is not of the type that the manifest requires.
     #[error("volume {volume:?}: hostPath type check failed: {} is not {wanted}", path.display())]
     HostPath {
         /// The volume's name.
         volume: String,
         /// The node's path.
         path: PathBuf,
-        /// The demanded type.
+        /// The required type.
         wanted: &'static str,
     },
     /// A file operation failed.
@@ -331,21 +331,21 @@ pub(crate) fn fs_group(pod: &Pod) -> Option<u32> {
     context.fs_group.and_then(|group| u32::try_from(group).ok())
 }
 
-/// Whether the pod's spec allows no container to write to a claim, a share or a driver's volume.
+/// Whether the pod's spec allows no container to write to a claim, an NFS share or a CSI volume.
 pub(crate) fn is_read_only(volume: &Volume) -> bool {
     volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only)
         || volume.nfs.as_ref().is_some_and(|nfs| nfs.read_only)
         || volume.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true))
 }
 
-/// Checks a hostPath, and returns its place on the machine.
+/// Checks a hostPath, and returns its real path on the machine.
 fn prepare_host_path(volume: &str, source: &HostPathVolumeSource, facts: &PodContext) -> Result<PathBuf, VolumeError> {
     let path = facts.kubelet_dirs.prepare_host_path(&Path::new("/").join(&source.path))?;
     check_host_path(volume, &HostPathVolumeSource { path: path.to_string_lossy().into_owned(), ..source.clone() })?;
     Ok(path)
 }
 
-/// Checks that the node's path is of the type that the volume demands. For some types it creates a missing path.
+/// Checks that the node's path is of the type that the volume requires. For some types it creates a missing path.
 fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), VolumeError> {
     let path = Path::new(&source.path);
     let kind = match path.metadata() {

@@ -1,5 +1,5 @@
-//! Creates the mount points for mounts that lie within a read-only volume, such as `/conf/more` within a ConfigMap at
-//! `/conf`. The supervisor cannot create them, because it sees the outer volume as the container does.
+//! Creates the mount points for mounts nested in a read-only volume, such as `/conf/more` within a ConfigMap at
+//! `/conf`. The pod supervisor (shim) cannot create them, because it sees the outer volume as the container does.
 //!
 //! The agent does this only in the pod's own volumes: those with generated files, and emptyDir. It does not write into
 //! a claim or a hostPath that is mounted read-only, and it cannot write into an image.
@@ -53,7 +53,7 @@ pub fn prepare(pod: &Pod, paths: &PodPaths, mounts: &[Mount], writing: &Mutex<()
     Ok(())
 }
 
-/// The mount points that lie directly in a read-only mount. In `mounts`, outer mounts come before inner ones.
+/// The mount points that are directly in a read-only mount. In `mounts`, outer mounts come before inner ones.
 fn mount_points(mounts: &[Mount]) -> Vec<MountPoint<'_>> {
     let mut points = Vec::new();
     for (index, inner) in mounts.iter().enumerate() {

@@ -1,11 +1,11 @@
-//! Keeps mount points within a volume of generated files, while the files change.
+//! Preserves nested mount points in a volume with generated files, such as a ConfigMap volume, across updates.
 //!
-//! Each update of such a volume removes the directory with its former files, and the kernel ends every mount on a
-//! removed file. So a mount point and the directories above it are *pinned*: they are real entries of the volume
-//! instead of links into that directory, and no update removes them. The sticky bit marks them, which no manifest can
-//! set.
+//! Each update removes the directory with the previous files, and the kernel detaches any mount on a removed file. So a
+//! mount point and its parent directories are *preserved*: they are real entries of the volume instead of symlinks into
+//! that directory, and no update removes them. They are marked with the sticky bit, which no manifest can set.
 //!
-//! If the volume has files at or below a pinned entry, the entry mirrors them. These files change one after the other.
+//! If the volume has files at or below a preserved entry, the entry mirrors them. These files are updated one by one,
+//! not atomically.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -18,13 +18,13 @@ const STICKY: u32 = 0o1000;
 /// Temporary name of a mirrored file. No path of a volume's file begins with two dots.
 const TEMP_NAME: &str = "..mirror";
 
-/// Whether the entry at this path is pinned.
+/// Whether the entry at this path is preserved.
 pub fn is_preserved(destination: &Path) -> bool {
     destination.symlink_metadata().is_ok_and(|meta| meta.mode() & STICKY != 0)
 }
 
-/// Pins `path` in the volume `dir`, as a directory or as a file. `data` has the volume's present files. If one of them
-/// is in the way with the other type, the function stops there, and the supervisor reports the conflict.
+/// Preserves `path` in the volume `dir`, as a directory or as a file. `data` has the volume's current files. If one of
+/// them is in the way with the other type, the function stops there, and the supervisor reports the conflict.
 ///
 /// # Errors
 /// When a file operation fails.
@@ -61,8 +61,8 @@ pub fn preserve(dir: &Path, data: &Path, path: &Path, ends_in_dir: bool) -> io::
     Ok(())
 }
 
-/// Makes `place`, in the volume `dir`, show the file or the directory `source`, which may be missing. Pinned entries
-/// stay, and keep their type.
+/// Makes `destination`, in the volume `dir`, mirror the file or directory `source`, which may be missing. Preserved
+/// entries stay, and keep their type.
 ///
 /// # Errors
 /// When a file operation fails.
@@ -108,7 +108,7 @@ fn mirror_entries(dir: &Path, source: &Path, destination: &Path) -> io::Result<(
     names.iter().try_for_each(|name| mirror(dir, &source.join(name), &destination.join(name)))
 }
 
-/// Writes the file `source` into a pinned file, or empties the pinned file if `wanted` is `None`.
+/// Writes the file `source` into a preserved file, or empties the preserved file if `wanted` is `None`.
 fn overwrite(destination: &Path, source: &Path, wanted: Option<Metadata>) -> io::Result<()> {
     let mut bytes = Vec::new();
     if let Some(wanted) = &wanted {

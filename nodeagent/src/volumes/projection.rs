@@ -206,7 +206,7 @@ fn pod_field(pod: &Pod, path: &str, facts: &PodContext) -> Option<String> {
     Some(lines.join("\n"))
 }
 
-/// Quotes a text like `%q` of Go. The kubelet writes this format, and programs parse it.
+/// Quotes a string like `%q` of Go. The kubelet writes this format, and programs parse it.
 fn quoted(text: &str) -> String {
     let mut out = String::from('"');
     for c in text.chars() {
@@ -231,7 +231,7 @@ fn quoted(text: &str) -> String {
 }
 
 /// Whether `c` needs no escape. Combining marks count as printable. `escape_debug` escapes them only at the beginning
-/// of a text, so this function puts an `x` before the character.
+/// of a string, so this function puts an `x` before the character.
 fn is_printable(c: char) -> bool {
     if c.is_ascii() { matches!(c, ' '..='~') } else { String::from_iter(['x', c]).escape_debug().count() == 2 }
 }

@@ -1,4 +1,5 @@
-//! Writes the generated files of a volume, so that all of them change at the same moment.
+//! Atomically updates the files of a ConfigMap, Secret, downward API or projected volume, like the kubelet's atomic
+//! writer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -227,7 +228,7 @@ mod tests {
         pairs.iter().map(file).collect()
     }
 
-    /// The kernel ends a mount when its mount point is removed, so each must keep its inode.
+    /// The kernel detaches a mount when its mount point is removed, so each must keep its inode.
     #[test]
     fn mount_points_outlive_updates_and_hide_no_file() {
         use std::os::unix::fs::MetadataExt;

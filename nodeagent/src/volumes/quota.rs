@@ -1,4 +1,4 @@
-//! Enforces the size of a claim in a [`BtrfsDisk`]. The size limits the blocks of the claim's files.
+//! Enforces the size of a PersistentVolumeClaim in a [`BtrfsDisk`]. The size limits the blocks of the claim's files.
 //!
 //! A quota group of btrfs counts more than that: an extent counts whole as long as one of its pages is in use. For a
 //! database this *waste* reaches the size of its files. So a thread for each disk measures the waste, and adds it to
@@ -23,14 +23,14 @@ use crate::node::pressure::disk_usage::{Usage, measure};
 
 const LIMIT: &str = "limit";
 const USED: &str = "used";
-/// Pause between two looks at the kernel's counters. The free part of a claim must hold the overwrites of this time.
+/// How often to poll the kernel's counters. A volume's free space must absorb the overwrites of one interval.
 const TICK: Duration = Duration::from_millis(200);
 /// A small change is measured after this time at the earliest.
 const MIN_SCAN_DELAY: Duration = Duration::from_secs(2);
-/// A measurement walks through all files. The rest after it is about ten times as long, and before a small change a
+/// A measurement walks through all files. The delay after it is about ten times as long, and before a small change a
 /// hundred times.
 const SCAN_DELAY_PER_FILE: Duration = Duration::from_micros(20);
-/// Pause after an error.
+/// The back-off after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The enforced size of a claim, and its use.
@@ -65,12 +65,12 @@ impl Quota {
         let noted = std::fs::read_to_string(disk.top.join(USED)).ok().and_then(|text| text.parse().ok());
         let charged = is_fresh.then(|| QuotaGroup::of(&disk, &subvolume).and_then(|group| group.charged_bytes()));
 
-        // Without a note, btrfs may still be counting.
+        // Without a saved measurement, btrfs may still be counting.
         let charged = charged.and_then(Result::ok).filter(|_| noted.is_some());
         let fresh = charged.map(|bytes| balance(limit_bytes, bytes, measure(&subvolume).bytes).used_bytes);
         let used_bytes = fresh.or(noted).unwrap_or_else(|| measure(&subvolume).bytes);
 
-        // An old snapshot can leave less room in the disk than in the quota.
+        // An old snapshot can leave less free space in the disk than in the quota.
         let free_bytes = disk.free_bytes().map_err(file_error("measure", dir))?;
         Ok(Some(Quota { used_bytes: used_bytes.max(limit_bytes.saturating_sub(free_bytes)), limit_bytes }))
     }
@@ -89,13 +89,13 @@ struct Balance {
 fn balance(size_bytes: u64, charged_bytes: u64, file_bytes: u64) -> Balance {
     let excused_bytes = charged_bytes.saturating_sub(file_bytes).min(ceiling(size_bytes) - size_bytes);
     let used_bytes = charged_bytes - excused_bytes;
-    // The kernel cannot tell an overwrite from new data. A burst of overwrites must not end a database, and a burst of
-    // new data only takes room that is reserved anyway.
+    // The kernel cannot tell an overwrite from new data. A burst of overwrites must not crash a database, and a burst
+    // of new data only takes space that is reserved anyway.
     let margin_bytes = size_bytes.saturating_sub(used_bytes).min(size_bytes / 4);
     Balance { used_bytes, group_bytes: (size_bytes + excused_bytes + margin_bytes).min(ceiling(size_bytes)) }
 }
 
-/// The claim's subvolume and its size. A promotion of an earlier release may have noted more than the disk holds.
+/// The claim's subvolume and its size. A promotion of an earlier release may have saved more than the disk holds.
 fn saved_size(disk: &BtrfsDisk) -> Option<(PathBuf, u64)> {
     let note = std::fs::read_to_string(disk.top.join(LIMIT)).ok()?;
     let (name, bytes) = note.split_once(' ')?;
@@ -145,7 +145,7 @@ pub fn watch_all(claims: &Path) {
     }
 }
 
-/// Starts the thread of a disk that has a claim's subvolume. The thread ends with that subvolume.
+/// Starts the thread of a disk that has a claim's subvolume. The thread exits when that subvolume is deleted.
 fn watch(disk: &BtrfsDisk) -> io::Result<()> {
     let Some((subvolume, _)) = saved_size(disk) else { return Ok(()) };
     let watcher = QuotaWatcher { disk: disk.clone(), subvolume };

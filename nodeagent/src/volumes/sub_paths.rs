@@ -1,5 +1,5 @@
-//! Finds wrong `subPath` values. If a volume has no such file, the container gets an empty directory instead, as in
-//! Kubernetes. The agent reports such a mistake as an event.
+//! Detects mistyped `subPath` values. If a volume has no such file, the container gets an empty directory instead, as
+//! in Kubernetes. The agent reports such a mistake as an event.
 
 use std::path::Path;
 

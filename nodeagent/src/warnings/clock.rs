@@ -1,20 +1,20 @@
-//! Decides when the node reports that its clock differs from that of its API server.
+//! Decides when the node reports clock skew relative to its API server.
 
 use minipod_proto::v1::{ClockOffset, Time};
 
-/// A smaller difference harms nothing in the cluster. The warning ends at half of it.
+/// Smaller skew is harmless. The warning clears at half of this value.
 const SKEW_THRESHOLD_SECONDS: i64 = 60;
-/// A single answer may have waited in a queue, or while the machine was suspended.
+/// A single response may have waited in a queue, or while the machine was suspended.
 const CONSECUTIVE_SAMPLES: u8 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct ClockComparison {
-    /// The answers in a row that contradict the warning, or its absence.
+    /// The number of consecutive samples that contradict the current warning, or its absence.
     contradictions: u8,
 }
 
 impl ClockComparison {
-    /// Updates the warning after an answer of `server`. The node's clock is `ahead_seconds` ahead of the answer's time.
+    /// Updates the warning after a response from `server`. The node's clock is `ahead_seconds` ahead of its timestamp.
     pub fn follow(&mut self, warning: &mut Option<ClockOffset>, server: &str, time: Time, ahead_seconds: i64) {
         let limit = if warning.is_some() { SKEW_THRESHOLD_SECONDS / 2 } else { SKEW_THRESHOLD_SECONDS };
         let is_off = ahead_seconds.saturating_abs() >= limit;

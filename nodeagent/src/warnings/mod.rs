@@ -1,7 +1,7 @@
-//! Finds the faults that only this node can see: disks and claims that are nearly full, a wrong clock, and a login
-//! that is not renewed. They go into `status.warnings` of the Node, and from there into the cluster's problems.
+//! Detects faults that only this node can see: nearly full disks and volumes, clock skew, and a client certificate that
+//! fails to renew. They are reported in the Node's `status.warnings`, which feeds the cluster's list of problems.
 //!
-//! Each change costs a write in the store. So a warning begins at one threshold, and ends at another one.
+//! Each change costs a datastore write, so the thresholds have hysteresis.
 
 mod clock;
 mod space;
@@ -22,10 +22,10 @@ use crate::node::pressure::thresholds::Threshold;
 use crate::pod::host::PodHost;
 use crate::stats::disks::{Disks, MeasuredDisk};
 
-/// The pause before each measurement. The first pause gives adopted pods the time to find their volumes.
+/// The delay before each measurement. The first delay gives adopted pods the time to find their volumes.
 const MEASURE_EVERY: Duration = Duration::from_secs(30);
 
-/// Keeps the node's warnings.
+/// Tracks the node's warnings.
 #[derive(Debug)]
 pub struct WarningMonitor {
     host: Arc<PodHost>,
@@ -38,7 +38,7 @@ pub struct WarningMonitor {
 }
 
 impl WarningMonitor {
-    /// Goes on with the warnings of the previous agent, so that a restart ends no problem.
+    /// Restores the previous agent's warnings, so that a restart does not resolve them.
     #[must_use]
     pub fn load(host: Arc<PodHost>, kubeconfig_path: PathBuf, evictions: Vec<Threshold>) -> Self {
         let saved = std::fs::read(host.paths.warnings()).unwrap_or_default();
@@ -55,7 +55,7 @@ impl WarningMonitor {
         finder
     }
 
-    /// Compares the node's clock with the time in the answer to a heartbeat.
+    /// Compares the node's clock with the time in a heartbeat response.
     pub fn note_server_time(&self, server: &str, server_time_ms: i64) {
         let now_ms = Time::from(minipod_clock::now()).unix_ms();
         // An API server of an earlier release sends no time.
@@ -65,8 +65,8 @@ impl WarningMonitor {
         self.recheck_certificate();
     }
 
-    /// Ends a warning about the login without waiting for the next measurement. The API server hides that warning while
-    /// the node is lost or its clock is wrong, and would raise an alarm at the end of such a fault.
+    /// Clears the client certificate warning without waiting for the next measurement. The API server suppresses that
+    /// warning while the node is unreachable or its clock is wrong, and would raise an alert once it recovers.
     pub fn recheck_certificate(&self) {
         self.change(|warnings| {
             warnings.login_end = warnings
@@ -75,12 +75,12 @@ impl WarningMonitor {
         });
     }
 
-    /// Looks at the disks, the claims and the login regularly. Never returns.
-    pub async fn keep(self: &Arc<Self>) {
+    /// Periodically checks the disks, the volumes and the client certificate. Never returns.
+    pub async fn run(self: &Arc<Self>) {
         loop {
             tokio::time::sleep(MEASURE_EVERY).await;
             let finder = Arc::clone(self);
-            // An error means that the runtime has ended.
+            // An error means that the runtime has shut down.
             let _ = tokio::task::spawn_blocking(move || finder.measure()).await;
         }
     }
@@ -147,11 +147,12 @@ impl WarningMonitor {
 /// The certificate in a kubeconfig file.
 #[must_use]
 pub fn client_certificate(path: &Path) -> Option<Certificate> {
-    let own = Kubeconfig::read(path).ok()?.kubeconfig_path(None, path).ok()?.certificate?;
+    let own = Kubeconfig::read(path).ok()?.login(None, path).ok()?.certificate?;
     Certificate::from_pem(&own.certificate).ok()
 }
 
-/// The end of the login in a kubeconfig file, if its renewal has failed for a quarter of the time that there is for it.
+/// The expiry of the client certificate in a kubeconfig file, if renewal has failed for a quarter of the renewal
+/// window.
 fn overdue_certificate_expiry(path: &Path, now: SystemTime) -> Option<Time> {
     let certificate = client_certificate(path)?;
     let for_renewal = certificate.not_after.duration_since(certificate.renew_at()).ok()?;

@@ -50,7 +50,7 @@ impl WatchedFileSystem {
     /// The percentage that the free part has fallen below, if it is nearly full. `before` is the last such result.
     fn below_percent(&self, of_inodes: bool, before: Option<i32>) -> Option<i32> {
         let [free, whole, limit] = self.amounts(of_inodes).map(u128::from);
-        // Some file systems tell no size, or have no fixed number of inodes. Their limit is 0.
+        // Some file systems report no size, or have no fixed number of inodes. Their limit is 0.
         if free >= if before.is_some() { limit + limit / 5 } else { limit } {
             return None;
         }

@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     /// Runs the pod of `deploy/examples/service-account.yaml` as `name`, with `minictl` mounted into it. `spec` is YAML
-    /// with further fields of the pod's spec.
+    /// with additional fields of the pod's spec.
     pub fn run_client(&self, name: &str, spec: &str) {
         let minictl = binary("minictl");
         let example = include_str!("../../../deploy/examples/service-account.yaml");
@@ -137,8 +137,8 @@ impl Cluster {
     }
 }
 
-/// The manifest of a sleeping pod on the test's node. `spec` and `container` are YAML with further fields of the pod's
-/// spec and of its container.
+/// The manifest of a pod that runs `sleep` on the test's node. `spec` and `container` are YAML with additional fields
+/// of the pod's spec and of its container.
 pub fn manifest(name: &str, spec: &str, container: &str) -> String {
     format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{nodeName: node-a, \
@@ -147,7 +147,7 @@ pub fn manifest(name: &str, spec: &str, container: &str) -> String {
     )
 }
 
-/// A client of the gRPC service that issues and checks tokens. It logs in with the kubeconfig `file`.
+/// A client of the gRPC service that issues and checks tokens. It authenticates with the kubeconfig `file`.
 pub fn identities(file: &Path) -> IdentitiesClient<Channel> {
     let login = Kubeconfig::read(file).and_then(|read| read.login(None, file)).expect("a login");
     let credentials = Credentials::of(&login).expect("credentials");

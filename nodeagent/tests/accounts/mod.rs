@@ -1,5 +1,5 @@
 //! Tests service accounts with a real API server: pods get tokens and call the API with them, but get no access at the
-//! server's plain port (the one without TLS).
+//! server's plaintext port.
 
 mod cluster;
 
@@ -256,7 +256,7 @@ fn pods_run_without_a_secure_port() {
     });
 }
 
-/// The fake API server makes no tokens, like one of version 0.1.0.
+/// The fake API server issues no tokens, like one of version 0.1.0.
 #[test]
 fn only_pods_with_an_account_of_their_own_wait_for_an_old_api_server() {
     on_a_node(|| async {

@@ -1,4 +1,4 @@
-//! Pods get the devices of a plugin, whatever restarts or fails.
+//! Device plugins: pods get their devices despite restarts and failures.
 
 mod plugin;
 
@@ -14,7 +14,7 @@ use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use self::plugin::{Fault, Plugin, RESOURCE};
 use crate::support::{Node, container, kill_9, on_a_node, scripts};
 
-/// Prints the plugin's variable, and the devices that the container can read.
+/// Prints the plugin's environment variable, and the devices that the container can read.
 const SHOW: &str = "echo $IDS: $(for d in a b c; do head -c1 /dev/things/$d >/dev/null 2>&1 && echo $d; done)";
 const GPUS: &str = "NVIDIA_VISIBLE_DEVICES";
 
@@ -57,7 +57,7 @@ async fn until_offered(node: &Node, wanted: &str) {
 
 async fn wait_event_message(node: &Node, uid: &str, text: &str) {
     let event_messages = || node.api.event_messages(uid, "Failed").concat();
-    node.api.wait_for(text, || event_messages().find(text), told).await;
+    node.api.wait_for(text, || event_messages().find(text), event_messages).await;
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn allocations_survive_restarts_of_container_plugin_agent_and_machine() {
         assert_eq!(shown(&node, first, 2).await, "bc: b c");
         assert_eq!(plugin.calls("Allocate"), 4);
 
-        // A damaged file does not free the devices of a running pod. Its end does.
+        // A corrupt checkpoint does not free a running pod's devices. The pod's termination does.
         node.end(Signal::SIGKILL);
         fs::write(node.data_dir().join("devices.json"), "{").expect("damaged");
         node.start(&[]);
@@ -154,7 +154,7 @@ fn a_plugin_may_fail_hang_or_end_at_each_call() {
     });
 }
 
-/// The node's stand-ins for devices. The plugin grants the directory `dri`, and `ro` for reading.
+/// The node's fake devices. The plugin grants the directory `dri`, and `ro` for reading.
 const FAKE_DEVICES_DIR: &str = "/var/lib/kubelet/stand-ins";
 
 fn directory_and_mounts(_: &[String]) -> ContainerResponse {

@@ -1,4 +1,4 @@
-//! A device plugin that can fail, hang or end at each call.
+//! A fake device plugin that can fail, hang or exit at each call.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -31,7 +31,7 @@ const SOCKET: &str = "thing.sock";
 pub enum Fault {
     Fail,
     Hang,
-    /// The plugin ends until [`Plugin::start`].
+    /// The plugin stays down until [`Plugin::start`].
     End,
 }
 
@@ -83,7 +83,7 @@ impl Plugin {
         self.end.notify_waiters();
     }
 
-    /// Ends an earlier run. Like real plugins, this one begins anew when its socket vanishes or it cannot register.
+    /// Stops an earlier run. Like real plugins, this one restarts when its socket vanishes or it cannot register.
     pub fn start(self: &Arc<Self>) {
         self.stop();
         let plugin = Arc::clone(self);

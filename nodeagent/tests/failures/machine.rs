@@ -21,7 +21,7 @@ async fn wait_reason(node: &Node, reason: &str) -> NodeCondition {
     node.api.wait_for(reason, wanted, || format!("{:?}", node.api.readiness())).await
 }
 
-/// A node whose API server has sent its Services, which are none. The node knows no other nameserver.
+/// A node whose API server has sent an empty list of Services. The node knows no other nameserver.
 async fn node_with_names() -> Node {
     let mut node = Node::new().await;
     node.flags.push("--resolv-conf=/dev/null".to_owned());
@@ -96,7 +96,7 @@ fn a_new_dns_server_takes_over_without_losing_a_query() {
             }
         });
 
-        // Other arguments need another server, as another program does.
+        // Different arguments require a new DNS server process, as a different binary does.
         node.end(Signal::SIGTERM);
         node.flags.pop();
         node.flags.push("--resolv-conf=/dev/./null".to_owned());

@@ -1,4 +1,4 @@
-//! Makes certificates for the tests' servers and clients.
+//! Generates certificates for the tests' servers and clients.
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 

@@ -1,8 +1,8 @@
 //! A small API server for one node. It holds the node's pods, implements the service `Nodes`, and records what the
 //! agent reports.
 //!
-//! The "session" is the agent's permanent stream to the server. A "tunnel" is a further stream that the agent opens for
-//! one request of a user, such as `exec`.
+//! The "session" is the agent's permanent stream to the server. A "tunnel" is an additional stream that the agent opens
+//! for one request of a user, such as `exec`.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -29,7 +29,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Maximum number of messages that wait to be sent to the agent. Tests send few.
 const QUEUE: usize = 256;
-/// The agent ends its session after three silent intervals, and in an emulated machine this server can lag by seconds.
+/// The agent closes its session after three intervals without a message, and in an emulated machine this server can lag
+/// by seconds.
 const HEARTBEAT_INTERVAL_MS: i64 = 3000;
 
 #[derive(Default)]
@@ -49,9 +50,9 @@ struct State {
     tunnels: HashMap<String, (OpenStream, oneshot::Sender<Tunnel>)>,
     sessions: usize,
     next_stream: usize,
-    /// The images that the cluster's workloads name.
+    /// The images that the cluster's workloads refer to.
     named_images: Vec<String>,
-    /// Whether questions about them fail, as in a server of an earlier release.
+    /// Whether queries for them fail, as in a server of an earlier release.
     hides_images: bool,
     /// The blobs that other nodes keep, by digest.
     blobs: HashMap<String, Vec<u8>>,
@@ -112,14 +113,14 @@ impl FakeApi {
         Self::start_at(self.address, &self.pod_cidr, self.state.clone()).await
     }
 
-    /// Sets the images that workloads name. With `None` the server does not tell.
+    /// Sets the images that workloads refer to. With `None`, queries for them fail.
     pub fn name_images(&self, images: Option<&[&str]>) {
         let mut state = self.state.lock().expect("lock");
         state.hides_images = images.is_none();
         state.named_images = images.unwrap_or_default().iter().map(|&image| image.to_owned()).collect();
     }
 
-    /// Lets another node keep a blob of one of the cluster's images.
+    /// Simulates another node that holds a blob of a cluster image.
     pub fn put_blob(&self, digest: &str, content: &[u8]) {
         self.state.lock().expect("lock").blobs.insert(digest.to_owned(), content.to_vec());
     }
@@ -250,7 +251,7 @@ impl FakeApi {
         self.open_for("", pod_uid, request).await
     }
 
-    /// As [`Self::open`], with the party whose share of the node's streams the request uses.
+    /// As [`Self::open`], with the tenant whose share of the node's streams the request uses.
     pub async fn open_for(&self, tenant: &str, pod_uid: &str, request: open_stream::Request) -> Tunnel {
         let (sender, receiver) = oneshot::channel();
         let open = {

@@ -1,4 +1,4 @@
-//! A registry that misbehaves: a small HTTP server with a predefined answer for each path.
+//! A fake image registry that can misbehave: a small HTTP server with a scripted reply for each path.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -16,7 +16,7 @@ const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE: u8 = 22;
 
-/// An answer of the server. In its texts, `HOST` stands for the server's own host and port.
+/// A scripted reply. In its strings, `HOST` stands for the server's own host and port.
 #[derive(Clone)]
 pub enum Reply {
     /// Sends this content type and body.
@@ -25,7 +25,7 @@ pub enum Reply {
     GetOnly(Vec<u8>),
     /// Sends the whole body but announces this length. If the length is greater, the connection ends too early.
     WrongLength(Vec<u8>, usize),
-    /// Ends the connection after this many bytes. Supports requests for the rest (`Range`).
+    /// Closes the connection after this many bytes. Supports requests for the rest (`Range`).
     BreaksOff(Vec<u8>, usize),
     /// Sends half of the body, then nothing for 20 seconds.
     Hangs(Vec<u8>),
@@ -37,22 +37,22 @@ pub enum Reply {
     Endless(&'static str),
     /// Sends one byte every 300 ms.
     Drips(Vec<u8>),
-    /// Sends the body in this many pieces, with a pause after each.
+    /// Sends the body in this many chunks, with a delay after each.
     Slowly(Vec<u8>, usize, Duration),
     /// Redirects the client to this URL.
     Redirect(String),
     /// Answers with this status and body. Further headers can follow the status, separated by a line break.
     Status(&'static str, Vec<u8>),
-    /// Ends the connection without an answer.
+    /// Closes the connection without a response.
     HangsUp,
-    /// Sends the body as one chunk and ends the connection without the final, empty chunk.
+    /// Sends the body as one chunk and closes the connection without the final, empty chunk.
     NoFinalChunk(Vec<u8>),
-    /// Uses the next answer of the list for each request, and then the last one for all others. The counter holds the
+    /// Uses the next reply of the list for each request, and then the last one for all others. The counter holds the
     /// number of requests.
     Sequence(Arc<AtomicUsize>, Vec<Reply>),
     /// Waits until the flag is true, then answers.
     When(Arc<AtomicBool>, Box<Reply>),
-    /// Sends the body if the request's form contains all of these texts.
+    /// Sends the body if the request's form contains all of these strings.
     Form(&'static [&'static str], Vec<u8>),
 }
 
@@ -99,7 +99,7 @@ fn handle_connection(mut stream: TcpStream, own_host: &str, replies: &BTreeMap<S
             stream.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n").ok()?;
             stream.shutdown(Shutdown::Write).ok()?;
             // Read the rest before closing. Otherwise the kernel resets the connection, and the client may lose the
-            // answer.
+            // response.
             return std::io::copy(&mut stream, &mut std::io::sink()).map(drop).ok();
         }
     }
@@ -118,7 +118,7 @@ fn handle_connection(mut stream: TcpStream, own_host: &str, replies: &BTreeMap<S
     let mut form = vec![0; header(&request, "content-length").and_then(|length| length.parse().ok()).unwrap_or(0)];
     stream.read_exact(&mut form).ok()?;
 
-    // Prefer an answer for the whole path with its query: a mirror uses the query to choose the registry.
+    // Prefer a reply for the whole path with its query: a mirror uses the query to choose the registry.
     let mut reply = replies.get(path_and_query).or_else(|| replies.get(path));
     loop {
         reply = match reply {
@@ -297,7 +297,7 @@ pub fn manifest_of(config: &[u8], config_size: u64, layers: &[(Digest, u64)]) ->
     .into_bytes()
 }
 
-/// A small image. Returns the answers for its manifest, config and layer, and the bytes of the manifest and the layer.
+/// A small image. Returns the replies for its manifest, config and layer, and the bytes of the manifest and the layer.
 pub fn image(content: &[u8]) -> (BTreeMap<String, Reply>, Vec<u8>, Vec<u8>) {
     let layer = layer(content);
     let config = config_of(&[&layer], "");

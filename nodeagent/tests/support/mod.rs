@@ -30,7 +30,7 @@ use nix::unistd::Pid;
 
 use fake_api::FakeApi;
 
-/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+/// The timeout for waits that should succeed. It only catches hung tests, so it is long enough for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The addresses of the node's pods.
@@ -59,7 +59,7 @@ pub fn run(program: &str, arguments: &[&str]) -> String {
     text
 }
 
-/// The directory of cargo's programs: the one that contains this package's agent, or `MINIPOD_BIN_DIR` if it is set.
+/// The directory of cargo's binaries: the one that contains this package's agent, or `MINIPOD_BIN_DIR` if it is set.
 pub fn bin_dir() -> PathBuf {
     match std::env::var_os("MINIPOD_BIN_DIR") {
         Some(dir) => dir.into(),
@@ -67,7 +67,7 @@ pub fn bin_dir() -> PathBuf {
     }
 }
 
-/// A program of another package. Cargo does not build it for this package's tests.
+/// A binary of another package. Cargo does not build it for this package's tests.
 pub fn binary(name: &str) -> PathBuf {
     let path = bin_dir().join(name);
     assert!(path.is_file(), "{} is missing: run `cargo build --workspace --bins` first", path.display());
@@ -97,8 +97,8 @@ pub fn images() -> &'static [PathBuf; 2] {
     })
 }
 
-/// Loads both images into a store that no agent uses yet. With `durable`, the store flushes its files to disk, as an
-/// agent does.
+/// Loads both images into an image store that no agent uses yet. With `durable`, the store flushes its files to disk,
+/// as an agent does.
 pub fn load_images(data_dir: &Path, durable: bool) {
     let store = ImageStore::open(data_dir, StoreOptions { durable, ..StoreOptions::default() });
     let store = store.expect("an image store");
@@ -123,7 +123,7 @@ pub struct Node {
     agent: Option<Child>,
     pub program: PathBuf,
     pub flags: Vec<String>,
-    /// Whether the agent logs only warnings. Measurements use this.
+    /// Whether the agent logs only warnings. Benchmarks use this.
     pub quiet: bool,
     log: PathBuf,
 }
@@ -214,7 +214,7 @@ impl Node {
         self.agent.as_ref().expect("an agent").id()
     }
 
-    /// Ends the agent with a signal and returns its exit status.
+    /// Stops the agent with a signal and returns its exit status.
     pub fn end(&mut self, signal: Signal) -> std::process::ExitStatus {
         let mut agent = self.agent.take().expect("an agent");
         kill(Pid::from_raw(agent.id().cast_signed()), signal).expect("signal the agent");
@@ -264,7 +264,7 @@ impl Node {
     /// Waits until the agent has reported this event. The agent sends events separately, so they can arrive before or
     /// after the status.
     pub async fn wait_event(&self, uid: &str, reason: &str) {
-        let event_messages = || self.api.events(uid).iter().any(|told| told == reason).then_some(());
+        let event_messages = || self.api.events(uid).iter().any(|event| event == reason).then_some(());
         self.api.wait_for(&format!("the event {reason} of {uid}"), told, || self.agent_log()).await;
     }
 
@@ -324,7 +324,7 @@ impl Node {
     }
 
     /// Everything on the machine that belongs to the pod: processes, mounts, network links, cgroups and files. Its
-    /// kept logs do not count.
+    /// retained logs do not count.
     pub fn leftovers_of(&self, uid: &str) -> Vec<String> {
         let mut found = Vec::new();
         for pid in entries(Path::new("/proc")) {
@@ -580,7 +580,7 @@ pub fn terminated(status: &minipod_proto::v1::ContainerStatus) -> Option<&minipo
     status.state.as_ref()?.terminated.as_ref()
 }
 
-/// Whether a container has ended.
+/// Whether a container has terminated.
 pub fn ended(name: &'static str) -> impl Fn(&PodStatus) -> bool {
     move |status| terminated(container(status, name)).is_some()
 }

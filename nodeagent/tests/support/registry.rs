@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::port::free_port;
 
-/// A running registry. Dropping this value ends it.
+/// A running registry. Dropping this value stops it.
 #[derive(Debug)]
 pub struct Registry {
     child: Child,
@@ -20,7 +20,7 @@ pub struct Registry {
 
 impl Drop for Registry {
     fn drop(&mut self) {
-        // An error means that the process has already ended.
+        // An error means that the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -55,7 +55,7 @@ impl Registry {
     }
 
     /// Starts a registry on loopback that uses TLS with `server.pem` and `server-key.pem` from `certs`. If `clients`
-    /// names a file there, each client must show a certificate from the authorities in that file.
+    /// names a file there, each client must present a certificate from the CAs in that file.
     ///
     /// # Panics
     /// When the registry does not start.

@@ -13,7 +13,7 @@ use self::spec::{ContainerEdits, Spec};
 use super::api::ContainerResponse;
 use super::{DeviceEdits, nvidia};
 
-/// The CDI devices that a plugin's answer names.
+/// The CDI devices listed in a plugin's response.
 pub(super) fn names_in(response: &ContainerResponse) -> Vec<String> {
     let annotations = response.annotations.iter().filter(|(key, _)| key.starts_with("cdi.k8s.io/"));
     let annotated = annotations.flat_map(|(_, list)| list.split(','));

@@ -1,4 +1,4 @@
-//! The content of a CDI spec, and its meaning for a container.
+//! The format of a Container Device Interface (CDI) spec, and its conversion to container edits.
 
 use std::collections::BTreeMap;
 

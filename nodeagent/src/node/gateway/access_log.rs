@@ -1,4 +1,4 @@
-//! Writes the file with all requests, for collectors and for fail2ban.
+//! Writes the access log of the gateway (the node's ingress proxy), for log collectors and fail2ban.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -7,17 +7,17 @@ use std::path::{Path, PathBuf};
 
 use crate::kubelet_dirs::KubeletDirs;
 
-/// A file of this size replaces the former one.
+/// The log is rotated at this size.
 pub(super) const FILE_BYTES: u64 = 50 << 20;
 
-/// The real place of `/var/log/minipod-gateway`.
+/// The host path of `/var/log/minipod-gateway`.
 #[must_use]
 pub fn directory(dirs: &KubeletDirs) -> PathBuf {
     dirs.pod_logs().with_file_name("minipod-gateway")
 }
 
-/// Adds whole lines. It opens the file each time, so another program may rotate it too. It makes the file even without
-/// a line, because fail2ban does not start without it.
+/// Appends whole lines. The file is reopened each time, so an external tool may rotate it too. It is created even if
+/// there are no lines, because fail2ban does not start without it.
 pub(super) fn append(dir: &Path, lines: &[u8], limit_bytes: u64) -> io::Result<()> {
     let path = dir.join("access.log");
     if fs::metadata(&path).is_ok_and(|file| file.len() >= limit_bytes) {
@@ -28,7 +28,7 @@ pub(super) fn append(dir: &Path, lines: &[u8], limit_bytes: u64) -> io::Result<(
     let mut file = OpenOptions::new().create(true).append(true).mode(0o640).open(path)?;
     let former_bytes = file.metadata()?.len();
 
-    // Neither a gateway that ends nor a full disk may leave half a line.
+    // Neither an exiting gateway nor a full disk may leave a partial line.
     let end = lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
     file.write_all(&lines[..end]).inspect_err(|_| drop(file.set_len(former_bytes)))
 }

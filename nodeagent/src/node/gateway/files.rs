@@ -1,4 +1,4 @@
-//! The gateway's directory, which is also the root of its file system. Only root writes there.
+//! The state directory of the gateway (the node's ingress proxy), which is also its chroot. Only root writes there.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -7,26 +7,26 @@ use std::path::Path;
 
 use minipod_fs::replace::{Fsync, ReadableBy};
 
-/// The rows, with the private keys.
+/// The routing table, including TLS private keys.
 pub const TABLE: &str = "table";
 /// The ports that the API server allows.
 pub const PORTS: &str = "ports";
-/// The lock file of the [resident](crate::node::resident).
+/// The lock file of the gateway process, see `node/daemon.rs`.
 pub const LOCK: &str = "lock";
-/// The unix socket for questions.
+/// The Unix socket for control queries.
 pub const CONTROL: &str = "control";
 
-/// The id of the gateway's user and group. It lies in the range that Debian and systemd keep free, below `nobody`.
+/// The id of the gateway's user and group. It is in the range that Debian and systemd keep free, below `nobody`.
 pub const USER: u32 = 65_533;
 
-/// Makes the directory, if it is missing. Only root and the gateway may enter it.
+/// Creates the directory, if it is missing. Only root and the gateway may enter it.
 pub fn create(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     chown(dir, None, Some(USER))?;
     fs::set_permissions(dir, Permissions::from_mode(0o750))
 }
 
-/// Replaces a file in one step. The gateway can read it, whatever the agent's umask is.
+/// Replaces a file atomically. The gateway can read it, whatever the agent's umask is.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     minipod_fs::replace::replace(path, &path.with_extension("new"), bytes, ReadableBy::Group(USER), Fsync::Nothing)
 }

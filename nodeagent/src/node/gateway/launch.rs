@@ -1,4 +1,4 @@
-//! Gives the gateway an address in the pod network and a cgroup, starts it, and removes all that.
+//! Starts the gateway (the node's ingress proxy) with its own pod network address and cgroup, and cleans them up.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -24,10 +24,10 @@ use crate::node::policies::{GATEWAY_UID, NodePolicies, gateway_pod};
 use crate::paths::Paths;
 use crate::report::chain;
 
-/// The memory of all the node's gateways together, with those that only serve their last connections.
+/// The memory limit for all gateway processes together, including old ones that are still draining connections.
 const MEMORY_LIMIT_BYTES: u64 = 1 << 30;
 const MAX_THREADS: u64 = 512;
-/// The pause after a start that has failed.
+/// The back-off after a failed start.
 const RETRY_MS: u64 = 5_000;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
@@ -37,7 +37,7 @@ pub(in crate::node) fn ports_of(gateway: &daemon::RunningDaemon) -> Vec<u16> {
     ports::parse(gateway.settings.split(' ').next().unwrap_or_default())
 }
 
-/// Starts and ends the gateway.
+/// Starts and stops the gateway.
 #[derive(Debug)]
 pub struct Launcher {
     dir: PathBuf,
@@ -60,7 +60,7 @@ impl Launcher {
         Self { dir, cgroup_root, policies, node_daemon, ports: Ports::default(), saved: 0, failure: None }
     }
 
-    /// Makes the gateway run with this table and with the agent's program. An error says why no gateway runs.
+    /// Ensures that the gateway runs with this routing table and the agent's binary. An error says why no gateway runs.
     pub(super) fn run(&mut self, network: &Network, table: &Mutex<Table>) -> Result<NodeGateway, String> {
         let mut problems: Vec<String> = self.save(table).err().into_iter().collect();
         let held = self.held_ports().unwrap_or_default();
@@ -89,13 +89,13 @@ impl Launcher {
         Ok(NodeGateway { address: address.to_string(), ports: ports.into_iter().map(i32::from).collect(), problem })
     }
 
-    /// Ends the gateway and frees its address. The table stays for a later start.
+    /// Stops the gateway and frees its address. The table stays for a later start.
     pub(super) fn stop(&mut self, network: Option<&Network>, table: &Mutex<Table>) -> Result<(), String> {
         self.end(network).map_err(|error| format!("end the gateway: {}", chain(&*error)))?;
         self.save(table)
     }
 
-    /// Ends the gateway, and removes its files with the private keys.
+    /// Stops the gateway, and removes its files with the private keys.
     pub(super) fn remove(&mut self, network: Option<&Network>) -> Result<(), String> {
         self.end(network).map_err(|error| format!("end the gateway: {}", chain(&*error)))?;
         let removed = minipod_fs::ignore_absence(fs::remove_dir_all(&self.dir));
@@ -154,10 +154,10 @@ impl Launcher {
         Ok(())
     }
 
-    /// The gateway's network namespace. A new gateway shares that of the former one, whose connections go on.
+    /// The gateway's network namespace. A new gateway shares it with the previous one, whose connections stay open.
     fn connect(&self, network: &Network, address: Ipv4Addr) -> Outcome<Netns> {
         let former = daemon::running(&self.dir.join(files::LOCK)).and_then(|former| Netns::of_pid(former.pid).ok());
-        // The id of a process that has just ended may belong to another one. That has no such address.
+        // The pid may have been reused, but an unrelated process would not have this address.
         let former = former.filter(|netns| network.addresses_in(netns).is_ok_and(|found| found == [address]));
         let netns = former.map_or_else(Netns::create, Ok)?;
         self.policies.admit(network, &gateway_pod(), address)?;
@@ -172,7 +172,7 @@ impl Launcher {
             return Ok(());
         }
 
-        // The cgroup also has the former gateways that still serve connections.
+        // The cgroup also contains previous gateways that are still draining connections.
         let cgroup = self.cgroup()?;
         cgroup.kill_until_empty()?;
         self.node_daemon.collect_exit_codes();

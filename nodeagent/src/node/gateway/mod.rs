@@ -1,13 +1,14 @@
-//! Runs the node's gateway while the cluster has routes. `docs/design/gateway.md` has the reasons.
+//! Runs the gateway, the node's ingress proxy, while the cluster has routes. See `docs/design/gateway.md` for the
+//! design.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `access_log.rs` | the file with all requests |
-//! | `files.rs` | the directory of the gateway |
-//! | `table.rs` | keeps the rows that the API servers send, and their file |
-//! | `ports.rs` | decides at which of the node's ports the gateway listens |
-//! | `launch.rs` | gives the gateway an address and a cgroup, starts it, and removes all that |
-//! | `process.rs` | the main function of the gateway's process |
+//! | `access_log.rs` | writes the access log |
+//! | `files.rs` | the gateway's state directory |
+//! | `table.rs` | stores the routing table that the API servers send |
+//! | `ports.rs` | decides on which host ports the gateway listens |
+//! | `launch.rs` | starts the gateway with its own address and cgroup, and cleans them up |
+//! | `process.rs` | the main function of the gateway process |
 
 pub mod access_log;
 mod files;
@@ -37,11 +38,11 @@ use crate::paths::Paths;
 
 /// How often the agent checks that the gateway runs, and whether a port has become free.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Time limit for each part of the gateway's answer to a question.
+/// Timeout for each read of the gateway's response to a query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The agent does not trust the gateway, which runs without root.
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
-/// The characters of the gateway's own problem that the node's status shows.
+/// How many characters of the gateway's error message the node's status shows.
 const PROBLEM_CHARS: usize = 200;
 
 /// The gateway of this node.
@@ -51,7 +52,7 @@ pub struct NodeGateway {
     table: Mutex<Table>,
     launcher: Mutex<Launcher>,
     changed: Notify,
-    /// The settings may now ask for an access log.
+    /// Notified when the settings may have enabled the access log.
     wants_log: Notify,
 }
 
@@ -65,7 +66,7 @@ impl NodeGateway {
         Self { network, paths, table, launcher, changed: Notify::new(), wants_log: Notify::new() }
     }
 
-    /// Takes a message of the API server. [`NodeGateway::keep`] acts on it.
+    /// Records changes from the API server. [`NodeGateway::run`] applies them.
     pub fn update(&self, message: GatewayChanges) {
         if lock(&self.table).update(message) {
             self.changed.notify_one();
@@ -73,9 +74,9 @@ impl NodeGateway {
         }
     }
 
-    /// Makes the gateway follow each change, and starts it again if it has ended. After each round, `report` gets its
-    /// state. Never returns.
-    pub async fn keep(self: &Arc<Self>, report: impl Fn(Option<v1::NodeGateway>)) {
+    /// Applies each change to the gateway, and restarts it if it has exited. Calls `report` with its state after each
+    /// pass. Never returns.
+    pub async fn run(self: &Arc<Self>, report: impl Fn(Option<v1::NodeGateway>)) {
         loop {
             let status = self.apply().await;
             let is_needed = status.is_some();
@@ -88,7 +89,7 @@ impl NodeGateway {
         }
     }
 
-    /// Moves the gateway's new lines into the file with all requests, while the settings ask for one. Never returns.
+    /// Moves the gateway's new log lines into the access log, while that is enabled. Never returns.
     pub async fn keep_access_log(&self, paths: &Paths, dirs: &KubeletDirs) {
         let mut has_failed = false;
         loop {
@@ -114,7 +115,7 @@ impl NodeGateway {
         }
     }
 
-    /// Makes the gateway follow the present table. Returns its state; `None` if the node needs no gateway.
+    /// Applies the current routing table. Returns its state; `None` if the node needs no gateway.
     pub async fn apply(self: &Arc<Self>) -> Option<v1::NodeGateway> {
         let is_needed = !lock(&self.table).is_empty();
         // This fails while the node changes its pod range. The gateway must then give up its address.
@@ -130,7 +131,7 @@ impl NodeGateway {
             Some(outcome.unwrap_or_else(not_running))
         };
 
-        // An error means that the agent is ending.
+        // An error means that the agent is shutting down.
         tokio::task::spawn_blocking(follow).await.unwrap_or_default()
     }
 
@@ -153,7 +154,7 @@ fn not_running(problem: String) -> v1::NodeGateway {
 /// Kills the gateway if it runs.
 ///
 /// # Errors
-/// When it does not end.
+/// When it does not exit.
 pub fn kill(paths: &Paths) -> io::Result<()> {
     daemon::stop(&lock_file(paths))
 }
@@ -163,10 +164,10 @@ pub(super) fn lock_file(paths: &Paths) -> std::path::PathBuf {
     paths.gateway().join(files::LOCK)
 }
 
-/// Checks that a new `hostPort` takes no port from WireGuard or the gateway, also not while the gateway restarts.
+/// Checks that a new `hostPort` does not conflict with WireGuard or the gateway, even while the gateway restarts.
 ///
 /// # Errors
-/// With the port, and the way to free it.
+/// A message with the port, and how to free it.
 pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) -> Result<(), String> {
     let port = mapping.host_port;
     if network.takes_wireguard_port(mapping) {
@@ -186,10 +187,10 @@ pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) 
     Ok(())
 }
 
-/// Asks the gateway a [`GatewayQuery`], which is given as JSON. This call blocks.
+/// Sends the gateway a [`GatewayQuery`], which is given as JSON. This call blocks.
 ///
 /// # Errors
-/// When no gateway runs, or it does not answer.
+/// When no gateway runs, or it does not respond.
 pub fn send_query(paths: &Paths, question: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = UnixStream::connect(paths.gateway().join(files::CONTROL))?;
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;

@@ -1,4 +1,5 @@
-//! Decides at which of the node's ports the gateway listens. It never takes a port from another program.
+//! Decides on which host ports the gateway (the node's ingress proxy) listens. It never takes a port from another
+//! process.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +9,7 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use nix::errno::Errno;
 use nix::sys::socket::{self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, sockopt};
 
-/// The time for which a port must have been free after another program has had it. That program may only restart.
+/// How long a port must stay free after another process used it. That process may just be restarting.
 const FREE_FOR_MS: u64 = 60_000;
 
 /// The state of a port on this node.
@@ -17,11 +18,11 @@ pub(super) enum PortState {
     /// The gateway listens there.
     Own,
     Free,
-    /// Says who has the port.
+    /// Another process uses the port. The string describes it.
     Other(String),
 }
 
-/// Remembers when others have had the ports.
+/// Remembers when other processes last used each port.
 #[derive(Debug, Default)]
 pub(super) struct Ports {
     last_taken_ms: BTreeMap<u16, u64>,
@@ -74,7 +75,7 @@ fn bind(port: u16) -> nix::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// The ports with commas between them.
+/// Formats the ports as a comma-separated list.
 pub(super) fn to_text(ports: &[u16]) -> String {
     ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",")
 }

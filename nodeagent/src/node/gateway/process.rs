@@ -1,5 +1,5 @@
-//! The main function of the gateway's process. It starts as root in the node's network, and opens the ports. Then it
-//! moves into its own network namespace and directory, and gives up root. Only then does it read a request.
+//! The main function of the gateway, the node's ingress proxy. It starts as root in the host network and opens its
+//! ports. Then it enters its own network namespace and chroot, and drops privileges. Only then does it read requests.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -26,14 +26,14 @@ use crate::net::NAMESERVER;
 use crate::node::daemon;
 use crate::report::chain;
 
-/// With this first argument, the agent's program runs as the gateway.
+/// With this first argument, the agent's binary runs as the gateway.
 pub const FLAG: &str = "--serve-gateway";
 /// More threads cost memory, and one thread serves tens of thousands of requests a second.
 const MAX_THREADS: usize = 8;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// Serves until the lock file is deleted or replaced, and then until its connections have ended. `arguments` are the
+/// Serves until the lock file is deleted or replaced, and then until its connections have drained. `arguments` are the
 /// arguments after [`FLAG`].
 ///
 /// # Errors
@@ -104,7 +104,7 @@ fn listening_port(socket: &TcpListener) -> Option<u16> {
     (getsockopt(socket, sockopt::AcceptConn) == Ok(true)).then_some(address.port())
 }
 
-/// Takes the name of the former gateway's socket in one step.
+/// Atomically replaces the previous gateway's control socket.
 fn open_control(dir: &Path) -> Outcome<UnixListener> {
     let path = dir.join(files::CONTROL);
     let draft = path.with_extension("new");
@@ -116,7 +116,8 @@ fn open_control(dir: &Path) -> Outcome<UnixListener> {
     Ok(listener)
 }
 
-/// Starts to send spans, if the agent has passed on the variables for that. The runtime carries the connection.
+/// Starts the trace exporter if the agent has passed on its environment variables. The returned runtime drives the
+/// connection.
 fn start_traces(dir: &Path) -> Outcome<Option<Runtime>> {
     if std::env::vars_os().next().is_none() {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! Keeps the rows that the API servers send. The agent passes them on unchanged, also those of a newer server.
+//! Stores the gateway's routing table, which the API servers send as keyed JSON rows. The agent passes the rows on
+//! unchanged, including those from a newer server.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,9 +20,9 @@ use super::{files, ports};
 pub(super) struct Table {
     rows: BTreeMap<String, Bytes>,
     ports: Vec<u16>,
-    /// The first messages of a change that has more.
+    /// The messages received so far of an incomplete multi-message update.
     waiting: Vec<GatewayChanges>,
-    /// The number of changes that this agent has taken.
+    /// The number of updates that this agent has applied.
     version: u64,
 }
 
@@ -51,7 +52,7 @@ impl Table {
         first.is_some_and(|(key, _)| key.starts_with(table::PORT_PREFIX))
     }
 
-    /// Whether the administrator wants a file with all requests.
+    /// Whether the access log is enabled.
     pub fn has_access_log(&self) -> bool {
         let row = self.rows.get("settings").map(|json| table::Row::from_json(json));
         matches!(row, Some(Ok(table::Row::Settings(settings))) if settings.access_log.is_some())
@@ -61,9 +62,9 @@ impl Table {
         self.ports.clone()
     }
 
-    /// Takes a message. Returns whether a change is complete.
+    /// Processes a message. Returns whether it completes an update.
     pub fn update(&mut self, message: GatewayChanges) -> bool {
-        // Each session begins with the whole table. The last one may have ended within a change.
+        // Each connection to an API server starts with the full table. The previous one may have broken mid-update.
         if message.is_complete {
             self.waiting.clear();
         }

@@ -1,5 +1,5 @@
-//! Looks after the open pod network: repairs what other programs have changed, probes the other nodes, follows the
-//! encrypted paths, and records the results for the node's status.
+//! Maintains the pod network: repairs what other software has changed, probes the other nodes, tracks the WireGuard
+//! paths to them, and records the results for the node's status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,13 @@ use crate::node::lock;
 use crate::node::problems::Subsystem;
 use crate::report::chain;
 
-/// How often the agent repairs routes and packet rules. A firewall service that reloads its rules deletes the agent's
+/// How often the agent repairs routes and firewall rules. A firewall service that reloads its rules deletes the agent's
 /// rules, and a node that could not be reached may be reachable now.
 pub(super) const REPAIR_EVERY: Duration = Duration::from_secs(30);
-/// How often the agent repairs them while the packet rules or the WireGuard device fail.
+/// How often the agent repairs them while the firewall rules or the WireGuard device fail.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
-/// How often a node that encrypts checks that its packet rules exist. Without them, plain packets reach its pods.
+/// How often a node that encrypts checks that its firewall rules exist. Without them, unencrypted packets reach its
+/// pods.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
 /// interface that comes up gets its address and its routes.
@@ -41,7 +42,7 @@ impl NodeNetwork {
         work: impl FnOnce(&Network) -> Result<(), NetError> + Send + 'static,
     ) {
         let done = tokio::task::spawn_blocking(move || (work(&network), network)).await;
-        // An error means that the agent is ending.
+        // An error means that the agent is shutting down.
         let Ok((outcome, network)) = done else { return };
         self.note_routes(outcome);
         self.observe(network).await;
@@ -52,7 +53,7 @@ impl NodeNetwork {
         let _in_order = self.observing.lock().await;
         let read = tokio::task::spawn_blocking(move || (network.reachability(), network.encryption())).await;
 
-        // An error means that the agent is ending.
+        // An error means that the agent is shutting down.
         let Ok((reach, report)) = read else { return };
         self.note_encryption(report);
         let before = std::mem::replace(&mut *lock(&self.reach), reach.clone());
@@ -70,7 +71,7 @@ impl NodeNetwork {
         let is_needed = report.wanted >= Stage::Sending;
         self.is_encrypted.send_replace(is_needed);
 
-        // A success in a plain cluster would make the first failure count only after some time.
+        // Recording a success while encryption is off would delay the report of the first failure.
         if is_needed || self.problems.fails(Subsystem::Encryption) {
             self.problems.note(Subsystem::Encryption, report.problem.clone().filter(|_| is_needed).map_or(Ok(()), Err));
         }
@@ -130,14 +131,14 @@ impl NodeNetwork {
         }
     }
 
-    /// Repairs routes and packet rules that other programs have changed. Never returns. The kernel removes routes
+    /// Repairs routes and firewall rules that other programs have changed. Never returns. The kernel removes routes
     /// together with their link, so the agent restores routes at once. The agent checks everything else at regular
     /// intervals.
     pub async fn run_repairs(&self) {
         tokio::join!(self.run_repairs_every(REPAIR_EVERY), self.run_rule_checks());
     }
 
-    /// Waits until the next check for deleted packet rules is due. That never happens while the node is plain.
+    /// Waits until the next check for deleted firewall rules is due. That never happens while encryption is off.
     pub async fn next_check_of_rules(&self) {
         // The sender is a part of `self`, so there is no error.
         let _ = self.is_encrypted.subscribe().wait_for(|is_encrypted| *is_encrypted).await;
@@ -195,13 +196,13 @@ impl NodeNetwork {
     async fn repair(&self) {
         let Some(network) = self.now() else { return };
         self.perform(Arc::clone(&network), Network::repair).await;
-        // The network's lock may be held while nft runs. An error means that the agent is ending.
+        // The network's lock may be held while nft runs. An error means that the agent is shutting down.
         if let Ok(outcome) = tokio::task::spawn_blocking(move || network.rules_outcome()).await {
             self.problems.note(Subsystem::Firewall, outcome);
         }
     }
 
-    /// Probes the other nodes again and again. Never returns.
+    /// Probes the other nodes periodically. Never returns.
     pub async fn run_node_probes(&self) {
         loop {
             sleep(FAST_PROBE_INTERVAL).await;
@@ -220,7 +221,7 @@ impl NodeNetwork {
                     tracing::warn!(error = chain(&error), "it is not known whether pods reach other nodes");
                     false
                 }
-                // The agent is ending.
+                // The agent is shutting down.
                 Err(_) => false,
             };
             if !is_undecided {
@@ -247,7 +248,7 @@ impl NodeNetwork {
     }
 }
 
-/// Asks a question that may block. The answer is `false` if the agent is ending.
+/// Runs a check that may block. Returns `false` if the agent is shutting down.
 async fn check_blocking(network: &Arc<Network>, question: fn(&Network) -> bool) -> bool {
     let network = Arc::clone(network);
     tokio::task::spawn_blocking(move || question(&network)).await.unwrap_or_default()

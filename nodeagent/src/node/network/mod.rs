@@ -1,6 +1,6 @@
-//! Manages this node's pod network. It opens the network with the pod CIDR, the address range that the API server
-//! assigns to the node's pods. It also passes on the other nodes and the stage of encryption. `upkeep.rs` repairs and
-//! probes the open network.
+//! Manages this node's pod network. It sets up ("opens") the network with the pod CIDR that the API server assigns. It
+//! also applies the list of other nodes and the encryption *stage*, the step of the cluster's WireGuard rollout: Off,
+//! Prepared, Sending or On. `maintenance.rs` repairs and probes the network.
 
 mod maintenance;
 #[cfg(test)]
@@ -36,9 +36,9 @@ pub struct OtherNodes {
     pub stage: Option<Stage>,
     /// All other nodes.
     pub nodes: Vec<OtherNode>,
-    /// The nodes that have a key. Empty in the stage Off.
+    /// The nodes that have a WireGuard key. Empty in the stage Off.
     pub peers: Vec<Peer>,
-    /// The holder of each moving address, or an empty text. Empty in the stage Off.
+    /// The owner of each virtual IP, or an empty string. The map is empty in the stage Off.
     pub moving: BTreeMap<Ipv4Addr, String>,
 }
 
@@ -52,8 +52,8 @@ pub struct PodCidrs {
 }
 
 impl PodCidrs {
-    /// Reads the ranges from the API server's answer. An empty `cluster` means that the API server has sent no cluster
-    /// CIDR.
+    /// Reads the ranges from the API server's response. An empty `cluster` means that the API server has sent no
+    /// cluster CIDR.
     ///
     /// # Errors
     /// When `node`, or a `cluster` that is not empty, is not a valid CIDR.
@@ -100,7 +100,7 @@ pub struct NodeNetwork {
     api: Mutex<Option<ApiForward>>,
     /// The routes to the other nodes. They are kept so that a network that is opened later gets them too.
     nodes: Mutex<Option<Arc<OtherNodes>>>,
-    /// The last stage that an API server has named.
+    /// The last stage that an API server has sent.
     stage: Mutex<Option<Stage>>,
     /// The address from which the API server gets this node's packets, if the machine does not have that address.
     seen_address: Mutex<Option<IpAddr>>,
@@ -109,7 +109,7 @@ pub struct NodeNetwork {
     is_encrypted: watch::Sender<bool>,
     /// Held from reading the network's state until it is recorded, so that an older state cannot replace a newer one.
     observing: tokio::sync::Mutex<()>,
-    /// Notified when a change of paths waits for the node's status.
+    /// Notified when a change in the paths to other nodes is waiting to be reported.
     paths_waiting: Notify,
     /// The error of the last change of routes. Empty if that change succeeded.
     route_problem: Mutex<String>,
@@ -117,7 +117,7 @@ pub struct NodeNetwork {
     open_problem: Mutex<String>,
     /// The result of the last probes of other nodes.
     reach: Mutex<Reachability>,
-    /// Notified when the state of the network has changed, so that the session sends a new status of the node.
+    /// Notified when the state of the network has changed, so that the agent reports the node's status.
     changed: Notify,
     /// Notified when the list of other nodes has changed.
     nodes_changed: Notify,
@@ -311,13 +311,13 @@ impl NodeNetwork {
         }
     }
 
-    /// The stage of encryption that the node follows.
+    /// The node's desired encryption stage.
     #[must_use]
     pub fn wanted_stage(&self) -> Stage {
         lock(&self.encryption).latest.wanted
     }
 
-    /// Takes the stage that a registration has brought. It also applies to a network that is opened later.
+    /// Sets the stage from a registration response. It also applies to a network that is opened later.
     pub async fn use_stage(&self, stage: Stage) {
         let _no_other_network = self.next.lock().await;
         *lock(&self.stage) = Some(stage);
@@ -328,15 +328,16 @@ impl NodeNetwork {
         }
     }
 
-    /// Takes the API server's view of this node. `seen_address` is the address that the node's packets come from.
+    /// Applies the result of the API server's NAT detection. `seen_address` is the address that the node's packets come
+    /// from.
     pub async fn use_nat(&self, is_behind_nat: bool, seen_address: Option<IpAddr>) {
         *lock(&self.seen_address) = seen_address.filter(|seen| !ip::is_own(*seen));
         let Some(network) = self.now() else { return };
-        // An error means that the agent is ending.
+        // An error means that the agent is shutting down.
         let _ = tokio::task::spawn_blocking(move || network.set_behind_nat(is_behind_nat)).await;
     }
 
-    /// Makes the routes to the other nodes' pods.
+    /// Installs the routes to the other nodes' pods.
     pub async fn use_routes(&self, others: OtherNodes) {
         if others.stage.is_some() {
             *lock(&self.stage) = others.stage;

@@ -1,6 +1,6 @@
-//! Keeps the NetworkPolicies on the disk, for a restart of the agent while no API server answers.
+//! Persists the NetworkPolicies, for a restart of the agent while no API server is reachable.
 //!
-//! The file is a list of records. The first one has all policies, and each further one has a change. The file is not
+//! The file is a list of records. The first one has all policies, and each later one has a change. The file is not
 //! flushed: after a reboot no pod starts before an API server has sent the policies.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use prost::Message as _;
 use crate::net::{Isolation, KnownPolicies};
 use crate::paths::Paths;
 
-/// The changes may have this size, or that of the first record, before the agent writes the file anew.
+/// The file is compacted once the appended changes exceed both this size and that of the first record.
 const MIN_CHANGES_BYTES: usize = 64 << 10;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -32,7 +32,7 @@ struct Record {
 /// Whether the agent knows the policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SyncState {
-    /// No API server has sent policies, as none of version 0.1.0 does.
+    /// No API server has sent policies. Version 0.1.0 never does.
     Never,
     /// The file is damaged, or could not be written.
     Lost,
@@ -55,7 +55,7 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> SyncState {
     let mut rest = bytes.as_slice();
     let mut last = None;
 
-    // The last record may be cut. Then the kernel has not got its change either.
+    // The last record may be truncated. In that case its change never reached the kernel either.
     while let Ok(mut record) = Record::decode_length_delimited(&mut rest)
         && let Some(rules) = record.rules.take()
     {

@@ -54,8 +54,8 @@ pub fn is_limited(pod: &Pod) -> bool {
         })
 }
 
-/// The reason to evict the pod, in the kubelet's words. `None` if it is within its limits. Neither the limits nor
-/// the files of helpers count, because another team's helper must not end the app.
+/// The reason to evict the pod, in the kubelet's words. `None` if it is within its limits. Neither the limits nor the
+/// files of injected sidecars count, because another team's sidecar must not get the app evicted.
 #[must_use]
 pub fn eviction_reason(pod: &Pod, usage: &PodDiskUsage) -> Option<String> {
     let mut own = PodSpec { volumes: volumes_of(pod.spec(), None).cloned().collect(), ..pod.spec().clone() };

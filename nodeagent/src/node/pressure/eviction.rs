@@ -11,7 +11,7 @@
 //!
 //! Pods that use more than they requested are evicted first, then those with a lower priority, then those that exceed
 //! their request by the most. Only one pod is evicted at a time, because the effect can be measured only after the pod
-//! has ended.
+//! has terminated.
 
 use std::collections::BTreeMap;
 
@@ -121,11 +121,11 @@ pub struct Eviction {
     pub grace_ms: u64,
 }
 
-/// How long the agent waits for an evicted pod to end, after its grace period (the kubelet's podCleanupTimeout).
+/// How long the agent waits for an evicted pod to terminate, after its grace period (the kubelet's podCleanupTimeout).
 const CLEANUP_TIMEOUT_MS: u64 = 30_000;
 
-/// Evicted pods that have not ended yet. Their resources will become free soon, so the agent evicts no other pod until
-/// they have ended.
+/// Evicted pods that have not terminated yet. Their resources will become free soon, so the agent evicts no other pod
+/// until they have terminated.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PendingEvictions {
     /// The time at which the agent stops waiting for a pod, by pod.

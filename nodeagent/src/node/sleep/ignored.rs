@@ -1,4 +1,4 @@
-//! Turns the ports and clients that pods ignore into addresses and numbers for the packet rules.
+//! Resolves the ports and clients that a pod excludes from idle detection into port numbers and addresses for nftables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -16,7 +16,7 @@ const MAX_ENTRIES: usize = MAX_BYTES / 2;
 /// The addresses of pods and gateways that the API server has sent, by the name of their group.
 pub type Groups = BTreeMap<String, Members>;
 
-/// The traffic that is no use of one pod.
+/// The traffic that does not count as activity for one pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodIgnoreList {
     ports: BTreeSet<u16>,
@@ -24,7 +24,7 @@ pub struct PodIgnoreList {
 }
 
 impl PodIgnoreList {
-    /// `None` if all traffic is use. The paths are the gateway's job, but the node must recognize its requests.
+    /// `None` if all traffic counts. The gateway handles ignored URL paths, but the node must recognize its requests.
     #[must_use]
     pub fn of(ignored: &Ignored, pod: &Pod) -> Option<PodIgnoreList> {
         (!ignored.is_empty()).then(|| PodIgnoreList {

@@ -1,12 +1,14 @@
-//! Lets unused pods rest, and holds the connections for stopped workloads. `docs/design/sleep.md` has the reasons.
+//! The node's part of the sleep feature, which freezes idle pods (`Freeze`) or scales their workload to zero (`Stop`).
+//! It detects idle pods, and holds new connections until a stopped workload is back. See `docs/design/sleep.md` for the
+//! design.
 //!
 //! | file | what it decides |
 //! |---|---|
-//! | `pods.rs` | when a pod of this node rests |
-//! | `ignored.rs` | which addresses and ports are no use of a pod |
+//! | `pods.rs` | when a pod on this node is idle |
+//! | `ignored.rs` | which addresses and ports do not count as activity |
 //! | `waiting.rs` | what happens to a connection to a Service without a backend |
 //!
-//! The thread `packet-queue` reads the held packets. It exists only after a pod or a Service has needed it.
+//! The `packet-queue` thread reads the held packets from an NFQUEUE. It starts only once a pod or a Service needs it.
 
 mod ignored;
 mod pods;
@@ -32,24 +34,24 @@ use crate::net::WaitingPorts;
 use crate::net::sleep::{Packet, PacketQueue, PacketStage, PacketVerdict, SleepRules, use_of};
 use crate::report::chain;
 
-/// The shortest pause before the kernel's sets change. Then nft does not slow down the answer that has woken a pod.
+/// Minimum delay before the nftables sets are updated, so that nft does not slow the request that woke a pod.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// How often the agent checks that no other program has deleted the table, without which no pod would wake.
+/// How often the agent checks that no other program has deleted the nftables table, without which no pod would wake.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// The pause after a failure, such as a kernel without the queue.
+/// The back-off after a failure, such as a kernel without NFQUEUE.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// The sleep on this node.
+/// Idle detection and wake-up for this node.
 #[derive(Debug)]
 pub struct NodeSleep {
     bridge: String,
     freezer: Freezer,
-    /// Locked before `sleepers`, which is never locked while nft runs.
+    /// Locked before `tracker`, which is never locked while nft runs.
     rules: Mutex<SleepRules>,
     tracker: Mutex<IdleTracker>,
     tracker_changed: Notify,
     waiting: Mutex<WaitingConnections>,
-    /// The questions that [`NodeSleep::run_wake_requests`] has not sent yet.
+    /// The wake requests that `run_wake_requests` has not sent yet.
     wakes: Mutex<Vec<PendingWake>>,
     waiting_changed: Notify,
     queue: OnceLock<PacketQueue>,
@@ -57,7 +59,7 @@ pub struct NodeSleep {
     opening: Mutex<()>,
 }
 
-/// A user's request in a pod. The pod stays awake until this is dropped.
+/// Keeps a pod awake during a user's request, such as `exec`, until it is dropped.
 #[derive(Debug)]
 pub struct AwakeGuard<'a> {
     sleep: &'a NodeSleep,
@@ -89,7 +91,7 @@ impl NodeSleep {
         }
     }
 
-    /// Lets a pod rest when nobody uses it, until [`NodeSleep::keep_awake`].
+    /// Lets a pod sleep when nobody uses it, until [`NodeSleep::keep_awake`].
     pub fn allow(&self, uid: &str, config: SleepConfig) -> watch::Receiver<IdleStatus> {
         let status = lock(&self.tracker).add(uid, config, Instant::now());
         self.tracker_changed.notify_one();
@@ -102,14 +104,14 @@ impl NodeSleep {
         self.thaw(frozen);
     }
 
-    /// Wakes a pod for a user's request. `visitor` names that in the pod's condition.
+    /// Wakes a pod for a user's request. `request_kind` appears in the pod's condition.
     pub fn wake_for_request<'a>(&'a self, uid: &'a str, request_kind: &str) -> AwakeGuard<'a> {
         let frozen = lock(&self.tracker).begin_request(uid, request_kind, Instant::now());
         self.thaw(frozen);
         AwakeGuard { sleep: self, uid, request_kind: request_kind.to_owned() }
     }
 
-    /// Takes the present addresses of the clients that pods ignore.
+    /// Sets the current addresses of the clients that pods ignore.
     pub fn set_groups(&self, groups: Groups) {
         if lock(&self.tracker).set_groups(groups) {
             self.tracker_changed.notify_one();
@@ -128,10 +130,10 @@ impl NodeSleep {
         let ignored = tracker.watched().ignored;
         drop(tracker);
         let found = watch.filter(|_| has_table).map(|(pod, time)| use_of(&self.bridge, pod, time, &ignored));
-        Ok(PodUse { active_requests, ..found.transpose()?.unwrap_or_default() })
+        Ok(PodUse { visits: active_requests, ..found.transpose()?.unwrap_or_default() })
     }
 
-    /// Thaws all pods for the end of the agent, because nobody would wake them. Blocks.
+    /// Thaws all pods when the agent exits, because nothing else would wake them. Blocks.
     pub fn end(&self) {
         let mut rules = lock(&self.rules);
         let all = std::mem::take(&mut *lock(&self.tracker));
@@ -156,7 +158,7 @@ impl NodeSleep {
         }
     }
 
-    /// Takes the API server's answer that a connection may not wake a workload.
+    /// Handles the API server's response that a connection may not wake a workload.
     pub fn deny(&self, request: &WakeRequest) {
         let Ok(address) = request.client.parse() else { return };
         let caller = Caller { address, port: request.port };
@@ -165,8 +167,8 @@ impl NodeSleep {
         self.perform(effects);
     }
 
-    /// Gives `send` a request for each caller that waits, with the caller's address. Refuses the connections that have
-    /// waited too long. Never returns.
+    /// Calls `send` with a wake request for each caller that waits, with the caller's address. Refuses the connections
+    /// that have waited too long. Never returns.
     pub async fn run_wake_requests(&self, send: impl Fn(WakeRequest, Ipv4Addr)) {
         let mut ticks = tokio::time::interval(WAKE_RETRY_INTERVAL / 4);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -197,7 +199,7 @@ impl NodeSleep {
         }
     }
 
-    /// Lets the pods rest whose time has come. Never returns.
+    /// Puts pods to sleep when their idle timeout expires. Never returns.
     pub async fn run_idle_detection(self: &Arc<Self>) {
         let this = Arc::clone(self);
         if let Ok(Err(error)) = spawn_blocking(move || lock(&this.rules).remove_old()).await {
@@ -219,7 +221,7 @@ impl NodeSleep {
             tokio::time::sleep(DEBOUNCE).await;
 
             let this = Arc::clone(self);
-            // An error means that the agent is ending.
+            // An error means that the agent is shutting down.
             if let Ok(Err(error)) = spawn_blocking(move || this.round()).await {
                 let frozen = lock(&self.tracker).wake_all(Some(&chain(&error)), Instant::now());
                 self.thaw(frozen);
@@ -228,14 +230,14 @@ impl NodeSleep {
         }
     }
 
-    /// Brings the kernel's sets up to date, and looks at the pods that are due.
+    /// Updates the nftables sets, and checks the pods that are due.
     fn round(self: &Arc<Self>) -> io::Result<()> {
         let mut rules = lock(&self.rules);
         if !rules.is_intact() {
             if lock(&self.tracker).is_empty() {
                 return Ok(());
             }
-            // The kernel has neither noted the last use of the pods, nor held their packets.
+            // Without the table, the kernel has neither recorded the pods' activity nor held their packets.
             let frozen = lock(&self.tracker).wake_all(None, Instant::now());
             drop(frozen);
             self.open_queue()?;
@@ -247,7 +249,7 @@ impl NodeSleep {
         };
 
         let mut unused = Vec::new();
-        // A pod that is due in the second look too becomes drowsy there, and rests in the next round.
+        // A pod that enters `Confirming` only in the second check becomes idle in the next round.
         for _ in 0..2 {
             follow(&mut rules)?;
             let now = Instant::now();
@@ -320,7 +322,7 @@ impl NodeSleep {
         }
     }
 
-    /// Ends freezes on a thread of their own: the processes run at once, but the rest of a thaw takes milliseconds.
+    /// Thaws pods on a separate thread: the processes run at once, but the rest of a thaw takes milliseconds.
     fn thaw(&self, frozen: impl IntoIterator<Item = FrozenPods>) {
         let frozen: Vec<FrozenPods> = frozen.into_iter().collect();
         if !frozen.is_empty() {

@@ -1,7 +1,9 @@
-//! The pods that can sleep, and the steps by which each comes to rest and wakes.
+//! The state machine that decides when a pod is idle, so that it can sleep (be frozen or scaled to zero), and when it
+//! wakes.
 //!
-//! A pod that seems unused first becomes *drowsy*: its new connections go through the queue. Only if it is still unused
-//! after that does it rest. So each connection is either seen by the second look, or wakes the pod.
+//! A pod that seems unused first enters `Confirming`, in which its new connections pass through the agent's packet
+//! queue. It becomes idle only if a second check still finds it unused. So each connection is either seen by that check
+//! or wakes the pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -15,23 +17,23 @@ use crate::clock::wall_ms;
 use crate::freezer::FrozenPods;
 use crate::net::sleep::{PodActivity, WatchedPods};
 
-/// The time in which a pod can finish its answers on ignored connections before it freezes. It gets no new requests.
+/// How long a pod may finish its responses on ignored connections before it is frozen. It gets no new requests.
 const DRAIN_PERIOD: Duration = Duration::from_secs(3);
 
-/// The settings of a pod that is ready and has nothing else to do.
+/// The sleep settings of a pod that is ready and has nothing else to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SleepConfig {
     /// The pod's address.
     pub address: Ipv4Addr,
-    /// The time without use after which the pod rests.
+    /// The idle timeout.
     pub after: Duration,
-    /// Whether it is frozen then.
+    /// Whether the idle pod is frozen or stopped.
     pub depth: Depth,
-    /// The traffic that is no use of it.
+    /// The traffic that does not count as activity.
     pub ignored: Option<PodIgnoreList>,
 }
 
-/// The state of a pod for its condition, with the time at which that has begun.
+/// A pod's idle state and its transition time, for the pod's condition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IdleStatus {
     /// The state.
@@ -40,26 +42,26 @@ pub struct IdleStatus {
     pub since_wall_ms: u64,
 }
 
-/// Whether a pod rests.
+/// Whether a pod is idle.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum IdleState {
-    /// It has not rested yet.
+    /// It has not been idle yet.
     #[default]
     Awake,
     /// Nobody uses it.
     Idle(Depth),
-    /// The text names who has woken it.
+    /// The string says who woke it.
     Woken(String),
-    /// The text says why the node cannot let it rest.
+    /// The string says why the node cannot put it to sleep.
     Failed(String),
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// With the time of the next look.
+    /// With the time of the next check.
     Awake(Instant),
     Confirming,
-    /// Drowsy, with the end of [`DRAIN_PERIOD`].
+    /// Unused, but may finish its responses until this time. See `DRAIN_PERIOD`.
     Draining(Instant),
     Idle(Option<FrozenPods>),
 }
@@ -79,7 +81,7 @@ impl TrackedPod {
         }
     }
 
-    /// Makes the pod awake for its whole time. Returns its freeze, which the caller ends.
+    /// Restarts the pod's idle timeout. Returns its freeze guard, which the caller drops.
     fn restart(&mut self, now: Instant) -> Option<FrozenPods> {
         match std::mem::replace(&mut self.phase, Phase::Awake(now + self.config.after)) {
             Phase::Idle(frozen) => frozen,
@@ -95,17 +97,17 @@ impl TrackedPod {
     }
 }
 
-/// The pods that can sleep. The maps have their uids.
+/// Tracks the pods that can sleep. The maps are keyed by pod uid.
 #[derive(Debug, Default)]
 pub struct IdleTracker {
     pods: BTreeMap<String, TrackedPod>,
-    /// The users' requests that are under way in each pod, such as `exec`.
+    /// The users' requests that are in progress in each pod, such as `exec`.
     active_requests: BTreeMap<String, Vec<String>>,
     groups: Groups,
 }
 
 impl IdleTracker {
-    /// Adds a pod, whose time begins now.
+    /// Adds a pod and starts its idle timeout.
     pub fn add(&mut self, uid: &str, config: SleepConfig, now: Instant) -> watch::Receiver<IdleStatus> {
         let (status, receiver) = watch::channel(IdleStatus::default());
         self.pods
@@ -126,12 +128,12 @@ impl IdleTracker {
         std::mem::replace(&mut self.groups, groups) != self.groups
     }
 
-    /// The address of a pod, and the time before `now` in which its clients keep it awake.
+    /// A pod's address, and how far back from `now` traffic counts as keeping it awake.
     pub fn activity_window(&self, uid: &str, now: Instant) -> Option<(Ipv4Addr, Duration)> {
         self.pods.get(uid).map(|pod| (pod.config.address, pod.config.after.min(now - pod.added)))
     }
 
-    /// The kinds of users' requests that are under way in a pod.
+    /// The kinds of users' requests that are in progress in a pod.
     pub fn request_kinds(&self, uid: &str) -> Vec<String> {
         self.active_requests.get(uid).into_iter().flatten().cloned().collect::<BTreeSet<_>>().into_iter().collect()
     }
@@ -142,7 +144,7 @@ impl IdleTracker {
         Some(self.pods.values_mut().find(is_meant)?.wake(&from.to_string(), now))
     }
 
-    /// Wakes all pods. `problem` says why they cannot rest.
+    /// Wakes all pods. `problem` says why they cannot sleep.
     pub fn wake_all(&mut self, problem: Option<&str>, now: Instant) -> Vec<FrozenPods> {
         let wake = |pod: &mut TrackedPod| {
             match problem {
@@ -172,7 +174,7 @@ impl IdleTracker {
         }
     }
 
-    /// The sets that the kernel should have.
+    /// The desired contents of the nftables sets.
     pub fn watched(&self) -> WatchedPods {
         let ignoring = self.pods.values().filter_map(|pod| Some((pod.config.address, pod.config.ignored.as_ref()?)));
         let mut watched = WatchedPods { ignored: ignored::resolve(ignoring, &self.groups), ..WatchedPods::default() };
@@ -194,7 +196,7 @@ impl IdleTracker {
         self.pods.values().filter_map(time).min()
     }
 
-    /// The pods that need a look, each with its time.
+    /// The pods that are due for a check, each with its idle timeout.
     pub fn due(&self, now: Instant) -> BTreeMap<Ipv4Addr, Duration> {
         self.pods
             .values()
@@ -203,7 +205,7 @@ impl IdleTracker {
             .collect()
     }
 
-    /// Takes the result of a look that has begun at `now`. Returns the drowsy pods that are still unused.
+    /// Processes the results of a check that started at `now`. Returns the pods that are confirmed to be unused.
     pub fn evaluate(&mut self, checks: &BTreeMap<Ipv4Addr, PodActivity>, now: Instant) -> Vec<(String, Depth)> {
         let mut confirmed = Vec::new();
         for (uid, pod) in self.pods.iter_mut().filter(|(_, pod)| is_due(&pod.phase, now)) {
@@ -226,7 +228,7 @@ impl IdleTracker {
         confirmed
     }
 
-    /// Lets a drowsy pod rest. Returns the freeze if the pod was woken meanwhile.
+    /// Marks a confirmed pod as idle. Returns the freeze guard if the pod was woken in the meantime.
     pub fn mark_idle(
         &mut self,
         uid: &str,

@@ -1,4 +1,5 @@
-//! Decides about the connections that wait for a stopped workload. This module is pure.
+//! Tracks the connections that wait for a workload that is scaled to zero. The kernel holds the first packet of each in
+//! an NFQUEUE, while the node asks the API server to wake the workload. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -10,23 +11,23 @@ use minipod_proto::sleep::MAX_WAKE_TIMEOUT_S;
 use crate::net::WaitingPorts;
 use crate::net::sleep::{Packet, PacketStage, PacketVerdict};
 
-/// The connections that wait on one node, and for one Service. The first packet of a further one is dropped, so its
-/// client repeats it. A held packet takes about 1 KiB of the kernel's memory.
+/// Maximum number of waiting connections per node and per Service. Beyond that, a connection's first packet is dropped,
+/// so the client retransmits it. A held packet takes about 1 KiB of kernel memory.
 pub const MAX_HELD: usize = 8_192;
 pub const MAX_HELD_FOR_SERVICE: usize = 2_048;
-/// The node asks about a caller again after this time, because a request or its effect may be lost.
+/// How often the wake request for a caller is repeated, because a request or its effect may be lost.
 pub const WAKE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The callers of one Service about which the node asks in that time.
+/// Maximum number of callers per Service for which wake requests are sent in that interval.
 const MAX_WAKE_REQUESTS: usize = 32;
 
-/// A client, and the port of a Service that it calls. NetworkPolicies judge all its connections alike.
+/// A client, and the port of a Service that it calls. NetworkPolicies treat all its connections alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Caller {
     pub address: Ipv4Addr,
     pub port: u32,
 }
 
-/// A question for the API server.
+/// A wake request to send to the API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingWake {
     pub service: Arc<str>,
@@ -87,7 +88,7 @@ impl WaitingConnections {
         !self.queues.is_empty()
     }
 
-    /// Takes the first packet of a connection.
+    /// Handles the first packet of a connection.
     pub fn arrive(&mut self, packet: Packet, now: Instant) -> Effects {
         let mut effects = Effects::default();
         self.place(HeldPacket { packet, since: now }, now, &mut effects);
@@ -108,7 +109,7 @@ impl WaitingConnections {
             let has_moved = |to| self.ports.get(to).is_none_or(|port| port.service != *service);
             moved.extend(queue.held.extract_if(.., |(_, to), _| has_moved(*to)).map(|(_, held)| held));
             // The workload may stop again before the next tick.
-            queue.sent_wakes.retain(|_, sent_wakes| sent_wakes.denial.is_some() || !queue.held.is_empty());
+            queue.sent_wakes.retain(|_, sent| sent.denial.is_some() || !queue.held.is_empty());
         }
 
         moved.sort_by_key(|held| held.since);
@@ -129,7 +130,7 @@ impl WaitingConnections {
         Effects { verdicts: denied.map(|(_, held)| (held.packet.id, verdict)).collect(), wakes: Vec::new() }
     }
 
-    /// Refuses the connections that have waited too long, and asks again about the others.
+    /// Refuses the connections that have waited too long, and repeats the wake requests for the others.
     pub fn tick(&mut self, now: Instant) -> Effects {
         let mut effects = Effects::default();
         for (service, queue) in &mut self.queues {
@@ -137,9 +138,9 @@ impl WaitingConnections {
                 |to| self.ports.get(to).map_or(Duration::from_secs(MAX_WAKE_TIMEOUT_S.into()), |it| it.timeout);
             let late = queue.held.extract_if(.., |(_, to), held| now >= held.since + timeout(*to));
             effects.verdicts.extend(late.map(|(_, held)| (held.packet.id, PacketVerdict::Pass)));
-            queue.sent_wakes.retain(|_, sent_wakes| now < sent_wakes.at + WAKE_RETRY_INTERVAL);
+            queue.sent_wakes.retain(|_, sent| now < sent.at + WAKE_RETRY_INTERVAL);
 
-            // The oldest first, so that a flood of new callers does not keep one from its turn.
+            // Oldest first, so that a flood of new callers starves nobody.
             let mut held: Vec<(Instant, Packet)> = queue.held.values().map(|it| (it.since, it.packet)).collect();
             held.sort_by_key(|(since, _)| *since);
             for (_, packet) in held {
@@ -160,10 +161,10 @@ impl WaitingConnections {
             None => return effects.verdicts.push((packet.id, PacketVerdict::Repeat)),
         };
         let queue = self.queues.entry(Arc::clone(&service)).or_default();
-        let sent_wakes = caller_of(&self.ports, flow).and_then(|caller| queue.sent_wakes.get(&caller));
-        let denial = sent_wakes.and_then(|sent_wakes| sent_wakes.denial);
+        let sent = caller_of(&self.ports, flow).and_then(|caller| queue.sent_wakes.get(&caller));
+        let denial = sent.and_then(|sent| sent.denial);
 
-        // A repeated packet replaces the first one, which the kernel may have dropped.
+        // A retransmitted packet replaces the first one, which the kernel may have dropped.
         if let Some(first) = queue.held.remove(&flow) {
             held.since = held.since.min(first.since);
             effects.verdicts.push((first.packet.id, PacketVerdict::Drop));

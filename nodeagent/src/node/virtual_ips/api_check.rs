@@ -1,4 +1,4 @@
-//! Checks whether this machine has a ready API server that can answer at the API's moving address.
+//! Checks whether this machine has a ready API server that can serve the API's virtual IP (VIP).
 
 use std::error::Error;
 use std::net::Ipv4Addr;
@@ -15,10 +15,10 @@ use tokio_rustls::TlsConnector;
 /// Only a server that listens at all addresses of the machine answers here.
 const ANY_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A busy server keeps the address for this long. The end of a server shows at once.
+/// A slow server keeps the VIP for this long. A server that has exited is detected immediately.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Keeps `is_ready` up to date, while the plan has an address for the API. Never returns.
+/// Keeps `is_ready` up to date while `plan` contains a VIP for the API. Never returns.
 pub(super) async fn monitor(plan: &watch::Sender<MovingAddresses>, is_ready: &watch::Sender<bool>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -31,7 +31,7 @@ pub(super) async fn is_api_ready(plan: &MovingAddresses) -> bool {
     matches!(tokio::time::timeout(TIMEOUT, probe(plan)).await, Ok(Ok(true)))
 }
 
-/// The server's certificate must be of this cluster, and have the moving address.
+/// The server's certificate must belong to this cluster and be valid for the VIP.
 async fn probe(plan: &MovingAddresses) -> Result<bool, Box<dyn Error>> {
     let address: Ipv4Addr = plan.of_api.parse()?;
     let stream = TcpStream::connect((ANY_ADDRESS, u16::try_from(plan.api_port)?)).await?;

@@ -1,10 +1,11 @@
-//! Lets the node take part in the election of the holders of moving addresses. A [resident] does that,
-//! by a plan that the agent writes. `docs/design/gateway.md` has the reasons.
+//! Lets this node take part in electing the owner of each virtual IP (VIP; `MovingAddresses` in the API). A node
+//! daemon, which outlives the agent, runs the election. Its input is the *plan*, a file that the agent writes. See
+//! `docs/design/gateway.md` for the design.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `plan.rs` | the file with the addresses that this node could serve |
-//! | `process.rs` | the main function of the resident |
+//! | `plan.rs` | the file with the VIPs that this node could serve |
+//! | `process.rs` | the main function of the daemon |
 //! | `api_check.rs` | checks whether this machine has a ready API server |
 
 mod api_check;
@@ -27,19 +28,19 @@ use super::services::NodeServices;
 use crate::net::virtual_ip::Links;
 use crate::paths::Paths;
 
-/// How often the agent brings the plan up to date. A pod that ends serves for 2 s more.
+/// How often the agent updates the plan. A terminating pod keeps serving for another 2 s.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// The lock file of the resident, in its directory.
+/// The daemon's lock file, in its directory.
 const LOCK: &str = "lock";
 
-/// This node's part in the moving addresses.
+/// Manages this node's virtual IPs.
 ///
-/// Has no `Debug`, because the list has a key.
+/// Has no `Debug`, because the list contains a secret key.
 pub struct NodeVirtualIps {
     node: String,
     paths: Paths,
     services: Arc<NodeServices>,
-    /// `None` until an API server has sent the list. The resident goes on with its plan until then.
+    /// `None` until an API server has sent the VIP list. Until then, the daemon keeps using its existing plan.
     list: Mutex<Option<MovingAddresses>>,
     node_daemon: Mutex<NodeDaemon>,
     has_withdrawn: AtomicBool,
@@ -62,26 +63,26 @@ impl NodeVirtualIps {
         }
     }
 
-    /// Takes the list of an API server. With an empty list, the node gives up all addresses.
+    /// Stores the VIP list from an API server. An empty list makes the node release all VIPs.
     pub fn update(&self, list: MovingAddresses) {
         *lock(&self.list) = Some(list);
         self.changed.notify_one();
     }
 
-    /// Gives up all addresses for good, because the machine shuts down.
+    /// Releases all VIPs permanently, because the machine is shutting down.
     pub fn withdraw(&self) {
         self.has_withdrawn.store(true, Ordering::Relaxed);
         self.update(MovingAddresses::default());
     }
 
-    /// Keeps the plan up to date, and the resident running. `is_connected` says whether the agent has an API server.
-    /// After each round, `report` gets the node's state. Never returns.
-    pub async fn keep(self: &Arc<Self>, is_connected: impl Fn() -> bool, report: impl Fn(Option<NodeMovingAddresses>)) {
+    /// Keeps the plan up to date, and the daemon running. `is_connected` says whether the agent is connected to an API
+    /// server. After each round, `report` gets the node's state. Never returns.
+    pub async fn run(self: &Arc<Self>, is_connected: impl Fn() -> bool, report: impl Fn(Option<NodeMovingAddresses>)) {
         loop {
             let this = Arc::clone(self);
             let is_connected = is_connected();
 
-            // An error means that the agent is ending.
+            // An error means that the agent is shutting down.
             let status = tokio::task::spawn_blocking(move || this.reconcile(is_connected)).await.unwrap_or_default();
             let is_needed = status.is_some();
             report(status);
@@ -100,7 +101,7 @@ impl NodeVirtualIps {
         let list = known.clone().or_else(|| plan::read(&dir))?;
         if plan::all(&list).next().is_none() || self.has_withdrawn.load(Ordering::Relaxed) {
             lock(&self.node_daemon).collect_exit_codes();
-            // The resident gives up its addresses and ends when its files are gone.
+            // The daemon releases its VIPs and exits when its files are removed.
             let error = fs::remove_dir_all(&dir).err().filter(|error| error.kind() != io::ErrorKind::NotFound)?;
             let problem = format!("remove {}: {error}", dir.display());
             return Some(NodeMovingAddresses { problem, ..NodeMovingAddresses::default() });
@@ -131,10 +132,10 @@ impl NodeVirtualIps {
     }
 }
 
-/// Kills the resident if it runs. Its addresses run out within a few seconds.
+/// Kills the daemon if it is running. Its VIPs expire within a few seconds.
 ///
 /// # Errors
-/// When it does not end.
+/// When it does not exit.
 pub fn kill(paths: &Paths) -> io::Result<()> {
     daemon::stop(&paths.virtual_ips().join(LOCK))
 }

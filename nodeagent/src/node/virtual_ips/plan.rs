@@ -1,5 +1,6 @@
-//! The *plan*: the API server's list, without the addresses of Services that this node cannot serve. The agent changes
-//! the time of the file while it has an API server. So the resident knows how old the node's knowledge is.
+//! The *plan* is the file from which the virtual IP (VIP) daemon reads its configuration: the API server's VIP list,
+//! without the VIPs of Services that this node cannot serve. While the agent is connected to an API server, it keeps
+//! touching the file, so the daemon knows how stale the plan is.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -16,10 +17,10 @@ use prost::Message as _;
 use crate::net::virtual_ip::{Freshness, Penalty};
 
 const FILE: &str = "plan";
-/// A longer time without a sign of the agent interrupts its contact with the API servers.
+/// If the file is not touched for longer than this, the agent counts as disconnected from the API servers.
 const GAP_MS: u64 = 5_000;
-/// The time with or without contact after which a node is current or outdated. It is longer than the time that agents
-/// need to notice that an API server has gone or come.
+/// How long the agent must be connected for the node to count as current, or disconnected for it to count as outdated.
+/// This is longer than agents need to notice that an API server has gone down or come up.
 const SETTLE_MS: u64 = 30_000;
 
 /// All addresses of a list or a plan.
@@ -31,7 +32,7 @@ fn of_gateway(list: &MovingAddresses) -> impl Iterator<Item = &String> {
     list.of_classes.iter().chain([&list.of_gateway])
 }
 
-/// The addresses at which this node can serve something. `gateway_ports` counts those of its running gateway.
+/// The VIPs at which this node can serve something. `gateway_ports` is the number of ports of its running gateway.
 pub(super) fn served(
     plan: &MovingAddresses,
     node: &str,
@@ -64,15 +65,15 @@ pub(super) fn write(dir: &Path, plan: &MovingAddresses, is_connected: bool) -> i
     replace(&path, &path.with_extension("new"), &plan.encode_to_vec(), ReadableBy::Umask, Fsync::Nothing)
 }
 
-/// The time of the file. Only its changes count, so the wall clock may be wrong.
+/// The file's modification time. Only its changes count, so the wall clock may be wrong.
 pub(super) fn stamp(dir: &Path) -> Option<SystemTime> {
     fs::metadata(dir.join(FILE)).and_then(|file| file.modified()).ok()
 }
 
-/// Follows the changes of the [`stamp`].
+/// Tracks the agent's connection to the API servers through changes of the [`stamp`].
 pub(super) struct ContactTracker {
     stamp: Option<SystemTime>,
-    /// The first and the last sign of the agent's newest contact.
+    /// When the file was first and last touched during the agent's latest connection.
     began_ms: u64,
     seen_ms: u64,
 }

@@ -1,4 +1,5 @@
-//! The main function of the process that holds this node's moving addresses.
+//! The main function of the node daemon that holds this node's virtual IPs (VIPs). It reads its configuration from the
+//! *plan* file that the agent writes.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,7 +19,7 @@ use crate::clock::boot_ms;
 use crate::net::virtual_ip::{Freshness, HEARTBEAT_INTERVAL_MS, PORT, Penalty, VipElector};
 use crate::node::{daemon, gateway};
 
-/// With this first argument, the agent's program runs as this process.
+/// With this first argument, the agent's binary runs as this process.
 pub const FLAG: &str = "--hold-addresses";
 /// The heartbeats must be on time also on a busy node.
 const NICE: i32 = -10;
@@ -42,7 +43,7 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     let voter = VipElector::open(node, &first.key);
     let mut voter = voter.map_err(|error| io::Error::new(error.kind(), format!("open UDP port {PORT}: {error}")))?;
 
-    // The first round must know this. Otherwise it would give up the API's address of the former process.
+    // The first election round needs this. Otherwise it would release the API's VIP that the previous process held.
     let is_api_ready = watch::Sender::new(api_check::is_api_ready(&first).await);
     let plan = watch::Sender::new(first);
     let replaced = daemon::until_replaced(&dir.join(LOCK));
@@ -59,7 +60,7 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
         () = replaced => {}
     }
 
-    // A successor goes on with the addresses.
+    // If the plan still exists, a successor takes over the VIPs.
     if plan::read(dir).is_some() { Ok(()) } else { voter.run_round(&BTreeMap::new(), Freshness::Outdated, boot_ms()) }
 }
 

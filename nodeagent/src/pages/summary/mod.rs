@@ -1,4 +1,4 @@
-//! The page `/stats/summary`.
+//! Renders the kubelet endpoint `/stats/summary`.
 
 mod storage;
 mod types;

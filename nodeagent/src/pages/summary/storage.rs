@@ -1,4 +1,4 @@
-//! Adds the use of disks to the summary.
+//! Adds disk usage to the kubelet endpoint `/stats/summary`.
 
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ use crate::stats::disks::ClaimName;
 use crate::stats::pods::PodStats;
 use crate::volumes::projection::is_projection;
 
-/// The directories of a container's changed files, and of its logs.
+/// The directories of a container's writable layer, and of its logs.
 fn of_container(paths: &Paths, pod: &PodStats, name: &str) -> [PathBuf; 2] {
     [paths.pod(&pod.uid).attempts(name), paths.log_dir(&pod.pod, &pod.uid, name)]
 }

@@ -1,4 +1,4 @@
-//! Puts content into an empty volume, all or nothing.
+//! Populates an empty volume atomically.
 //!
 //! ```text
 //! VOLUME/.minipod-fill/new     is being written; the next attempt discards it
@@ -28,17 +28,17 @@ const DISCARDED: &str = "gone";
 
 /// The extended attribute of a volume's top directory. Containers cannot see it, and copies of the claim keep it.
 const MARKER_XATTR: &str = "trusted.minipod.fill";
-/// The mark of a volume that has got its content.
+/// The marker of a volume that has been populated.
 const FILLED: &[u8] = b"filled";
-/// The mark of a volume that has got only its owner, from an empty directory of an image.
+/// The marker of a volume that has only received its owner, from an empty directory in an image.
 const OWNED: &[u8] = b"owned";
-/// A file system without extended attributes marks an empty upload with this time of the top directory.
+/// Without extended attributes, this timestamp on the top directory marks a completed empty upload.
 const FILLED_TIME: Duration = Duration::from_secs(946_684_801);
 
-/// The pause between two attempts to lock a volume.
+/// The delay between two attempts to lock a volume.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A volume that has never got content. Nobody else on this node fills it while this value exists.
+/// A volume that has never been populated. Nobody else on this node fills it while this value exists.
 #[derive(Debug)]
 pub struct EmptyVolume {
     top: File,
@@ -81,7 +81,7 @@ fn is_filled(top: &File) -> io::Result<bool> {
         || has_data(top)?)
 }
 
-/// Returns `false` if the file system cannot have the mark.
+/// Returns `false` if the file system cannot store the marker.
 fn set_marker(top: &File, mark: &[u8]) -> io::Result<bool> {
     match fs::fsetxattr(top, MARKER_XATTR, mark, XattrFlags::empty()) {
         Err(Errno::NOTSUP | Errno::PERM | Errno::ACCESS) => Ok(false),
@@ -113,7 +113,7 @@ fn move_up(whole: &File, name: &OsString, top: &File) -> io::Result<()> {
     }
 }
 
-/// Finishes complete content, and discards any other. Afterwards the volume has no file of ours.
+/// Commits complete staged content, and discards incomplete content. Leaves no staging files in the volume.
 fn commit_or_discard(top: &File) -> io::Result<()> {
     let work = match open_child(top, WORK) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(()),
@@ -171,7 +171,7 @@ impl EmptyVolume {
         }
 
         loop {
-            // An app may lock its own directory, so a volume with data is not locked. The order of the two looks
+            // An app may lock its own directory, so a volume with data is not locked. The order of the two checks
             // matters: entries that are moving up count as data.
             if is_filled(&top)? && open_child(&top, WORK).is_err() {
                 return Ok(None);

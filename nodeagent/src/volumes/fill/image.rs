@@ -26,7 +26,7 @@ pub fn stored_id(users: Option<IdRange>, id: u32) -> u32 {
     users.map_or(id, |users| users.outside(id).unwrap_or(users.first.saturating_add(NOBODY)))
 }
 
-/// The mount of an image, which ends with this value. It must last for the whole copy: on a detached mount, the kernel
+/// The mount of an image, which is unmounted on drop. It must last for the whole copy: on a detached mount, the kernel
 /// refuses to resolve `..` in a link.
 #[derive(Debug)]
 struct ImageMount(PathBuf);

@@ -1,5 +1,6 @@
-//! Gives volumes their first content, as a pod asks with the annotation of [`minipod_proto::fill`]. This file decides
-//! which volumes get it, and from where. [`empty`] changes a volume, and [`image`] reads the content from an image.
+//! Populates volumes with initial content, which a pod requests with the annotation of [`minipod_proto::fill`]. This
+//! file decides which volumes get it, and from where. [`empty`] changes a volume, and [`image`] reads the content from
+//! an image.
 
 pub mod empty;
 pub mod image;

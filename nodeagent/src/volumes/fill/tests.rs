@@ -1,4 +1,4 @@
-//! Tests of the first content of volumes. They need root.
+//! Tests of populating volumes with initial content. They need root.
 
 use std::fs::{self, File, Permissions};
 use std::io;
