@@ -264,8 +264,8 @@ impl Node {
     /// Waits until the agent has reported this event. The agent sends events separately, so they can arrive before or
     /// after the status.
     pub async fn wait_event(&self, uid: &str, reason: &str) {
-        let event_messages = || self.api.events(uid).iter().any(|event| event == reason).then_some(());
-        self.api.wait_for(&format!("the event {reason} of {uid}"), told, || self.agent_log()).await;
+        let has_event = || self.api.events(uid).iter().any(|event| event == reason).then_some(());
+        self.api.wait_for(&format!("the event {reason} of {uid}"), has_event, || self.agent_log()).await;
     }
 
     /// The name, process id and start time of each running container's first process.
