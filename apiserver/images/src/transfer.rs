@@ -70,12 +70,12 @@ impl ImageReplicas {
         let tunnel = self.tunnels.open(node, ImageWork::Receive(blobs.to_vec()).to_request(), "").await?;
         let outbound = tunnel.outbound.clone();
         let feed = async {
-            'pieces: while let Some(mut chunk) = bytes.next().await.transpose()? {
+            'chunks: while let Some(mut chunk) = bytes.next().await.transpose()? {
                 while !chunk.is_empty() {
                     let data = Frame::Data(chunk.split_to(chunk.len().min(BLOB_FRAME_BYTES)));
                     if !with_timeout(STALL_TIMEOUT, async { Ok(outbound.send(frame(data)).await.is_ok()) }).await? {
                         // The node has closed the stream, and its answer has the reason.
-                        break 'pieces;
+                        break 'chunks;
                     }
                 }
             }

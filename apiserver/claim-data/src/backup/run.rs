@@ -53,7 +53,7 @@ impl BackupRun {
     pub fn new(cluster: &Arc<Cluster>, plan: BackupPlan) -> BackupRun {
         let destination = Arc::new(ClusterDestination::new(cluster, &plan.spec.destination));
         let found = DestinationClient::find(cluster, destination.name()).unwrap_or_default();
-        let location = location::location(&found.spec);
+        let location = location::to_json(&found.spec);
         BackupRun {
             location,
             cluster: Arc::clone(cluster),
