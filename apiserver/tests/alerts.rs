@@ -16,7 +16,7 @@ use minipod_proto::{
     manifest,
     v1::{AlarmTestRequest, ObjectMeta, Secret, UpdateRequest, alarms_client::AlarmsClient},
 };
-use receiver::{AlarmReceiver, ReceiverMood, URL_SECRET, news_in};
+use receiver::{AlarmReceiver, ReceiverBehavior, URL_SECRET, transitions_in};
 use serde_json::{Value as Json, json};
 
 use crate::support::{Cluster, Etcd, Server, config, create, delete, eventually, get};
@@ -71,8 +71,8 @@ async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
     let good = AlarmReceiver::start().await;
     let hanging = AlarmReceiver::start().await;
     let away = AlarmReceiver::start().await;
-    hanging.set_mood(ReceiverMood::Hanging);
-    away.set_mood(ReceiverMood::Answering("404 No".into(), format!("Cannot POST {}", away.url())));
+    hanging.set_behavior(ReceiverBehavior::Hanging);
+    away.set_behavior(ReceiverBehavior::Answering("404 No".into(), format!("Cannot POST {}", away.url())));
     cluster.server.until_cache_is_filled().await;
     fail_job(&cluster.server).await;
     // These targets hear only of their namespace, and so not of each other's failures.
@@ -81,7 +81,7 @@ async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
         spec["namespaces"] = json!(["default"]);
         add_target(&cluster.server, name, receiver, spec).await;
     }
-    let begun = good.until_news("JobFailed", false).await;
+    let begun = good.until_transition("JobFailed", false).await;
     assert!(begun.len() == 1 && begun[0].object == "job/import" && begun[0].cause.contains("too slow"), "{begun:?}");
     hanging.until("a request", |requests| !requests.is_empty()).await;
     status_when(&cluster.server, "good", |status| status.delivered_at.is_some()).await;
@@ -94,12 +94,12 @@ async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
     cluster.server = Server::start(again).await;
     cluster.server.until_cache_is_filled().await;
     cluster.server.objects().await.delete(delete("Job", "default", "import")).await.expect("deleted");
-    assert_eq!(good.until_news("JobFailed", true).await.len(), 2);
+    assert_eq!(good.until_transition("JobFailed", true).await.len(), 2);
     assert_eq!(good.requests().len(), 2);
 
     status_when(&cluster.server, "away", |status| status.alarms.iter().all(|alarm| alarm.ended_at.is_some())).await;
-    away.set_mood(ReceiverMood::Taking);
-    assert_eq!(away.until_news("JobFailed", true).await.len(), 1, "one message has the beginning and the end");
+    away.set_behavior(ReceiverBehavior::Taking);
+    assert_eq!(away.until_transition("JobFailed", true).await.len(), 1, "one message has the beginning and the end");
     status_when(&cluster.server, "away", |status| status.failing_since.is_none() && status.alarms.is_empty()).await;
     for event in cluster.history().await.into_iter().flat_map(|(_, events)| events) {
         let value = String::from_utf8_lossy(event.value.as_deref().unwrap_or_default()).into_owned();
@@ -131,14 +131,14 @@ async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
 
     etcd.kill();
     let calls = alive.requests().len();
-    chat.until_news("StoreDown", false).await;
+    chat.until_transition("StoreDown", false).await;
     assert!(alive.requests().len() <= calls + 1, "only a call that was under way may arrive");
     etcd.run();
     // The next process must send the end.
     server.stop().await;
     let _server = Server::start(hasty).await;
-    chat.until_news("StoreDown", true).await;
-    assert_eq!(news_in(&chat.requests()).iter().filter(|news| news.kind == "StoreDown").count(), 2);
+    chat.until_transition("StoreDown", true).await;
+    assert_eq!(transitions_in(&chat.requests()).iter().filter(|news| news.kind == "StoreDown").count(), 2);
     alive.until("heartbeats after the restart", |requests| requests.len() > calls + 1).await;
 }
 
@@ -154,7 +154,7 @@ async fn a_test_reports_the_answer_of_the_receiver() {
     assert!(receiver.requests()[0].body.contains("minipod: AlarmTest alarmtarget/chat"));
     assert_eq!(api.test(of("other")).await.expect_err("unknown").code(), tonic::Code::NotFound);
 
-    receiver.set_mood(ReceiverMood::Answering("401 No".into(), format!("who is {URL_SECRET}?")));
+    receiver.set_behavior(ReceiverBehavior::Answering("401 No".into(), format!("who is {URL_SECRET}?")));
     let target = Some(new_object(Kind::AlarmTarget, &ObjectMeta::default(), &json!({"format": "Ntfy"})));
     let new = AlarmTestRequest { target, secret: [("url".to_owned(), receiver.url())].into(), ..of("new") };
     let refused = api.test(new).await.expect("a result").into_inner();
