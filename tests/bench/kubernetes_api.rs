@@ -21,7 +21,8 @@ const AT_ONCE: usize = 128;
 /// The time in which a control plane comes to rest after its start.
 const SETTLE: Duration = Duration::from_secs(15);
 /// Number of connections with watches, and of watches on each.
-const WATCHERS: (usize, usize) = (10, 100);
+const WATCH_CONNECTIONS: usize = 10;
+const WATCHES_PER_CONNECTION: usize = 100;
 const POD_PATH: &str = "/api/v1/namespaces/default/pods";
 
 /// Measures both control planes, one after the other.
@@ -120,9 +121,9 @@ async fn with_watchers(plane: &ControlPlane, rest: &Rest) -> Result<f64, String>
     );
 
     let mut watches = Vec::new();
-    for _ in 0..WATCHERS.0 {
+    for _ in 0..WATCH_CONNECTIONS {
         let connection = Rest::to(plane.admin())?;
-        for _ in 0..WATCHERS.1 {
+        for _ in 0..WATCHES_PER_CONNECTION {
             watches.push(connection.open("GET", &path, JSON, String::new()).await?);
         }
     }

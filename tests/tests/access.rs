@@ -1,6 +1,7 @@
 //! Access to running pods through a whole cluster: ports, terminals, logs, files, debug containers and images.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -83,6 +84,30 @@ async fn ports_terminals_and_logs_of_a_pod() {
     cluster.create(pod(MANIFEST)).await;
     cluster.until_phase("web", "Running").await;
 
+    check_logs_port_forward_and_exec(&cluster).await;
+    check_attach(&cluster).await;
+
+    let dir = tempfile::tempdir().expect("tempdir");
+    check_copy_and_debug(&cluster, dir.path());
+    check_image_save_and_load(&cluster, dir.path()).await;
+    check_image_pull(&cluster, dir.path(), port);
+
+    cluster.delete_completely("web").await;
+    cluster.local.stop().expect("taken down");
+}
+
+/// Runs a minictl command that must succeed.
+fn stdout_of(cluster: &Cluster, arguments: &[&str]) -> String {
+    let output = cluster.minictl(arguments);
+    assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));
+    text(&output.stdout)
+}
+
+fn path_in(dir: &Path, name: &str) -> String {
+    dir.join(name).to_string_lossy().into_owned()
+}
+
+async fn check_logs_port_forward_and_exec(cluster: &Cluster) {
     let want = "[pod/web/server] serving\n[pod/web/other] beside it\n";
     wait::until("both logs", || async {
         let logs = cluster.minictl(&["logs", "-l", "app=web", "--all-containers", "--prefix"]);
@@ -122,7 +147,9 @@ async fn ports_terminals_and_logs_of_a_pod() {
     };
     assert_eq!((text(&shown).as_str(), code), ("/dev/pts/0\r\n31 97\r\n", 3));
     drop(forward);
+}
 
+async fn check_attach(cluster: &Cluster) {
     // `attach` sends input to the container's main process and shows its output.
     cluster.create(pod(TALK)).await;
     cluster.until_phase("talk", "Running").await;
@@ -166,44 +193,42 @@ async fn ports_terminals_and_logs_of_a_pod() {
     }
     cluster.until_phase("desk", "Failed").await;
     cluster.delete_completely("desk").await;
+}
 
+fn check_copy_and_debug(cluster: &Cluster, dir: &Path) {
     // Copy files in and out, and start a debug container that sees the server's processes.
-    let dir = tempfile::tempdir().expect("tempdir");
-    let at = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
-    std::fs::create_dir(at("site")).expect("make");
-    std::fs::write(at("site/page.html"), "hello from outside\n").expect("write");
-    let ran = |arguments: &[&str]| {
-        let ran = cluster.minictl(arguments);
-        assert!(ran.status.success(), "{arguments:?}: {}", text(&ran.stderr));
-        text(&ran.stdout)
-    };
-    ran(&["cp", &at("site"), "web:/www", "-c", "server"]);
-    let page = ran(&["exec", "web", "-c", "server", "--", "cat", "/www/site/page.html"]);
+    std::fs::create_dir(path_in(dir, "site")).expect("make");
+    std::fs::write(path_in(dir, "site/page.html"), "hello from outside\n").expect("write");
+
+    stdout_of(cluster, &["cp", &path_in(dir, "site"), "web:/www", "-c", "server"]);
+    let page = stdout_of(cluster, &["exec", "web", "-c", "server", "--", "cat", "/www/site/page.html"]);
     assert_eq!(page, "hello from outside\n");
-    ran(&["cp", "web:/www", &at("back"), "-c", "server"]);
-    assert_eq!(std::fs::read_to_string(at("back/index.html")).expect("copied"), "hello from inside\n");
-    assert_eq!(std::fs::read_to_string(at("back/site/page.html")).expect("copied"), "hello from outside\n");
-    let refused = cluster.minictl(&["cp", "web:/proc/1", &at("proc"), "-c", "server"]);
+    stdout_of(cluster, &["cp", "web:/www", &path_in(dir, "back"), "-c", "server"]);
+    assert_eq!(std::fs::read_to_string(path_in(dir, "back/index.html")).expect("copied"), "hello from inside\n");
+    assert_eq!(std::fs::read_to_string(path_in(dir, "back/site/page.html")).expect("copied"), "hello from outside\n");
+    let refused = cluster.minictl(&["cp", "web:/proc/1", &path_in(dir, "proc"), "-c", "server"]);
     assert!(!refused.status.success() && text(&refused.stderr).contains("use exec"), "{}", text(&refused.stderr));
     let script = "tr '\\0' ' ' </proc/1/cmdline; wget -qO- http://127.0.0.1/; exit 3";
     let from = "--image=minipod.local/busybox";
     let debug =
         cluster.minictl(&["debug", "web", "-i", from, "-c", "look", "--target=server", "--", "sh", "-c", script]);
     assert_eq!(debug.status.code(), Some(3), "{}", text(&debug.stderr));
-    let log = ran(&["logs", "web", "-c", "look"]);
+    let log = stdout_of(cluster, &["logs", "web", "-c", "look"]);
     assert_eq!(log, "httpd -f -p 127.0.0.1:80 -h /www hello from inside\n");
-    let described = ran(&["describe", "pod", "web"]);
+    let described = stdout_of(cluster, &["describe", "pod", "web"]);
     assert!(described.contains("Debug containers") && described.contains("look"), "{described}");
+}
 
+async fn check_image_save_and_load(cluster: &Cluster, dir: &Path) {
     // A pipe gets the archive, and is not replaced by a file.
-    let pipe = at("stdout");
+    let pipe = path_in(dir, "stdout");
     std::os::unix::fs::symlink("/proc/self/fd/1", &pipe).expect("linked");
-    assert!(ran(&["image", "save", "minipod.local/busybox", "-o", &pipe]).contains("oci-layout"));
-    assert!(std::path::Path::new(&pipe).is_symlink());
+    assert!(stdout_of(cluster, &["image", "save", "minipod.local/busybox", "-o", &pipe]).contains("oci-layout"));
+    assert!(Path::new(&pipe).is_symlink());
 
     // Save an image from the cluster to a file, remove it, and load it again.
-    let archive = at("image.tar");
-    ran(&["image", "save", "minipod.local/toolbox", "minipod.local/busybox", "-o", &archive]);
+    let archive = path_in(dir, "image.tar");
+    stdout_of(cluster, &["image", "save", "minipod.local/toolbox", "minipod.local/busybox", "-o", &archive]);
     let used = cluster.minictl(&["image", "rm", "minipod.local/busybox"]);
     assert!(!used.status.success() && text(&used.stderr).contains("in use"), "{}", text(&used.stderr));
     let removed = cluster.minictl(&["image", "rm", "minipod.local/toolbox"]);
@@ -215,21 +240,23 @@ async fn ports_terminals_and_logs_of_a_pod() {
     );
     let none = cluster.minictl(&["image", "rm", "minipod.local/toolbox"]);
     assert!(!none.status.success() && text(&none.stderr).contains("no node has"), "{}", text(&none.stderr));
-    let gone = cluster.minictl(&["image", "save", "minipod.local/toolbox", "-o", &at("none.tar")]);
-    assert!(!gone.status.success() && !std::path::Path::new(&at("none.tar")).exists(), "{}", text(&gone.stderr));
+    let gone = cluster.minictl(&["image", "save", "minipod.local/toolbox", "-o", &path_in(dir, "none.tar")]);
+    assert!(!gone.status.success() && !Path::new(&path_in(dir, "none.tar")).exists(), "{}", text(&gone.stderr));
 
     // A failed save leaves the earlier archive intact.
     assert!(!cluster.minictl(&["image", "save", "minipod.local/toolbox", "-o", &archive]).status.success());
-    let loaded = ran(&["image", "load", &archive]);
+    let loaded = stdout_of(cluster, &["image", "load", &archive]);
     assert!(
         ["toolbox", "busybox"].iter().all(|one| loaded.contains(&format!("minipod.local/{one}:latest"))),
         "{loaded}"
     );
     cluster.create(pod(RELOADED)).await;
     cluster.until_phase("reloaded", "Succeeded").await;
-    assert_eq!(ran(&["logs", "reloaded"]), "a shell from the archive\n");
+    assert_eq!(stdout_of(cluster, &["logs", "reloaded"]), "a shell from the archive\n");
     cluster.delete_completely("reloaded").await;
+}
 
+fn check_image_pull(cluster: &Cluster, dir: &Path, port: u16) {
     // Pull an image from a registry that needs credentials, which come from a Secret.
     let gateway = cluster.local.names().gateway();
     let registry = Registry::closed_at((gateway, port).into());
@@ -239,20 +266,18 @@ async fn ports_terminals_and_logs_of_a_pod() {
     assert!(!refused.status.success(), "{}", text(&refused.stdout));
     assert!(text(&refused.stderr).contains("node node-a: registry"), "{}", text(&refused.stderr));
     assert!(text(&refused.stderr).contains("wants credentials"), "{}", text(&refused.stderr));
-    let secret = at("secret.yaml");
+    let secret = path_in(dir, "secret.yaml");
     let config = format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "word"}}}}}}"#, registry.host);
     let manifest = format!(
         "apiVersion: v1\nkind: Secret\nmetadata: {{name: registry}}\ntype: kubernetes.io/dockerconfigjson\n\
          stringData: {{.dockerconfigjson: '{config}'}}\n"
     );
     std::fs::write(&secret, manifest).expect("write");
-    ran(&["apply", "-f", &secret]);
-    assert!(ran(&["image", "pull", &wanted, "--secret", "registry"]).contains(&wanted));
-    assert!(ran(&["image", "ls"]).contains(&wanted));
+    stdout_of(cluster, &["apply", "-f", &secret]);
+    assert!(stdout_of(cluster, &["image", "pull", &wanted, "--secret", "registry"]).contains(&wanted));
+    assert!(stdout_of(cluster, &["image", "ls"]).contains(&wanted));
     let nowhere = cluster.minictl(&["image", "pull", &wanted, "--node", "node-z"]);
     assert!(!nowhere.status.success() && text(&nowhere.stderr).contains("node-z"), "{}", text(&nowhere.stderr));
-    cluster.delete_completely("web").await;
-    cluster.local.stop().expect("taken down");
 }
 
 fn assert_kubeconfig_spares_an_existing_file(cluster: &Cluster) {

@@ -240,8 +240,8 @@ async fn audit_rules(client: Client, revision: i64, mut world: reference::World)
     let mut at = revision;
     let mut new_bindings = Vec::new();
     let mut check_transaction = |at: i64, new_bindings: &mut Vec<(Pod, String)>| {
-        let judged = world.bind_in_some_order(&std::mem::take(new_bindings));
-        judged.unwrap_or_else(|broken| panic!("revision {at} breaks a rule: {broken}"));
+        let checked = world.bind_in_some_order(&std::mem::take(new_bindings));
+        checked.unwrap_or_else(|broken| panic!("revision {at} breaks a rule: {broken}"));
     };
 
     loop {

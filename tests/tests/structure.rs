@@ -86,7 +86,7 @@ fn every_crate_depends_only_on_lower_layers() {
         wrong.extend(dependencies(package).iter().filter_map(|dependency| offence(name, dependency)));
     }
 
-    assert!(wrong.is_empty(), "dependencies against the floors:\n  {}", wrong.join("\n  "));
+    assert!(wrong.is_empty(), "dependencies against the layers:\n  {}", wrong.join("\n  "));
 }
 
 #[test]
@@ -314,10 +314,10 @@ fn layers() -> BTreeMap<&'static str, u32> {
     let mut layer = None;
     for line in picture.trim().lines() {
         let mut words = line.split_whitespace();
-        if line.starts_with("floor ") {
+        if line.starts_with("layer ") {
             layer = words.nth(1).and_then(|number| number.parse().ok());
         }
-        layers.insert(words.next().expect("a crate's folder"), layer.expect("a floor's number"));
+        layers.insert(words.next().expect("a crate's folder"), layer.expect("a layer's number"));
     }
 
     layers
@@ -356,7 +356,7 @@ fn offence(name: &str, dependency: &str) -> Option<String> {
 
     match (layer(name), layer(dependency)) {
         (Some(own), Some(other)) if other >= own => {
-            Some(format!("{name} (floor {own}) -> {dependency} (floor {other})"))
+            Some(format!("{name} (layer {own}) -> {dependency} (layer {other})"))
         }
         _ => None,
     }

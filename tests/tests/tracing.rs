@@ -24,7 +24,8 @@ use crate::gateway::site::ingress;
 
 const PAGE: &str = include_str!("../../docs/guides/tracing.md");
 /// The trace and the span of the program that runs minictl.
-const CALLER: (&str, &str) = ("11112222333344445555666677778888", "aaaabbbbccccdddd");
+const CALLER_TRACE: &str = "11112222333344445555666677778888";
+const CALLER_SPAN: &str = "aaaabbbbccccdddd";
 
 /// A pod that becomes ready when the test creates the file /go.
 const WEB: &str = "
@@ -229,7 +230,7 @@ async fn a_pod_has_one_trace_and_a_timeline() {
 
 async fn a_request_through_the_gateway_joins_the_trace_of_its_client(cluster: &Cluster, collector: &Collector) {
     let trace = "99998888777766665555444433332222";
-    let span = CALLER.1;
+    let span = CALLER_SPAN;
     cluster.create_all(&ingress("web", "web.localhost")).await;
     let node = cluster.local.names().node_ip(0);
     // The Ingress has no Service, which does not matter here.
@@ -261,23 +262,29 @@ async fn the_timeline_needs_no_collector(cluster: &Cluster) {
 }
 
 async fn the_trace_goes_on_after_a_restart_of_the_agent(cluster: &mut Cluster, collector: &Collector) {
-    let (trace, span) = CALLER;
+    let trace = CALLER_TRACE;
+    let span = CALLER_SPAN;
     shell(cluster, &format!("TRACEPARENT=00-{trace}-{span}-01 minictl apply -f - <<'END'\n{WEB}\nEND"));
     let before = until_stage(cluster, "web", ("ready", "Running")).await;
     assert_eq!(before["traceID"], trace);
     assert!(stage(&before, "init")["tookMs"].as_f64() >= Some(200.0), "it sleeps: {before:#}");
-    collector.until_trace(CALLER, &WEB_TRACE).await;
+    collector.until_trace((CALLER_TRACE, CALLER_SPAN), &WEB_TRACE).await;
 
     cluster.local.restart("node").expect("it starts again");
     wait::until("the file", || cluster.exec("web", "main", &["touch", "/go"])).await;
     let after = until_stage(cluster, "web", ("ready", "Done")).await;
     let but_ready = |timeline| stages(timeline).split_last().map(|(_, others)| others);
     assert_eq!(but_ready(&after), but_ready(&before));
-    collector.until_trace(CALLER, &[&WEB_TRACE[..], &["apiserver create pod > nodeagent ready"]].concat()).await;
+    collector
+        .until_trace(
+            (CALLER_TRACE, CALLER_SPAN),
+            &[&WEB_TRACE[..], &["apiserver create pod > nodeagent ready"]].concat(),
+        )
+        .await;
 }
 
 async fn the_trace_is_no_part_of_the_manifest(cluster: &Cluster) {
-    let (trace, _) = CALLER;
+    let trace = CALLER_TRACE;
     assert_eq!(shell(cluster, &format!("minictl apply -f - <<'END'\n{WEB}\nEND")), "pod/web unchanged\n");
     let exported = shell(cluster, "minictl label pod/web a=b && minictl get pod web -o yaml");
     assert!(!exported.contains(trace) && !exported.contains("traceparent"), "{exported}");
@@ -289,7 +296,7 @@ async fn the_trace_is_no_part_of_the_manifest(cluster: &Cluster) {
     assert!(!copy.is_empty() && !copy.contains(trace), "a copy gets a new trace: {copy}");
 
     let manifest = WEB.replace("name: web", "name: unsampled");
-    shell(cluster, &format!("TRACEPARENT=00-{trace}-{}-00 minictl apply -f - <<'END'\n{manifest}\nEND", CALLER.1));
+    shell(cluster, &format!("TRACEPARENT=00-{trace}-{CALLER_SPAN}-00 minictl apply -f - <<'END'\n{manifest}\nEND"));
     assert_eq!(cluster.pod("unsampled").await.expect("the pod").meta().traceparent, "");
 }
 

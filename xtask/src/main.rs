@@ -27,42 +27,44 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  demo [--keep] [--fast]  set up, build, start a cluster on this machine, run the examples, take it down (--keep: leave it up)
-  test NAME...            the tests whose names contain a NAME; builds only what they need
-                         (--exact, --skip PART, --ignored and --include-ignored: as in `cargo test`)
-  test --changed [COMMIT] format, clippy and the tests of what differs from the landed main, or from COMMIT
-  test [--third N]        what CI runs: all quick tests, and the third of the slowest ones that the commit chooses
-  test --all              every test that needs no release build
-  test STEP...            these steps: format lints unit crates node clusters demo compose chaos more-chaos heavy vm
-                         clusters-etcd compose-etcd rustdoc long
-      each test command also takes --list, --nocapture, --test-threads N, --beside-load (keeps all cores busy)
+  demo [--keep] [--fast]  build, start a local cluster, run the examples and tear it down (--keep: leave it running)
+  test NAME...            run the tests whose names contain a NAME, building only what they need
+                          (--exact, --skip PART, --ignored and --include-ignored work as in `cargo test`)
+  test --changed [COMMIT] run rustfmt, clippy and the tests affected by changes since upstream main, or since COMMIT
+  test [--third N]        run what CI runs: all quick tests, and one of three shards of the slow ones
+                          (the commit selects the shard by default)
+  test --all              run every test that needs no release build
+  test STEP...            run these steps: format lints unit crates node clusters demo compose chaos more-chaos heavy vm
+                          clusters-etcd compose-etcd rustdoc long
+      every test command also accepts --list, --nocapture, --test-threads N, --beside-load (keeps all cores busy)
       and --save-costs (writes the measured times to xtask/costs.txt)
-  vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: both of
-                         --selection, the most telling tests, and --clock, the fault that sets the clock;
-                         --power: one whose power is cut; --nfs: two nodes with an NFS share;
-                         --features: freezing, backups, devices, helpers, metrics and a shutdown;
-                         --wireguard: encryption with the kernel's WireGuard)
-  arm-test [--release DIR]   install the release for arm64 in a virtual machine, and run pods there
-  chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
-  chaos --all             every fault with all its seeds; goes on where it was stopped
-  upgrade-test [VERSION|COMMIT]   build the earlier releases or the named ones, and upgrade their clusters while pods run
+  vm-test [FILTER...]     run the node tests as root in a VM that has only cgroup v2
+                          (--selection: smoke tests; --clock: the clock jump chaos test; --quick: both;
+                          --power: power failures; --nfs: two nodes with an NFS share;
+                          --features: freezing, backups, devices, injected sidecars, metrics and node shutdown;
+                          --wireguard: encryption with in-kernel WireGuard)
+  arm-test [--release DIR]   install the arm64 release in a VM, and run pods there
+  chaos [NAME] [--seed S] [--minutes N]   inject the faults matching NAME, or a random mix, into clusters under load
+  chaos --all             run every fault with all its seeds; resumes an interrupted run
+  upgrade-test [VERSION|COMMIT]   build all or the given earlier releases, and upgrade their clusters while pods run
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
-                         (--arch arm64: for ARM machines; --programs DIR: pack these programs instead, for tests)
+                          (--arch arm64: for ARM machines; --programs DIR: package these binaries instead, for tests)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
-  judge                   run kubectl 1.33, helm and Kubernetes' controllers against a cluster, and compare with a real API server
+  judge                   test compatibility with kubectl 1.33, helm and Kubernetes' controllers, and compare
+                          responses with those of kube-apiserver
   conformance --programs DIR [--focus REGEX] [--skip REGEX] [--label-filter QUERY] [--bin-dir DIR]
-                         run Kubernetes' conformance suite from DIR against two new clusters
-                         (docs/development/conformance.md)
-  code-order              make multicall/code-order.ld, which keeps the code of a quiet cluster in few pages
-  picture                 make docs/page.png: `minictl ui` for a real cluster with the examples and one problem
-  setup                   install the Debian packages that are missing
-  images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
-  bench NAME [--quick-build|--debug-build]   run a benchmark on a release build, or on one that is quicker to make;
-                         without a right NAME it says which there are
-  fuzz NAME [--minutes N] throw inputs at a parser for 10 minutes; without a right NAME it says which there are
-  compose up|test [--store embedded|etcd]   the cluster of deploy/compose.yaml, in containers
-  compose chaos [--minutes N] [--seed S]    break and heal that cluster under load, and check it (10 minutes)
-  compose down            takes it down, whichever store it has
+                          run Kubernetes' conformance suite from DIR against two new clusters
+                          (docs/development/conformance.md)
+  code-order              generate multicall/code-order.ld, which packs an idle cluster's code into few memory pages
+  picture                 generate docs/page.png, a dashboard screenshot of a cluster with the examples and one problem
+  setup                   install missing Debian packages
+  images                  build target/images/*.oci.tar from Debian packages, including the tomcat-war example's images
+  bench NAME [--quick-build|--debug-build]   run a benchmark on a release build, or on one that compiles faster;
+                          an unknown NAME lists the benchmarks
+  fuzz NAME [--minutes N] fuzz a parser (default: 10 minutes); an unknown NAME lists the targets
+  compose up|test [--store embedded|etcd]   start or test the containerized cluster of deploy/compose.yaml
+  compose chaos [--minutes N] [--seed S]    inject faults into that cluster under load (default: 10 minutes)
+  compose down            tear that cluster down, whichever datastore it uses
 ";
 
 fn main() -> ExitCode {

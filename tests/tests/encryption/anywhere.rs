@@ -16,8 +16,10 @@ use crate::claim_data::claims::VolumePod;
 use crate::claim_data::user::{User, assert_has};
 
 /// The files that the servers have, with their sizes in bytes. The page fills many packets too.
-const LARGE: (&str, usize) = ("large", 10_000_000);
-const PAGE: (&str, usize) = ("page", 300_000);
+const LARGE_FILE: &str = "large";
+const LARGE_FILE_BYTES: usize = 10_000_000;
+const PAGE_FILE: &str = "page";
+const PAGE_FILE_BYTES: usize = 300_000;
 /// The sites whose machines have an IPv4 address.
 const WITH_IPV4: [Site; 5] = [Site::Hub, Site::Rented, Site::Cloud, Site::Home, Site::Mobile];
 
@@ -55,7 +57,7 @@ fn machine_of(site: Site) -> String {
 }
 
 fn start_backends(world: &WanCluster) {
-    for (name, bytes) in [LARGE, PAGE] {
+    for (name, bytes) in [(LARGE_FILE, LARGE_FILE_BYTES), (PAGE_FILE, PAGE_FILE_BYTES)] {
         let mut content = vec![0; bytes];
         fastrand::fill(&mut content);
         fs::write(world.shared_dir().join(name), content).expect("written");
@@ -120,18 +122,18 @@ fn all_fetch(world: &WanCluster, servers: &[String], file: &str) {
 }
 
 fn all_pairs_carry_10_mb(world: &mut WanCluster) {
-    all_fetch(world, &Vec::from_iter(world.members.iter().copied().map(pod_of)), LARGE.0);
+    all_fetch(world, &Vec::from_iter(world.members.iter().copied().map(pod_of)), LARGE_FILE);
 }
 
 fn pods_reach_all_machines(world: &mut WanCluster) {
-    all_fetch(world, &WITH_IPV4.map(machine_of), PAGE.0);
+    all_fetch(world, &WITH_IPV4.map(machine_of), PAGE_FILE);
 }
 
 fn services_answer_everywhere(world: &mut WanCluster) {
     for_all_members(world, |site| {
         let pod = pod_of(site);
         let call = |(name, _)| {
-            world.try_minictl(&format!("exec {pod} -- timeout 20 wget -qO /dev/null http://{name}/{}", PAGE.0))
+            world.try_minictl(&format!("exec {pod} -- timeout 20 wget -qO /dev/null http://{name}/{PAGE_FILE}"))
         };
         SERVICES.into_iter().map(|service| call(service).map(drop)).collect()
     });
@@ -147,10 +149,10 @@ fn visitors_get_in(world: &mut WanCluster) {
         let at = |address: &str| format!("--header 'Host: {}' 'http://{address}'", host(name));
         for (visitor, address) in &entrances {
             for port in [port, 80] {
-                until("a page", || fetch(world, visitor, &at(&format!("{address}:{port}")), PAGE.0, 10));
+                until("a page", || fetch(world, visitor, &at(&format!("{address}:{port}")), PAGE_FILE, 10));
             }
         }
-        until("a page by IPv6", || fetch(world, &internet.backbone(), &at("[2001:db8:5::10]"), PAGE.0, 10));
+        until("a page by IPv6", || fetch(world, &internet.backbone(), &at("[2001:db8:5::10]"), PAGE_FILE, 10));
     }
 }
 
@@ -176,7 +178,7 @@ fn a_policy_knows_relayed_senders(world: &mut WanCluster) {
     world.start_server("guarded", Site::Mobile, false);
 
     let guarded = url(world, "guarded");
-    let call = |site| fetch(world, &world.pod(&pod_of(site)).1, &guarded, PAGE.0, 2);
+    let call = |site| fetch(world, &world.pod(&pod_of(site)).1, &guarded, PAGE_FILE, 2);
     until("an answer for the allowed pod", || call(Site::Home));
     let strangers = [Site::Six, Site::Hub, Site::Rented];
     for site in strangers {

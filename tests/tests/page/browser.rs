@@ -22,8 +22,14 @@ const START: &str = r#"PATH=$PATH:/usr/sbin; ip link set lo up
       3<&0 4>&1 </dev/null >&2"#;
 
 /// The width and the height of a window.
-pub const LAPTOP: (u32, u32) = (1_280, 800);
-pub const PHONE: (u32, u32) = (375, 700);
+#[derive(Clone, Copy)]
+pub struct WindowSize {
+    pub width: u32,
+    pub height: u32,
+}
+
+pub const LAPTOP: WindowSize = WindowSize { width: 1_280, height: 800 };
+pub const PHONE: WindowSize = WindowSize { width: 375, height: 700 };
 
 pub struct Browser {
     /// The end of `unshare` ends all processes of the browser.
@@ -189,7 +195,7 @@ impl BrowserTab<'_> {
         }
     }
 
-    pub async fn resize(&self, (width, height): (u32, u32)) {
+    pub async fn resize(&self, WindowSize { width, height }: WindowSize) {
         let metrics = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
         self.call("Emulation.setDeviceMetricsOverride", metrics).await;
     }

@@ -18,7 +18,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tonic::transport::Endpoint;
 
-use browser::{Browser, BrowserTab, LAPTOP, PHONE};
+use browser::{Browser, BrowserTab, LAPTOP, PHONE, WindowSize};
 
 /// The text of `testdata/page/hostile.yaml`.
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
@@ -107,7 +107,7 @@ async fn save_all_looks(tab: &BrowserTab<'_>, name: &str) {
     tab.prefer("light").await;
     tab.resize(PHONE).await;
     save(tab, &format!("{name}-narrow")).await;
-    assert_eq!(tab.run("document.documentElement.scrollWidth").await, PHONE.0, "{name} is too wide");
+    assert_eq!(tab.run("document.documentElement.scrollWidth").await, PHONE.width, "{name} is too wide");
     tab.resize(LAPTOP).await;
 }
 
@@ -197,7 +197,7 @@ async fn the_keyboard_leads_to_an_app_and_a_pod(tab: &BrowserTab<'_>) {
 }
 
 async fn a_refresh_keeps_the_users_place(cluster: &Cluster, tab: &BrowserTab<'_>) {
-    tab.resize((LAPTOP.0, 300)).await;
+    tab.resize(WindowSize { height: 300, ..LAPTOP }).await;
     tab.run("document.querySelector('#apps a').focus()").await;
     tab.run("getSelection().selectAllChildren(document.querySelector('main h1'))").await;
     tab.run("window.focused = document.activeElement; scrollTo(0, 40)").await;

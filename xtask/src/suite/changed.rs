@@ -80,7 +80,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
 ];
 
 /// The module that checks the layout of the sources, and the links of the docs. Any change concerns it.
-const STRUCTURE: &str = "floors";
+const STRUCTURE: &str = "structure";
 /// Files that concern every crate.
 const SETTINGS: &[&str] =
     &["Cargo.toml", "Cargo.lock", ".cargo/", "clippy.toml", "rustfmt.toml", "libs/test-features/"];
@@ -180,18 +180,18 @@ mod tests {
         };
         assert_eq!(
             chosen("nodeagent/gateway/src/a.rs"),
-            "nodeagent/gateway; nodeagent nodeagent/gateway; floors gateway"
+            "nodeagent/gateway; nodeagent nodeagent/gateway; gateway structure"
         );
-        assert_eq!(chosen("tests/tests/sleep/stop.rs"), "tests; tests; floors sleep");
-        assert_eq!(chosen("tests/operator/operator.rs"), "tests/operator; tests tests/operator; floors operator");
+        assert_eq!(chosen("tests/tests/sleep/stop.rs"), "tests; tests; sleep structure");
+        assert_eq!(chosen("tests/operator/operator.rs"), "tests/operator; tests tests/operator; operator structure");
 
         // With a page's whole path here, this file would count as a reader of the page.
         let page = |name: &str| chosen(&format!("docs/{name}.md"));
-        assert_eq!(page("guides/upgrade"), "tests; tests; floors install");
-        assert_eq!(page("guides/access"), "tests; tests; floors logins");
-        assert_eq!(page("design/store"), "; ; floors");
+        assert_eq!(page("guides/upgrade"), "tests; tests; install structure");
+        assert_eq!(page("guides/access"), "tests; tests; logins structure");
+        assert_eq!(page("design/store"), "; ; structure");
         assert!(page("reference/kubernetes-differences").contains("libs/kube-schema proto; "));
-        assert!(chosen("tests/testdata/logins.md").ends_with("; floors logins"));
+        assert!(chosen("tests/testdata/logins.md").ends_with("; logins structure"));
         assert!(chosen("tests/testdata/kubeconfigs.sh").contains(" logins"));
 
         for setting in ["Cargo.toml", "Cargo.lock"] {

@@ -274,7 +274,7 @@ fn step_of(program: &TestBinary, test: &str) -> Step {
         _ if LONG.iter().any(|(owner, start)| *owner == title(program) && test.starts_with(start)) => Step::Long,
         // These tests only read the sources.
         Some("xtask") => Step::Unit,
-        Some("tests") if test.starts_with("floors::") => Step::Unit,
+        Some("tests") if test.starts_with("structure::") => Step::Unit,
         Some("tests") if program.name != chaos::PROGRAM => Step::Clusters,
         Some("tests") if begins_with_one_of(test, CHAOS_OF_EVERY_RUN) => Step::Chaos,
         Some("tests") => Step::MoreChaos,
@@ -350,13 +350,13 @@ mod tests {
     #[test]
     fn a_program_runs_in_the_step_of_its_package() {
         for (dir, name, test, steps) in [
-            ("tests", INTEGRATION, "floors::a", &[Step::Unit][..]),
+            ("tests", INTEGRATION, "structure::a", &[Step::Unit][..]),
             ("tests", INTEGRATION, "bad_input::a", &[Step::Clusters, Step::ClustersOnEtcd]),
             ("tests", "chaos", "faults::f01_a", &[Step::Chaos]),
             ("tests", "chaos", "faults::f17_a", &[Step::MoreChaos]),
             ("tests", INTEGRATION, "sidecars::fleet::a", &[Step::Heavy]),
             ("tests/operator", "operator", "a", &[Step::Clusters]),
-            ("nodeagent/podshim", INTEGRATION, "life::a", &[Step::Node]),
+            ("nodeagent/podshim", INTEGRATION, "lifecycle::a", &[Step::Node]),
             ("minictl", INTEGRATION, "kubectl::a", &[Step::Crates]),
         ] {
             let jobs = of_test(&program(dir, name), test, &Costs::default());

@@ -18,7 +18,8 @@ const FULL: f64 = 0.75;
 /// The weight of a job that only waits. It bounds the number of clusters.
 const MIN_WEIGHT: f64 = 0.12;
 /// A test computes most while it starts its servers. So a job has at least this weight for this long.
-const START: (f64, Duration) = (0.5, Duration::from_secs(2));
+const STARTUP_WEIGHT: f64 = 0.5;
+const STARTUP_PERIOD: Duration = Duration::from_secs(2);
 const POLL_PAUSE: Duration = Duration::from_millis(10);
 
 /// How much may run at the same time.
@@ -89,7 +90,7 @@ fn next(waiting: &[&Job], running: &[(&Job, Duration)], capacity: Capacity) -> O
 }
 
 fn weight(job: &Job, age: Duration) -> f64 {
-    let least = if age < START.1 { START.0 } else { MIN_WEIGHT };
+    let least = if age < STARTUP_PERIOD { STARTUP_WEIGHT } else { MIN_WEIGHT };
     if job.is_idle() { 0.0 } else { job.cost.cores().max(job.min_cores()).max(least) }
 }
 

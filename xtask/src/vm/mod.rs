@@ -57,7 +57,7 @@ const ALL: &[Suite] = &[
     suite(PODSHIM, "containers", &[]),
     suite(PODSHIM, "containers_of_spares", &["--skip", "exchanged_for_a_link"]),
     suite(PODSHIM, "spare", &[]),
-    suite(PODSHIM, "life", &[]),
+    suite(PODSHIM, "lifecycle", &[]),
     suite(PODSHIM, "exec", &[]),
     suite(PODSHIM, "attach", &[]),
     suite(PODSHIM, "users", &[]),
@@ -95,7 +95,7 @@ const SELECTION: &[Suite] = &[
     suite(PODSHIM, LIBRARY, &["cgroup::"]),
     // The skipped test exchanges links for half a minute, and does not depend on the cgroup version.
     suite(PODSHIM, "containers", &["--skip", "exchanged_for_a_link"]),
-    suite(PODSHIM, "life", &[]),
+    suite(PODSHIM, "lifecycle", &[]),
     suite(PODSHIM, "spare", &[]),
     suite(PODSHIM, "users", &[]),
 ];
