@@ -1,5 +1,5 @@
-//! The API server's program for the chaos tests. The variable `FAILPOINTS` plants bugs in it, see `planted.rs`. With
-//! `MINIPOD_STORE_DISK=volatile`, its embedded store loses unsynced writes when the process is killed.
+//! The API server binary for chaos tests. The environment variable `FAILPOINTS` injects bugs. With
+//! `MINIPOD_STORE_DISK=volatile`, the embedded datastore loses unsynced writes when the process is killed.
 
 fn main() -> std::process::ExitCode {
     let _failpoints = fail::FailScenario::setup();

@@ -1,32 +1,39 @@
-//! The API server: stores the cluster's objects, binds pods to nodes, and talks to the nodes' agents.
+//! The API server: stores the cluster's objects, binds pods to nodes, runs the controllers, and talks to the node
+//! agents (minipod's kubelets).
 //!
-//! All lasting state is in the store, so any number of API servers may run. The parts of a server, and the data that
-//! flows between them:
+//! All persistent state is in the datastore (embedded, or an etcd), so any number of API servers can run. Data flows
+//! through a server like this:
 //!
 //! ```text
-//!  etcd ──feed──▶ cache ──Subscription (bounded)──▶ Watch streams, node sessions, routes, namespaces
-//!    ▲             │ Arc<Entry>
-//!    │ txn         ▼
+//!  datastore ──reflector──▶ cache ──▶ watch streams, node sessions, controllers, tasks
+//!    ▲                        │
+//!    │ transactions           ▼
 //!  storage ◀── registry (compare-and-swap) ◀── write chain ◀── gRPC, HTTPS, controllers, tasks
 //!    ▲
-//!    └──────── binding (pods, ledgers and conflict keys in one transaction, by rules) ◀── Scheduling
+//!    └──────── binding ◀── schedulers
 //!
-//!  PodAccess, Images ──OpenStream──▶ session ──▶ agent ──Tunnel──▶ tunnels ──▶ PodAccess, Images
-//!                  └──Relay──▶ the API server that holds the node's session, which does the same
+//!  logs, exec, images ──OpenStream──▶ session ──▶ agent ──tunnel──▶ back to the client
+//!                     └──relay──▶ the API server that has the node's session
 //! ```
 //!
-//! A request passes the crates beside this one in this order: `auth`, then `grpc` or `kubernetes`, then `write` and
-//! `kinds` for a write or `cache` for a read, and at last `storage`. This crate joins them:
+//! - The *write chain* applies defaults, admission and validation to every write.
+//! - A *binding* assigns pods to nodes. The same transaction updates each node's resource ledger, and the conflict keys
+//!   that keep concurrent bindings from violating inter-pod rules.
+//! - A *session* is the long-lived stream between a node agent and an API server.
+//! - A *tunnel* is an extra stream that an agent opens to serve one request.
 //!
-//! | module | what it does |
+//! A request passes through the sibling crates in this order: `auth`, then `grpc` or `kubernetes`, then `write` and
+//! `kinds` for a write or `cache` for a read, and finally `storage`. This crate wires them together:
+//!
+//! | module | purpose |
 //! |---|---|
-//! | `program` | reads the flags |
-//! | `serve` | opens the store and the ports, and starts the tasks |
-//! | `tasks` | the background work, such as noticing silent nodes and emptying deleted namespaces |
-//! | `problems` | keeps the list of problems, and shows each user a part of it |
-//! | `controller_manager` | runs the controllers on their queues, and performs the plans for Deployments and the like |
+//! | `program` | parses the flags and runs the server |
+//! | `serve` | opens the datastore and the ports, and starts everything else |
+//! | `controller_manager` | work queues, leader election and the workload controllers |
+//! | `tasks` | other background work, such as node monitoring and namespace deletion |
+//! | `problems` | maintains the list of persistent failures behind `minictl problems` and alerts |
 //!
-//! Each watch and each session has a task of its own. A tunnel and a relay have one for each direction.
+//! Each watch and each session runs in its own tokio task. Tunnels and relays have one per direction.
 #![forbid(unsafe_code)]
 
 pub mod controller_manager;

@@ -1,4 +1,4 @@
-//! The program `minipod-apiserver`. The program `minipod` runs the same code.
+//! Entry point of `minipod-apiserver`. The multi-call binary `minipod` runs the same code.
 #![forbid(unsafe_code)]
 
 #[global_allocator]

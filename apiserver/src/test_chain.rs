@@ -1,4 +1,5 @@
-//! For tests of single controllers: a write chain over an embedded store, without ports and without other tasks.
+//! A fixture for testing single controllers: the API server's write path on an embedded datastore, without listeners or
+//! other tasks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -60,7 +61,7 @@ impl TestChain {
     }
 }
 
-/// Waits for a condition. The time limit only ends a hang.
+/// Waits for a condition. The timeout only guards against hangs.
 pub async fn until(holds: impl Fn() -> bool) {
     let wait = async {
         while !holds() {

@@ -1,4 +1,5 @@
-//! Tests of alarms with a real etcd and receivers on loopback. `apiserver/alarms` has the rules in virtual time.
+//! Tests of alert delivery, with a real etcd and receivers on loopback. `apiserver/alarms` tests the rules in virtual
+//! time.
 
 #[allow(dead_code, reason = "the tests of clusters use the rest")]
 #[path = "../../tests/src/alarm_receiver.rs"]
@@ -40,7 +41,7 @@ fn webhook() -> Json {
     json!({"format": "Alertmanager", "groupSeconds": 1, "clusterName": "home"})
 }
 
-/// Makes a problem that needs no node, and that counts at once.
+/// Causes a problem that needs no node and is reported immediately.
 async fn fail_job(server: &Server) {
     let pod = "{restartPolicy: Never, containers: [{name: a, image: a}]}";
     let text =
@@ -75,7 +76,7 @@ async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
     away.set_behavior(ReceiverBehavior::Answering("404 No".into(), format!("Cannot POST {}", away.url())));
     cluster.server.until_cache_is_filled().await;
     fail_job(&cluster.server).await;
-    // These targets hear only of their namespace, and so not of each other's failures.
+    // These targets are limited to their namespace, so they get no alerts about each other's failures.
     for (name, receiver) in [("a-hanging", &hanging), ("away", &away), ("good", &good)] {
         let mut spec = webhook();
         spec["namespaces"] = json!(["default"]);
@@ -134,7 +135,7 @@ async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
     chat.until_transition("StoreDown", false).await;
     assert!(alive.requests().len() <= calls + 1, "only a call that was under way may arrive");
     etcd.run();
-    // The next process must send the end.
+    // The restarted server must send the resolved notification.
     server.stop().await;
     let _server = Server::start(hasty).await;
     chat.until_transition("StoreDown", true).await;

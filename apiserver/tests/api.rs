@@ -380,7 +380,7 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
     assert!(matches!(error, StoreError::Unavailable { .. }), "nothing was sent: {error}");
 }
 
-/// A feed that missed the deletion would leave the cache with a deleted object, and behind the store's revision.
+/// A watch that missed the deletion would leave the cache with a deleted object, and behind the store's revision.
 #[tokio::test]
 async fn a_store_watch_sees_a_deletion_at_the_compaction_revision() {
     let etcd = Etcd::start();
@@ -489,7 +489,7 @@ async fn a_namespace_that_is_let_go_still_waits_for_its_pods() {
     };
     objects.patch(release).await.expect("let go");
 
-    // No agent ends the pod, so the namespace must stay.
+    // No agent terminates the pod, so the namespace must stay.
     objects.get(get("Namespace", "", "team")).await.expect("it has a pod");
     let mut force = delete("Pod", "team", "a");
     force.grace_period_seconds = Some(0);
@@ -772,7 +772,7 @@ async fn an_upgrade_ends_no_pod_whose_owner_is_missing() {
     }
 }
 
-/// The ranges that a server gives to a node that registers: its part, the pods' range, and the API's address.
+/// What a server assigns to a registering node: its pod CIDR, the cluster CIDR, and the API's address.
 async fn ranges_for(server: &Server, name: &str) -> String {
     let answer = support::register(server, support::node(name, "1", "1Gi", "10")).await;
     format!("{} {} {}", answer.pod_cidr, answer.cluster_cidr, answer.api_servers.expect("servers").service_address)
@@ -792,7 +792,7 @@ async fn all_servers_work_with_the_settings_in_the_store() {
     let joined = Server::start(without_flags()).await;
     assert_eq!(ranges_for(&joined, "b").await, "10.99.1.0/24 10.99.0.0/20 10.96.0.1");
 
-    // A range that has no place for the nodes is ignored. Another flag takes effect on the running servers too.
+    // A range that does not cover the nodes' subnets is ignored. Another flag takes effect on the running servers too.
     let mut strict = config(&etcd);
     strict.settings.values.pod_security = Level::Restricted;
     strict.settings.named.remove(&Setting::ServiceCidr);

@@ -177,8 +177,8 @@ async fn ten_binders_never_bind_twice_and_never_overcommit() {
     };
     let (mut seen, ()) = tokio::join!(futures_util::future::join_all(binders), deletions);
     let took = began.elapsed();
-    // Some deletions may have freed room on a node that all clients had already skipped as full. One more client fills
-    // it.
+    // Some deletions may have freed capacity on a node that all clients had already skipped as full. One more client
+    // fills it.
     seen.push(bind_all(server, items.clone(), 99).await);
 
     let acked: usize = seen.iter().filter_map(|codes| codes.get(&Code::Bound)).sum();

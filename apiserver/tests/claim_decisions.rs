@@ -1,4 +1,5 @@
-//! Table tests of the decisions about claims' data.
+//! Table-driven tests of the decisions about PVC data: moves, restores, and failover to a standby copy (a replica on a
+//! second node). A *spare* is a replaced copy that is retained for a while.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -452,7 +453,7 @@ fn pods_templates_and_sidecars_name_images() {
     assert_eq!(named_among(&world, named.into_iter().chain(others).map(str::to_owned).collect()), named);
 }
 
-/// Changes the record as a whole "move", "restore" or "undo" does. A "failed undo" ends after its hold.
+/// Changes the record as a whole "move", "restore" or "undo" does. A "failed undo" stops after locking the PVC.
 fn change(claim: &mut Claim, sort: &str, node: &str) {
     let epoch = claim.data().last_epoch + 1;
     let hold = Hold { by: format!("{sort} {epoch}"), node: node.into(), epoch, ..Hold::default() };

@@ -1,4 +1,4 @@
-//! The decisions about the size and the age of a claim with a standby copy.
+//! Tests of resizing a PVC that has a standby copy (a replica on a second node), and of that copy's age.
 
 use minipod_apiserver_claim_data::decide::{
     disk::{ResizeFailure, is_standby_old, record_size},

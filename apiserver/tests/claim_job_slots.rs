@@ -1,4 +1,4 @@
-//! The places and the turns of the jobs on claims.
+//! Tests of the concurrency slots and the locks for jobs on PVC data, such as moves and backups.
 
 use std::iter::from_fn;
 

@@ -1,4 +1,4 @@
-//! Tests of PersistentVolumeClaims, with a real etcd. A claim's data lies on one node, so all its pods must be bound
+//! Tests of PersistentVolumeClaims, with a real etcd. A claim's data is on one node, so all its pods must be bound
 //! there, whichever nodes the schedulers propose. A deleted claim must disappear only when no pod uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,7 +169,7 @@ async fn a_claim_for_one_pod_has_one_at_a_time_whoever_binds() {
         let (code, why) = bind(servers[1], vec![item(&next, home)], Mode::Each).await.remove(0);
         assert!(code == Code::NoFit && why.contains(&expected_reason), "{code:?}: {why}");
 
-        // The claim must become free when its pod has ended, and also when the pod is deleted.
+        // The claim must become free when its pod has terminated, and also when the pod is deleted.
         if round == 0 {
             let found = servers[0].objects().await.get(get("Pod", "default", user.name())).await.expect("there");
             let mut ended = Pod::try_from(found.into_inner()).expect("a pod");
@@ -200,7 +200,7 @@ async fn a_pod_that_names_its_node_is_there_at_once_and_never_overcommits_it() {
         pod.spec_mut().node_name = node.into();
         create(pod)
     };
-    // Ten concurrent requests for a node that has room for four of the pods. The node is unschedulable, but this
+    // Ten concurrent requests for a node that has capacity for four of the pods. The node is unschedulable, but this
     // applies only to schedulers.
     let attempts = (0..10).map(|number| {
         let request = on(pod(&format!("p{number}"), "1", "1Mi"), "a");
@@ -319,7 +319,7 @@ async fn a_claim_is_had_by_a_gang_as_a_whole_and_goes_with_its_last_pod() {
     }
     until_gone(server, "PersistentVolumeClaim", "default", "data").await;
 
-    // The protection finalizer holds no claim that is unused.
+    // The protection finalizer does not block the deletion of an unused PVC.
     let mut foreign = claim("data");
     foreign.meta_mut().finalizers = vec!["kubernetes.io/pvc-protection".into()];
     server.objects().await.create(create(foreign)).await.expect("created");

@@ -1,6 +1,8 @@
-//! Images that belong to the cluster, with a real etcd. The test plays the agents.
+//! Tests of cluster images (uploaded with `minictl image load` and replicated among nodes), with a real etcd. The test
+//! simulates the agents.
 //!
-//! A blob is one hex digit repeated, and its digest is that digit 64 times. So a list of blobs is a word such as `123`.
+//! A blob is one hex digit repeated, and its digest is that digit 64 times. So a list of blobs is a string such as
+//! `123`.
 
 use std::{
     collections::BTreeSet,

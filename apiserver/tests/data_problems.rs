@@ -1,5 +1,5 @@
-//! Tests that the facts about snapshots, certificates, the store and full claims reach the list of problems. The crate
-//! `minipod_apiserver_problems` tests the rules.
+//! Tests that failing snapshots, expired certificates, a full datastore and full PVCs are reported as problems. The
+//! crate `minipod_apiserver_problems` tests the rules.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use crate::{
     support::{Cluster, Etcd, Server, config, create, eventually, get, node, register},
 };
 
-/// Whether a problem's id begins with `id`, as `is_wanted` says. The error has the list.
+/// Checks that a problem whose id starts with `id` is listed if and only if `is_wanted`. The error contains the list.
 async fn lists(server: &Server, id: &str, is_wanted: bool) -> Result<(), String> {
     let list = ProblemsClient::new(server.channel().await).list(ListProblemsRequest::default()).await;
     let list = list.map_err(|status| status.to_string())?.into_inner();

@@ -1,5 +1,5 @@
-//! Tests of the stages of encryption and of the peers in the table of routes, with a real etcd. The test plays the
-//! nodes' agents.
+//! Tests of the stages in which WireGuard encryption between nodes is enabled, and of the peers in the route table.
+//! They use a real etcd and simulated node agents.
 
 use minipod_apiserver_cache::ReplicaSummary;
 use minipod_apiserver_storage::{KeyWrite, Storage, keys};

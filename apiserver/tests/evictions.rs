@@ -125,7 +125,7 @@ async fn evictions_at_once_never_overdraw_a_budget() {
     let ending = evicted[0].meta().name.clone();
     let updated = set_ready(server, &ending, false).await;
     assert!(updated.condition_true("DisruptionTarget"));
-    // A pod that is already ending may be evicted again. This must not count against the budget again.
+    // A pod that is already terminating may be evicted again. This must not count against the budget again.
     server.objects().await.evict(evict(&ending)).await.expect("it goes anyway");
     second.stop().await;
 }
@@ -258,7 +258,7 @@ async fn preemption_marks_with_grace_and_says_why() {
     assert_eq!(nominated().await, "n");
 
     // The preemption has nominated the node `n` for the waiting pod. Another scheduler does not know this, and preempts
-    // for the same pod on `m`. The server must refuse this request and must not end its victim.
+    // for the same pod on `m`. The server must refuse this request and must not evict its victim.
     let other = running(server, "other").await;
     let victims = vec![Victim { namespace: "default".into(), pod: "other".into(), uid: other.uid().into() }];
     let late = PreemptRequest { victims: victims.clone(), nominees: vec![nominee("m", "")], ..request.clone() };
@@ -286,7 +286,7 @@ async fn preemption_marks_with_grace_and_says_why() {
         assert_eq!(nominated().await, left, "{outdated}");
     }
 
-    // A victim that is already ending is not an error.
+    // A victim that is already terminating is not an error.
     let again = PreemptRequest { nominees: vec![], ..request };
     assert!(scheduling.preempt(again).await.expect("done").into_inner().failures.is_empty());
 
@@ -321,7 +321,7 @@ async fn sidecar_rollouts_and_evictions_share_a_budget() {
         running(server, &format!("p{at}")).await;
     }
     server.objects().await.create(create(budget("web", LEAST))).await.expect("created");
-    // No agent reports, so each release keeps its first pod on trial.
+    // No agent reports, so each rollout keeps observing its first pod.
     let release = async |number: usize| {
         let spec = json!({
             "selector": {}, "attach": "Running", "required": true, "rollout": {"deadlineSeconds": 3600},

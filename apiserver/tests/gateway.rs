@@ -1,4 +1,5 @@
-//! Tests of the gateway's table, with a real store. The test plays the nodes' agents, and no gateway runs.
+//! Tests of the routing table for the ingress gateway, with a real datastore and simulated node agents. No gateway
+//! runs.
 
 use std::{
     collections::BTreeMap,
@@ -99,7 +100,7 @@ impl Agent {
     }
 }
 
-/// Creates an object. Returns the warnings of the answer.
+/// Creates an object. Returns the warnings of the response.
 pub async fn add(server: &Server, object: Json) -> String {
     let object = manifest::parse(&object.to_string()).expect("a manifest").remove(0);
     let answer = server.objects().await.create(create(object)).await.expect("the object is created");
@@ -156,7 +157,7 @@ pub fn with(mut object: Json, field: &str, value: Json) -> Json {
     object
 }
 
-/// An Ingress that leads a host to the port 80 of the Service `web`.
+/// An Ingress that routes a host to the port 80 of the Service `web`.
 pub fn ingress(key: &str, host: &str) -> Json {
     let path =
         json!({"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "web", "port": {"number": 80}}}});

@@ -1,5 +1,5 @@
-//! Tests of the API server's secure port, which demands TLS and a login: which clients it accepts, and what they may
-//! do.
+//! Tests of the API server's secure port, which requires TLS and authentication: which clients it accepts, and what
+//! they may do.
 
 #[path = "access/mod.rs"]
 mod access;
@@ -59,7 +59,7 @@ impl SecureCluster {
         let cluster = cluster.await;
         let pki = cluster.server.pki.wait().await;
 
-        // The server checks the login of a node only with a filled cache.
+        // The server can authenticate a node only once its cache has synced.
         cluster.server.until_cache_is_filled().await;
         let authority = CertificateAuthority::from_pem(&pki.shared.authority_certificate, &pki.shared.authority_key);
         let address = cluster.server.secure.expect("a secure port");
@@ -153,7 +153,7 @@ async fn a_connection_without_tls_learns_what_to_do() {
     let plain = Channel::from_shared(format!("http://{}", secure.address)).expect("an address").connect().await;
     let refused = list_pods(plain.expect("a connection")).await.expect_err("no TLS");
     assert!(refused.message().contains("use https://"), "{refused}");
-    // The opposite mistake, TLS at the plain port, must give a helpful error too.
+    // The opposite mistake, TLS at the plaintext port, must give a helpful error too.
     let plain = format!("https://{}", secure.cluster.server.address);
     let channel = Credentials::none(secure.trust()).channel(&plain, |endpoint| endpoint).expect("a channel");
     let refused = list_pods(channel).await.expect_err("no TLS there");
@@ -203,7 +203,7 @@ async fn a_user_without_roles_learns_which_role_would_help() {
     let answer = IdentitiesClient::new(eve()).can_i(question.clone()).await.expect("an answer").into_inner();
     assert!(!answer.allowed && answer.reason.contains("cannot delete pods"), "{answer:?}");
 
-    // Asking about another user's rights needs a right of its own, which eve lacks.
+    // Querying another user's permissions is itself a permission, which eve lacks.
     let about = CanIRequest { user: "admin".into(), groups: vec![MASTERS.into()], ..question };
     let refused = IdentitiesClient::new(eve()).can_i(about.clone()).await.expect_err("not for eve");
     assert_eq!(refused.code(), Code::PermissionDenied);

@@ -1,4 +1,4 @@
-//! Tests of the stored last lines of failed releases, with a real etcd.
+//! Tests of the last log lines that are stored when a rollout fails, with a real etcd.
 
 use minipod_apiserver_pki::keyring::{Key, SharedKeyring};
 use minipod_apiserver_storage::{Encryption, KeyWrite, Storage};
@@ -12,7 +12,7 @@ const LINES: &[u8] = b"the password hunter2 is wrong";
 async fn lines_are_deleted_with_their_rollout_failure_and_encrypted_like_secrets() {
     let etcd = Etcd::start();
     let store = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
-    // The verdict has ended while no API server ran.
+    // The rollout failure was cleared while no API server was running.
     store.put(vec![KeyWrite::Put(KEY.into(), LINES.to_vec())]).await.expect("written");
     assert_eq!(store.get_confidential(KEY).await.expect("read").as_deref(), Some(LINES));
     let server = Server::start(config(&etcd)).await;

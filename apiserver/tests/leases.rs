@@ -1,8 +1,8 @@
-//! Tests how the API server moves a pod off a lost node. The test plays the node agents.
+//! Tests how the API server moves a pod off a lost node. The test simulates the node agents.
 //!
 //! A pod that may move runs only while its node has a *lease* for it, a permission with a time limit. When the node is
-//! silent and the lease is over, the server *moves* the pod: it replaces it with a new pod of the same name. Version
-//! 0.1.0 had no leases, so pods that it has stored or that its agents run must not move.
+//! unreachable and the lease has expired, the server *moves* the pod: it replaces it with a new pod of the same name.
+//! Version 0.1.0 had no leases, so pods that it has stored or that its agents run must not move.
 
 use std::time::Duration;
 
@@ -53,8 +53,8 @@ async fn lease(server: &Server, boot_id: &str, pods: &[&Pod]) -> LeaseGrant {
     }
 }
 
-/// Registers two more nodes again and again. The server moves pods only while it hears from at least half of all nodes,
-/// and the test's other two nodes are silent.
+/// Keeps registering two more nodes. Pods move only while at least half of all nodes are reachable, and the test's
+/// other two are not.
 async fn keep_half_reachable(server: &Server) {
     loop {
         for name in ["heard-1", "heard-2"] {

@@ -1,4 +1,5 @@
-//! A node's ledger follows the node, also through an API server that has missed a change.
+//! Tests that a node's resource ledger (the record of its capacity and usage) stays correct when an API server has
+//! missed a change.
 
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::{Storage, keys, ledger::Ledger};

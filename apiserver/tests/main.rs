@@ -1,4 +1,4 @@
-//! The integration tests of the API server. They are modules of one program, because each program takes long to link.
+//! The API server's integration tests. They share one binary, because linking is slow.
 
 // Helpers.
 mod support;

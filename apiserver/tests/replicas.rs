@@ -24,7 +24,7 @@ struct Member {
     child: Option<Child>,
 }
 
-/// The three servers. Dropping this value ends them, even if the test fails.
+/// The three servers. Dropping this value kills them, even if the test fails.
 struct Servers {
     root: TempDir,
     peers: String,
@@ -78,7 +78,7 @@ impl Servers {
         child.wait().expect("ended");
     }
 
-    /// Sends SIGTERM and waits until the process has ended.
+    /// Sends SIGTERM and waits until the process has exited.
     async fn terminate(&mut self, index: usize) {
         let mut child = self.members[index].child.take().expect("it runs");
         let kill_status = Command::new("kill").args(["-TERM", &child.id().to_string()]).status().expect("kill runs");
@@ -168,7 +168,7 @@ fn name_of(object: &Object) -> Option<String> {
     pod.metadata.as_ref().map(|meta| meta.name.clone())
 }
 
-/// Follows all pods from a revision on and sends the name of each added pod. When a stream ends, it continues at the
+/// Watches all pods from a revision on and sends the name of each added pod. When a stream ends, it continues at the
 /// next server.
 async fn follow(clients: Vec<ObjectsClient<Channel>>, mut revision: i64, added: mpsc::UnboundedSender<String>) {
     for mut client in clients.into_iter().cycle() {
@@ -254,7 +254,7 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
     }
     follower.abort();
 
-    // A server without a majority must report that it does not serve, even when nothing is written.
+    // A server without quorum must report that it does not serve, even when nothing is written.
     servers.until_health_is(0, ServingStatus::Serving).await;
     servers.kill(1);
     servers.kill(2);

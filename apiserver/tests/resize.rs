@@ -1,6 +1,6 @@
-//! Tests of resizing a running pod, with a real etcd. A request (a *wish*) changes the CPU or memory in the pod's spec.
-//! If the node has room, the API server *grants* it: it allocates the new amounts in the node's *ledger*, the store's
-//! record of used resources. Otherwise the request stays pending.
+//! Tests of in-place pod resize, with a real etcd. A request changes the CPU or memory in the pod's spec. If the node
+//! has capacity, the API server *grants* it by allocating the new amounts in the node's resource ledger. Otherwise the
+//! request stays pending.
 
 use crate::support::*;
 use minipod_proto::Resource as _;
@@ -29,7 +29,7 @@ async fn bind(server: &Server, pod: &Pod, node: &str) -> (Code, String) {
     (result.code(), result.message)
 }
 
-fn wish(name: &str, cpu: &str) -> ResizeRequest {
+fn cpu_resize(name: &str, cpu: &str) -> ResizeRequest {
     let requests = [("cpu".to_owned(), cpu.to_owned())].into();
     let resources = Some(ResourceRequirements { requests, ..ResourceRequirements::default() });
     ResizeRequest {
@@ -41,11 +41,11 @@ fn wish(name: &str, cpu: &str) -> ResizeRequest {
 }
 
 async fn resize(server: &Server, name: &str, cpu: &str) -> Pod {
-    let resized = server.objects().await.resize(wish(name, cpu)).await.expect("resized").into_inner();
+    let resized = server.objects().await.resize(cpu_resize(name, cpu)).await.expect("resized").into_inner();
     Pod::try_from(resized).expect("a pod")
 }
 
-/// Three texts about a pod's resize: why it is pending (empty if it is not), the CPU in the spec, and the allocated
+/// Three strings about a pod's resize: why it is pending (empty if it is not), the CPU in the spec, and the allocated
 /// CPU.
 fn resize_state(pod: &Pod) -> (String, String, String) {
     let reason = pod.condition(PENDING).map(|condition| condition.reason.clone()).unwrap_or_default();
@@ -135,7 +135,7 @@ async fn a_resize_is_granted_deferred_or_infeasible() {
     assert!(fits(server, "x6", "1500m").await);
     for dry_run in [true, false] {
         let never =
-            server.objects().await.resize(ResizeRequest { dry_run, ..wish("a", "5") }).await.expect_err("large");
+            server.objects().await.resize(ResizeRequest { dry_run, ..cpu_resize("a", "5") }).await.expect_err("large");
         assert_eq!(never.code(), Grpc::PermissionDenied, "{never}");
         assert!(never.message().contains("node didn't have enough allocatable resources: cpu"), "{never}");
     }
@@ -148,7 +148,7 @@ async fn a_resize_is_granted_deferred_or_infeasible() {
 /// Continues with the pod `a`, which has 1 CPU on a node with 1.5 free CPUs.
 async fn pod_level_resources_are_granted_alike(server: &Server) {
     let resize = async |cpu: &str| {
-        let mut request = wish("a", cpu);
+        let mut request = cpu_resize("a", cpu);
         request.resources = request.containers.remove(0).resources;
         let pod = Pod::try_from(server.objects().await.resize(request).await?.into_inner()).expect("a pod");
         let reason = pod.condition(PENDING).map(|condition| condition.reason.clone()).unwrap_or_default();
@@ -194,7 +194,7 @@ async fn a_pending_resize_of_a_container_without_requests_uses_no_capacity() {
     assert_eq!(bind(server, &two, "n").await.0, Code::Bound);
     assert_eq!(resize_state(&resize(server, "two", "9").await), strings(DEFERRED, "9", "1"));
 
-    let mut second = wish("two", "3");
+    let mut second = cpu_resize("two", "3");
     second.containers[0].name = "idle".into();
     let wished = server.objects().await.resize(second).await.expect("resized").into_inner();
     assert_eq!(resize_state(&Pod::try_from(wished).expect("a pod")), strings(DEFERRED, "9", "1"));
@@ -251,23 +251,23 @@ async fn invalid_resizes_are_refused() {
     let server = &cluster.server;
     let made = create_pod(server, pod("a", "1", "1Mi")).await;
     let mut objects = server.objects().await;
-    let uid = ResizeRequest { uid: "another".into(), ..wish("a", "2") };
-    let stale = ResizeRequest { resource_version: "1".into(), ..wish("a", "2") };
-    let nobody = ResizeRequest { containers: Vec::new(), ..wish("a", "2") };
+    let uid = ResizeRequest { uid: "another".into(), ..cpu_resize("a", "2") };
+    let stale = ResizeRequest { resource_version: "1".into(), ..cpu_resize("a", "2") };
+    let nobody = ResizeRequest { containers: Vec::new(), ..cpu_resize("a", "2") };
 
     for (request, code, part) in [
-        (wish("b", "2"), Grpc::NotFound, "default/b"),
+        (cpu_resize("b", "2"), Grpc::NotFound, "default/b"),
         (uid, Grpc::FailedPrecondition, "uid"),
         (stale, Grpc::Aborted, "revision"),
         (nobody, Grpc::InvalidArgument, "containers: Required value"),
-        (wish("a", "-2"), Grpc::InvalidArgument, "spec.containers[0].resources.requests.cpu"),
+        (cpu_resize("a", "-2"), Grpc::InvalidArgument, "spec.containers[0].resources.requests.cpu"),
     ] {
         let status = objects.resize(request).await.expect_err(part);
         assert_eq!(status.code(), code, "{status}");
         assert!(status.message().contains(part), "{status}");
     }
 
-    let dry = ResizeRequest { dry_run: true, ..wish("a", "2") };
+    let dry = ResizeRequest { dry_run: true, ..cpu_resize("a", "2") };
     let answer = Pod::try_from(objects.resize(dry).await.expect("fine").into_inner()).expect("a pod");
     assert_eq!(resize_state(&answer).1, "2");
 

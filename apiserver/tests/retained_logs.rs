@@ -1,4 +1,4 @@
-//! The search for gone pods, among nodes that cannot answer it.
+//! Tests the search for the retained logs of deleted pods when nodes cannot respond.
 
 use minipod_proto::{
     features,

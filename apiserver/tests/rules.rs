@@ -43,7 +43,7 @@ mod ruled_pods;
 /// The delay with which the second server sees changes in the store. It is many times longer than a binding takes.
 const LATE: Duration = Duration::from_millis(150);
 
-/// Starts a proxy to the store. It passes requests on at once but delays all answers, and so all changes.
+/// Starts a proxy to the store. It passes requests on at once but delays all responses, and so all changes.
 async fn start_delaying_proxy(target: String, late: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("its address").to_string();
@@ -324,7 +324,7 @@ async fn a_gang_breaks_no_rule_and_its_own_order_counts() {
     let mut servers = pair.schedulings().await;
     let flock = |n: usize| with_affinity(labelled(&format!("g{n}"), "gang"), "gang", "zone");
     let gang = [pair.create(flock(0)).await, pair.create(flock(1)).await, pair.create(flock(2)).await];
-    // The gang's affinity demands one zone, but this proposal uses two. The server must refuse it, although it could
+    // The gang's affinity requires one zone, but this proposal uses two. The server must refuse it, although it could
     // bind each pod alone.
     let items = vec![item(&gang[0], "a1"), item(&gang[1], "a2"), item(&gang[2], "b1")];
     let codes: Vec<Code> = bind(&mut servers[0], items, 1).await.iter().map(BindResult::code).collect();

@@ -1,7 +1,8 @@
-//! Tests of the API server's connections to nodes, with a real etcd. The test plays the node's agent.
+//! Tests of the API server's connections to nodes, with a real etcd. The test simulates the node's agent.
 //!
-//! A *session* is the stream on which an agent receives its pods and sends reports. A *tunnel* is a further stream that
-//! the agent opens to serve one request of a user, such as for logs. A server that does not have the node's session
+//! A *session* is the stream on which an agent receives its pods and sends reports. A *tunnel* is an additional stream
+//! that the agent opens to serve one request of a user, such as for logs. A server that does not have the node's
+//! session
 //! *relays* such a request to the server that has it.
 
 use std::time::Duration;
@@ -581,7 +582,7 @@ async fn a_silent_node_is_marked_and_comes_back() {
     assert_eq!(results[0].code(), Code::Bound, "{results:?}");
     let back = until_event(server, "n1", "NodeConnected").await;
     assert!(back.contains("connected again"), "{back}");
-    // The agent does not know that it counted as silent. It still reports that the node is ready since the agent's
+    // The agent does not know that it was marked unreachable. It still reports that the node is ready since the agent's
     // start.
     let mut own = node("n1", "4", "4Gi", "10").status().clone();
     own.set_condition("Ready", "True", "AgentReady", "", minipod_proto::v1::Time::from_unix(1, 0));
@@ -611,7 +612,7 @@ async fn the_only_server_writes_nothing_while_its_node_is_idle() {
     let etcd = Etcd::start();
     let store = minipod_apiserver::serve::StoreBackend::Embedded(dir.path().join("store"));
 
-    // With this grace, a summary is due every second.
+    // With this grace period, the server's list of connected nodes is due to be written every second.
     let node_grace = Duration::from_secs(3);
     let server = Server::start(minipod_apiserver::serve::Config { store, node_grace, ..config(&etcd) }).await;
     register(&server, node("n1", "4", "4Gi", "10")).await;
@@ -641,7 +642,7 @@ async fn a_node_with_heartbeats_is_ready_whoever_marks_it_unreachable() {
     let mut agent = Agent::connect(server, "n1").await;
     agent.snapshot().await;
 
-    // Mark the node as silent, as another server does when it has not heard from the node in time.
+    // Mark the node as unreachable, as another server does when it has not heard from the node in time.
     let mut marked = stored_node(server, "n1").await;
     marked.metadata.get_or_insert_default().resource_version.clear();
     marked.status_mut().set_condition("Ready", "Unknown", "NodeSilent", "", minipod_proto::v1::Time::default());
@@ -796,7 +797,7 @@ async fn logs_exec_and_images_ride_on_tunnels() {
     );
 }
 
-/// Breaks off the upload of an image. The agent must be able to tell this from the end of a complete image.
+/// Aborts the upload of an image. The agent must be able to tell this from the end of a complete image.
 async fn break_a_load_off(server: &Server, agent: &mut Agent) {
     let mut images = ImagesClient::new(server.channel().await);
     let (upload, pieces) = mpsc::channel(4);
@@ -1052,7 +1053,7 @@ async fn a_cluster_that_has_forgotten_its_nodes_gives_them_their_ranges_again() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_machines_of_one_name_do_not_take_the_node_from_each_other() {
-    // An agent counts as gone when it has been silent for two thirds of this time.
+    // An agent counts as disconnected after two thirds of this time without a heartbeat.
     let cluster = Cluster::with(|config| config.node_grace = Duration::from_secs(9)).await;
     let mut nodes = cluster.server.nodes().await;
     let machine = |id: &str| {

@@ -1,4 +1,4 @@
-//! Tests of PersistentVolumes in the control plane. The tests play the scheduler, the agents and the driver's helpers.
+//! Tests of PersistentVolumes in the control plane. The tests simulate the scheduler, the agents and the CSI sidecars.
 
 use minipod_proto::{
     Resource, claims, features, manifest, node_loss,
@@ -270,8 +270,8 @@ async fn claims_that_come_at_once_get_a_free_volume_each_from_two_servers() {
     until(server, CLAIMS, "PersistentVolume", "claimRef").await;
 }
 
-/// Each call of the webhook waits for 30 s. If the controllers shared their places, these calls would hold them for
-/// longer than the test waits.
+/// Each call of the webhook waits for 30 s. If the controllers shared their worker slots, these calls would hold them
+/// for longer than the test waits.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hanging_webhook_for_ephemeral_claims_delays_no_other_controller() {
     let cluster = start().await;

@@ -54,8 +54,8 @@ async fn stored_pods(cluster: &Cluster) -> BTreeMap<String, (i64, String)> {
     stored_pods
 }
 
-/// Compares the servers' answers with the store. Every pod that a server has acknowledged must be there, with the same
-/// uid and revision.
+/// Compares the servers' responses with the store. Every pod that a server has acknowledged must be there, with the
+/// same uid and revision.
 fn assert_stored(
     stored_pods: &BTreeMap<String, (i64, String)>,
     names: &[(String, String)],
@@ -223,7 +223,8 @@ async fn when_the_store_goes_away_every_call_has_one_end() {
         let pod = pod(&names[index].1, "1m", "1Mi");
         async move { (index, api.create(create(pod)).await.map(tonic::Response::into_inner)) }
     };
-    // The last call begins after the store's end, so it fails even if the server has finished all others by then.
+    // The last call begins after the datastore has stopped, so it fails even if the server has finished all others by
+    // then.
     let last = names.len() - 1;
     for index in 0..last {
         calls.spawn(call(index));

@@ -1,4 +1,4 @@
-//! Gathers the inputs of an autoscaler from the nodes and the metrics adapters, and makes its plan.
+//! Plans for HorizontalPodAutoscalers, after collecting their metrics from the nodes and the metrics adapters.
 
 use futures_util::future::join_all;
 use minipod_component_base::lock;
@@ -19,7 +19,8 @@ impl Controllers {
         let (usage, answers) = tokio::join!(self.usage_of(namespace, needs.measured_pods), reads);
         inputs.usage = usage;
         inputs.answers = needs.queries.into_iter().zip(answers).collect();
-        // The write of the scale fails if the workload has changed since this read, and the measurements take long.
+        // Read the scale last: collecting metrics is slow, and the update fails if the workload changes after this
+        // read.
         inputs.custom_scale = self.custom_scale(namespace, key).await;
 
         let mut histories = lock(&self.histories);

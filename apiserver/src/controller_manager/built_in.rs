@@ -1,5 +1,6 @@
-//! The objects that every cluster has, apart from cluster roles and from objects that follow the API servers' keys and
-//! addresses. An API server creates the missing ones at its start, and the Services after each deletion.
+//! The built-in objects of every cluster, except for the default roles and the objects derived from the API servers'
+//! keys and addresses. An API server creates missing ones at startup, and recreates the Services whenever they are
+//! deleted.
 
 use minipod_api_types::inactive::DEFAULT_SERVICE_CIDR;
 use minipod_apiserver_kinds::BUILT_IN_CLASSES;
@@ -16,7 +17,7 @@ pub(super) const SERVICES: [&str; 2] = [API_SERVICE, "kube-system/kube-dns"];
 /// The address at which pods reach the DNS server of their node.
 const NAMESERVER: &str = "169.254.76.53";
 
-/// The built-in objects of a cluster with this range of Services.
+/// The built-in objects of a cluster with this Service CIDR.
 pub(super) fn objects(services: ServiceRange) -> Vec<Object> {
     let mut all = vec![
         (Kind::StorageClass, storage_class()),
@@ -73,8 +74,8 @@ fn api_service() -> Json {
     json!({"metadata": metadata, "spec": {"ports": ports}})
 }
 
-/// Charts use this Service's name as their nameserver. Each node has its own DNS server, so the name leads straight to
-/// that server, and takes no cluster IP.
+/// Helm charts use this Service's name as their nameserver. Each node runs its own DNS server, so the name resolves
+/// directly to that server and needs no cluster IP.
 fn dns_service() -> Json {
     let ports = json!([{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "dns-tcp", "port": 53}]);
     json!({

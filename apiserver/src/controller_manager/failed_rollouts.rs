@@ -1,4 +1,5 @@
-//! Says when the [`last_lines`] of a failed release are stored and deleted.
+//! Stores and deletes the last log lines ([`last_lines`]) of the pod that made a guarded rollout fail. A guarded
+//! rollout is a Deployment update that observes each new pod and rolls back on failure.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use minipod_proto::{Kind, v1::Object};
 use super::Controllers;
 
 impl Controllers {
-    /// Runs before each plan. The plan that fails a release deletes no pod, so the pod is still there.
+    /// Runs before each plan. The plan that marks a rollout as failed deletes no pods, so the pod still exists.
     pub(super) async fn keep_last_lines(&self, task: &ControllerTask) {
         let ControllerTask::Control(Kind::Deployment, key) = task else { return };
         let Some(entry) = self.cache().get(Kind::Deployment, key) else { return };
@@ -20,7 +21,7 @@ impl Controllers {
         }
     }
 
-    /// Deletes the lines when their Deployment has another verdict, or is gone.
+    /// Deletes the lines when their Deployment has a new rollout result, or is deleted.
     pub(super) fn forget_last_lines(&self, before: Option<&Object>, after: Option<&Object>) {
         let deployment = before.filter(|object| object.kind_of() == Some(Kind::Deployment));
         let Some(pod) = deployment.and_then(|object| last_lines::failed_pod_of(object.meta())) else { return };
@@ -29,7 +30,7 @@ impl Controllers {
         }
     }
 
-    /// Also runs when this server may have missed the end of a verdict.
+    /// Also runs when this server may have missed a change of a rollout result.
     pub(super) fn delete_unused_last_lines(&self) {
         let registry = Arc::clone(&self.chain.registry);
         tokio::spawn(async move {

@@ -1,7 +1,7 @@
 //! Elects the *leader*: the one API server that performs the controllers' writes.
 //!
-//! A server that has something to write puts its name into one key of the store, and renews the key as long as it has
-//! more to write. So an idle cluster writes nothing. Another server takes over when it has seen no renewal for one
+//! A server that has something to write writes its name to one key of the datastore, and renews the key as long as it
+//! has more to write. So an idle cluster writes nothing. Another server takes over when it has seen no renewal for one
 //! *term*, measured by its own clock.
 //!
 //! A server that freezes in the middle of a plan may finish it later. This does no lasting harm:
@@ -28,12 +28,12 @@ const MAX_TERM: Duration = Duration::from_secs(10);
 
 pub(crate) struct Leader {
     registry: Arc<Registry>,
-    /// This server's id and address, with a blank between them.
+    /// This server's id and address, separated by a space.
     name: String,
     term: Duration,
     /// The revision that the leader key had when this server first looked at it; 0 if the key did not exist.
     found: OnceLock<i64>,
-    /// When this server has sent its last renewal that succeeded.
+    /// When this server sent its last successful renewal.
     renewed: Mutex<Option<Instant>>,
 }
 
@@ -48,7 +48,7 @@ impl Leader {
         let found = *self.found.get_or_init(|| seen.map_or(0, |seen| seen.revision));
         seen.is_none_or(|seen| {
             // If the key is unchanged since this server's start and has this server's address, the previous process of
-            // this server wrote it. That process has ended, so there is no need to wait.
+            // this server wrote it. That process has exited, so there is no need to wait.
             let is_predecessor = seen.revision == found && seen.holder.split(' ').nth(1) == self.name.split(' ').nth(1);
             seen.holder == self.name || is_predecessor || seen.at.elapsed() > self.term
         })
@@ -71,7 +71,7 @@ impl LeaderElection for Leader {
         self.registry.cache.unhealthy_reason().is_none() && self.is_free(self.registry.cache.leader().as_ref())
     }
 
-    /// Takes or renews the lead if that is needed. Returns whether a plan that was made just now may be performed.
+    /// Acquires or renews the leadership if needed. Returns whether a plan that was just computed may be executed.
     async fn confirm(&self) -> bool {
         let mut renewed = self.renewed.lock().await;
         let seen = self.registry.cache.leader();

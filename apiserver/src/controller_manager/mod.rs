@@ -1,12 +1,15 @@
-//! Runs controllers on this server's cache and registry. [`runner`] has the loop that all controllers share, also those
-//! in [`crate::tasks`]. [`Controllers`] is the controller for the plans of the crate minipod-controllers:
+//! The controller manager, which runs inside the API server. [`runner`] is the loop that all controllers share,
+//! including those in [`crate::tasks`].
+//!
+//! [`Controllers`] drives the workload controllers of the crate minipod-controllers. For each *task* (work queue item)
+//! they compute a *plan*: a list of writes. A throttle holds back writes that repeatedly have no effect.
 //!
 //! ```text
-//!  cache ──changes──▶ Triggers ──tasks──▶ queue ──▶ plan ──▶ brake ──writes──▶ perform ──▶ store ──▶ cache
+//!  cache ──changes──▶ Triggers ──tasks──▶ queue ──▶ plan ──▶ throttle ──writes──▶ perform ──▶ store ──▶ cache
 //! ```
 //!
-//! Only the [`leader`] performs these plans. A task counts as *running* until the cache shows its writes, so that the
-//! task's next plan sees these writes.
+//! Only the [`leader`] executes plans. A task counts as running until the cache reflects its writes, so that its next
+//! plan sees them.
 
 mod autoscalers;
 mod built_in;
@@ -48,26 +51,26 @@ pub(crate) use runner::{Controller, ObjectChange, RunsOn};
 pub(crate) use setup::SetupController;
 use tokio::sync::{Semaphore, SetOnce};
 
-/// The usual limit of tasks that run at the same time: about as many writes fit into one transaction of the store.
+/// The default limit on concurrent tasks. About this many writes fit into one datastore transaction.
 pub const TASKS_AT_ONCE: usize = 128;
 
-/// The parts that all tasks use.
+/// The state that all tasks of the workload controllers share.
 pub struct Controllers {
     chain: Arc<WriteChain>,
     usage: UsageApi,
     outbound: Arc<Outbound>,
     /// Maximum number of tasks that run at the same time. Autoscalers do not count.
     tasks_at_once: usize,
-    /// Limits the autoscalers that ask the nodes at the same time.
+    /// Limits how many autoscalers query the nodes concurrently.
     measurements: Semaphore,
-    /// The jobs on the data of claims follow the same election.
+    /// Volume moves, backups and restores use the same leader election.
     pub(crate) leader: Arc<Leader>,
     queue_metrics: QueueMetrics,
     triggers: Mutex<Triggers>,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
     histories: Mutex<HashMap<String, autoscaler::ScalingHistory>>,
     rollouts: sidecars::SidecarRollouts,
-    /// The brakes that know of writes without effect. A running task takes its brake out.
+    /// The throttles that have seen ineffective writes. A task removes its entry while it runs.
     throttles: Mutex<HashMap<ControllerTask, WriteThrottle>>,
     wake_checks: wake_checks::WakeChecks,
     running: orphaning::RunningTasks,
@@ -106,14 +109,14 @@ impl Controllers {
         &self.chain.registry.cache
     }
 
-    /// Runs from the end of the [`setup`] until the shutdown, while the cluster's settings ask for the controllers.
+    /// Runs from the completion of [`setup`] until shutdown, whenever the cluster settings enable the controllers.
     pub(crate) async fn run(self: Arc<Self>, is_set_up: Arc<SetOnce<()>>, shutdown: Shutdown) {
         let registry = &self.chain.registry;
         let follow_settings = async {
             is_set_up.wait().await;
             loop {
                 registry.settings.until(|now| now.has_controllers).await;
-                // The controllers may end at any moment, as they do when their process is killed.
+                // The controllers may be cancelled at any moment, as they do when their process is killed.
                 tokio::select! {
                     () = runner::run(Arc::clone(&self), Arc::clone(registry), self.queue_metrics.clone()) => {}
                     () = self.check_stopped() => {}
@@ -138,7 +141,7 @@ impl Controllers {
         }
     }
 
-    /// The tasks that follow from a change of a webhook, a policy or a custom kind.
+    /// The tasks triggered by a change to a webhook, an admission policy or a CRD.
     fn after_extension(&self, changed: &CachedObject) -> Vec<ControllerTask> {
         match changed.object.stored_kind() {
             // The writes that were held back may have an effect now.
@@ -164,7 +167,7 @@ impl Controllers {
         PlanContext { view: self.cache(), now: Time::from_unix_ms(now_ms), steady_since_ms, last_refusal: refusal }
     }
 
-    /// Makes the plan of a task and performs it.
+    /// Computes and executes the plan for a task.
     async fn step(&self, task: &ControllerTask, refusal: Option<String>) -> TaskOutcome {
         if let ControllerTask::Control(kind @ (Kind::Sidecar | Kind::ClusterSidecar), key) = task {
             return Box::pin(self.step_sidecar(task, (*kind, key))).await;
@@ -201,7 +204,7 @@ impl Controllers {
             ControllerTask::Collect(kind, key) => self.plan_collection(task, *kind, key),
         };
 
-        // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
+        // The garbage collector needs no throttle: it only removes things, and no mutating webhook can undo that.
         if let ControllerTask::Control(kind, key) = task
             && let Some(subject) = ClusterView::get(self.cache(), *kind, key)
         {
@@ -257,7 +260,7 @@ impl Controller for Controllers {
         self.tasks_at_once
     }
 
-    /// Autoscalers wait for other programs, so they must not take the places of other tasks.
+    /// Autoscalers wait for external services, so they must not occupy the slots of other tasks.
     fn counts_as_running(task: &ControllerTask) -> bool {
         !matches!(task, ControllerTask::Control(Kind::HorizontalPodAutoscaler, _))
     }
@@ -280,7 +283,7 @@ impl Controller for Controllers {
         queue.extend(self.after_extension(entry));
         self.forget_last_lines(old.as_deref(), new.as_deref());
 
-        // The Sidecar of a helper may be gone, or no longer select the pod.
+        // The Sidecar object that injected a container may be deleted, or may no longer select the pod.
         let sources = entry.summary.helpers.iter().flat_map(|helpers| &helpers.sources);
         let pod = new.as_ref().or(old.as_ref()).and_then(|object| object.as_pod());
         for task in sources.filter_map(|source| sidecar::task_of_source(source, entry.namespace())) {

@@ -1,4 +1,4 @@
-//! Delays the end of a deletion with the policy `Orphan` while the owner's controller still writes.
+//! Delays the completion of a deletion with the propagation policy `Orphan` while the owner's controller still writes.
 //!
 //! A plan from before the deletion may create or adopt dependents. If the owner were gone before such a write, the
 //! garbage collector would delete the dependent, although the user has asked to keep it.

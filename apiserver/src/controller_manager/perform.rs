@@ -1,4 +1,5 @@
-//! Performs the writes of a plan. They pass the write chain like those of any client.
+//! Executes the writes that a controller has planned. Like any client's writes, they pass through the write chain
+//! (defaulting, admission and validation).
 
 use std::sync::Mutex;
 
@@ -23,7 +24,7 @@ use super::{Controllers, queue::TaskOutcome};
 /// Maximum number of concurrent writes for one plan.
 pub(super) const WRITES_AT_ONCE: usize = 128;
 
-/// Collects the effects of one plan's writes for its brake.
+/// Collects the effects of one plan's writes for its throttle.
 struct Observer {
     counting: OwnershipCheck,
     needs_dry_run: bool,
@@ -31,7 +32,7 @@ struct Observer {
 }
 
 impl Controllers {
-    /// Performs a plan, records its events, and tells the brake the effects.
+    /// Executes a plan, records its events, and reports the effects to the throttle.
     pub(super) async fn perform(
         &self,
         task: &ControllerTask,
@@ -54,8 +55,8 @@ impl Controllers {
         let mut has_trial = false;
         for write in plan.writes {
             match write {
-                // The first creation is a trial, and the others wait for its result. A reason to refuse one pod usually
-                // holds for all.
+                // Create one object first and let the others wait for the result: if one pod is rejected, usually all
+                // are.
                 PlannedWrite::Create(_) if std::mem::replace(&mut has_trial, true) => creations.push(write),
                 PlannedWrite::Delete(..) => deletions.push(write),
                 _ => first.push(write),
@@ -153,13 +154,13 @@ impl Controllers {
         WriteRequest::by_controller(operation, self.chain.extensions.resource_of(target.kind, &target.key))
     }
 
-    /// Creates an object. It counts as refused if its controller would not count it.
+    /// Creates an object. Treats it as rejected if admission changed it so that its controller would not recognize it.
     async fn create(&self, wanted: Object, observer: &Observer) -> Result<(), ApiError> {
         let check = |stored: &Object| observer.counting.check(&wanted, stored).map_err(ApiError::Forbidden);
         check(&wanted)?;
         let request = WriteRequest::by_controller(Operation::Create, kind_of(&wanted)?);
 
-        // Only a webhook can alter the object. Without one, the copy and the decoding of each pod are saved.
+        // Only a webhook can alter the object. Without one, skip copying and decoding each pod.
         if !self.chain.extensions.has_rules_for(&request) {
             self.chain.create(&request, wanted).await?;
             lock(&observer.effects).push(WriteEffect::Created { is_altered: false, is_counted: true });

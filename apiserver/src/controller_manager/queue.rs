@@ -1,5 +1,5 @@
-//! The work queue of a controller, with delays and retries. It has each task at most once. A task starts again only
-//! after its last run has ended.
+//! A controller's work queue, with delays and retries. Tasks are deduplicated, and a task never runs concurrently with
+//! itself.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -13,13 +13,13 @@ use std::{
 
 use super::queue_metrics::QueueMetrics;
 
-/// The pause after a task's first failure, and the maximum pause. The pause doubles with each failure in a row.
+/// The delay after a task's first failure. It doubles with each consecutive failure, up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(20);
-/// The pause before an outdated plan is made again. It gives the cache time to catch up with the store.
+/// The delay before an outdated plan is recomputed, which lets the cache catch up with the datastore.
 const REPLAN_DELAY: Duration = Duration::from_millis(5);
 
-/// How a task has ended.
+/// The result of one run of a task.
 #[derive(Debug)]
 pub(crate) enum TaskOutcome {
     Done {
@@ -39,7 +39,7 @@ impl TaskOutcome {
     /// The task runs again only after a change.
     pub const DONE: TaskOutcome = TaskOutcome::Done { again_at: None };
 
-    /// The task runs again after this pause, or earlier after a change.
+    /// The task runs again after this delay, or earlier after a change.
     pub fn again_after(pause: Duration) -> TaskOutcome {
         TaskOutcome::Done { again_at: Some(Instant::now() + pause) }
     }
@@ -69,7 +69,7 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
         TaskQueue { states: HashMap::new(), order: BTreeSet::new(), metrics, is_busy: Arc::default() }
     }
 
-    /// A server that does not lead only collects tasks, which is no backlog.
+    /// Updates the queue depth metric. A standby server only collects tasks, which does not count as a backlog.
     pub(super) fn note_depth(&mut self, may_lead: bool, now: Instant) {
         self.metrics.note_depth(self.order.iter().take_while(|(due, _)| may_lead && *due <= now), now);
     }
@@ -142,7 +142,7 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
             ),
         };
 
-        // A failed task may have triggered itself by its own writes. The pause keeps it from running in a busy loop.
+        // A failed task may have triggered itself by its own writes. The back-off keeps it from running in a busy loop.
         let changed_at = old.due.map(|due| if failures > 0 { now + INITIAL_BACKOFF } else { due });
         if let Some(due) = changed_at.into_iter().chain(again_at).min() {
             self.states.insert(task.clone(), TaskState { failures, refusal, ..TaskState::default() });

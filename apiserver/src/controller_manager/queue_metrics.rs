@@ -1,4 +1,4 @@
-//! The metrics of a controller's work queue, with the names that Kubernetes has for its queues.
+//! Metrics for a controller's work queue, named like Kubernetes' workqueue metrics.
 
 use std::{
     sync::Arc,

@@ -32,12 +32,12 @@ use super::{
     queue_metrics::QueueMetrics,
 };
 
-/// Pause between two checks whether this server may take over.
+/// How often a standby server checks whether it may take over.
 pub(super) const STANDBY_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Enough that writes share transactions, and that one slow webhook or node leaves room for the other tasks.
+/// High enough that writes share transactions, and that one slow webhook or node does not block other tasks.
 const DEFAULT_MAX_RUNNING: usize = 8;
 
-/// Brings objects into their wanted state, one key at a time.
+/// Reconciles objects toward their desired state, one key at a time.
 pub(crate) trait Controller: Send + Sync + 'static {
     /// Names one task, usually by the key of an object.
     type Key: Clone + Debug + Hash + Ord + Send + Sync + 'static;
@@ -56,7 +56,7 @@ pub(crate) trait Controller: Send + Sync + 'static {
         false
     }
 
-    /// The tasks that follow from events outside of the cache's objects. The runner calls this once.
+    /// Tasks triggered by something other than a change to a cached object. The runner calls this once.
     fn signals(&self) -> BoxStream<'_, Self::Key> {
         stream::pending().boxed()
     }
@@ -75,16 +75,15 @@ pub(crate) trait Controller: Send + Sync + 'static {
         true
     }
 
-    /// The runner calls this at the start, and when it has missed changes. Then it reports each object that is left in
-    /// `listed` as new, and repeats the queue's tasks. It reports no missed deletion, so a controller must check here
-    /// what it remembers.
+    /// Called at startup and after missed changes. The runner then reports each object left in `listed` as new, and
+    /// reruns the queued tasks. Missed deletions are not reported, so a controller must revalidate its own state here.
     fn after_relist(&self, _listed: &mut Vec<Arc<CachedObject>>, _queue: &mut TaskQueue<Self::Key>) {}
 
-    /// Queues the tasks that follow from a change.
+    /// Queues the tasks that a change triggers.
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<Self::Key>);
 
-    /// Reads the present state from the cache, and performs the next step. The queue repeats a failed task with its
-    /// back-off. `refusal` comes from the task's last [`TaskOutcome::Failed`]. The shutdown may end a task at any
+    /// Reads the current state from the cache, and performs the next step. The queue repeats a failed task with its
+    /// back-off. `refusal` comes from the task's last [`TaskOutcome::Failed`]. Shutdown may cancel a task at any
     /// `await`.
     fn reconcile(
         &self,
@@ -97,7 +96,7 @@ pub(crate) trait Controller: Send + Sync + 'static {
 pub(crate) enum RunsOn<'a> {
     /// Each write must be harmless if another server performs it too.
     EveryServer,
-    /// The same, but only while the cluster's settings ask for the built-in controllers.
+    /// Like `EveryServer`, but only while the cluster settings enable the built-in controllers.
     EveryServerWithControllers,
     /// The other servers only collect the tasks. So they can take over without reading all objects again.
     Leader(&'a Leader),
@@ -188,7 +187,7 @@ fn run_task<C: Controller>(
 }
 
 fn log_failure(controller: &str, warning: Option<&str>, key: &dyn Debug, error: &ApiError) -> TaskOutcome {
-    // Servers that do the same work often overtake each other.
+    // Conflicts are normal when several servers do the same work.
     match warning.filter(|_| !matches!(error, ApiError::Stale { .. })) {
         Some(warning) => tracing::warn!(controller, ?key, %error, "{warning}"),
         None => tracing::debug!(controller, ?key, %error, "a task has failed, and the queue repeats it"),

@@ -31,7 +31,7 @@ const TIME_TO_REPLACE: Duration = Duration::from_secs(10);
 /// Records the objects whose owners the garbage collector must ignore, and creates the [`built_in`] objects.
 pub(crate) struct SetupController {
     pub chain: Arc<WriteChain>,
-    /// A time before this server took its first request.
+    /// A time before this server accepted its first request.
     pub started: Time,
     /// Set when [`SetupTask::Everything`] has first succeeded. The controllers of the workloads wait for that.
     pub is_done: Arc<SetOnce<()>>,
@@ -96,7 +96,7 @@ impl Controller for SetupController {
     }
 }
 
-/// Repeats each step by itself. The queue's pauses would be too long, because all workloads wait for the setup.
+/// Retries each step itself. The queue's back-off would be too slow, because all workloads wait for the setup.
 async fn set_up(chain: &WriteChain, started: Time) {
     let registry = &chain.registry;
     retry("the controllers wait for the store", || record_legacy_dependents(registry, started)).await;
@@ -106,7 +106,7 @@ async fn set_up(chain: &WriteChain, started: Time) {
         retry_while_unavailable(registry, &object.key(), || create_unless_cached(chain, object.clone())).await;
     };
 
-    // The registry joins writes of the same moment into one transaction.
+    // The registry batches concurrent writes into one transaction.
     join_all(built_in::objects(services).into_iter().map(create)).await;
     retry_while_unavailable(registry, "the ServiceCIDR", || update_service_cidr(registry, services)).await;
 }
@@ -141,7 +141,7 @@ async fn create_unless_cached(chain: &WriteChain, object: Object) -> Result<(), 
     }
 }
 
-/// Gives the ServiceCIDR its status, and the present range. The write chain would refuse a change of the range.
+/// Sets the ServiceCIDR's status and current range. Bypasses the write chain, which rejects changes to the range.
 async fn update_service_cidr(registry: &Registry, services: ServiceRange) -> Result<(), ApiError> {
     let written = registry.modify_without_admission(Kind::ServiceCIDR, DEFAULT_SERVICE_CIDR, |old| {
         let new = built_in::ready_service_cidr(old, services, registry.now());
@@ -173,7 +173,7 @@ async fn record_legacy_dependents(registry: &Registry, started: Time) -> Result<
 }
 
 /// Deletes the Service `kubernetes` if it has its address from a former range, so that it is created again. Its name
-/// leads to that address, but nodes and certificates know only the first address of the present range.
+/// resolves to that address, but nodes and certificates know only the first address of the current range.
 async fn delete_outdated_api_service(chain: &WriteChain) -> Result<(), ApiError> {
     let registry = &chain.registry;
     let wanted = registry.settings.known().await?.services.api_address();

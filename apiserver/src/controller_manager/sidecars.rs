@@ -1,4 +1,5 @@
-//! Performs the plans for Sidecars, and keeps what the next plans need to know.
+//! Executes the rollout plans of Sidecar objects, which inject a container into the pods that they select, and keeps
+//! state between plans.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -26,8 +27,8 @@ use super::{Controllers, perform::WRITES_AT_ONCE, queue::TaskOutcome};
 
 /// Maximum number of pods that one plan changes, so that a failure or a pause stops a large step soon.
 const CHANGES_PER_PLAN: usize = 512;
-/// Each report of a pod triggers a plan, and each plan reads all pods. So a task rests after a plan: for at least this
-/// time, and for [`COOLDOWN_FACTOR`] times as long as the plan took.
+/// Every pod status report triggers a plan, and every plan reads all pods. So a task cools down after each plan: for at
+/// least this long, and for [`COOLDOWN_FACTOR`] times the plan's duration.
 const MIN_COOLDOWN: Duration = Duration::from_millis(50);
 const COOLDOWN_FACTOR: u32 = 10;
 /// A machine that stalls during a plan must not delay a rollback.
@@ -36,7 +37,7 @@ const MAX_COOLDOWN: Duration = Duration::from_secs(2);
 /// The state that the tasks of Sidecars keep and share.
 #[derive(Default)]
 pub(super) struct SidecarRollouts {
-    /// A running task takes its entry out.
+    /// A task removes its entry while it runs.
     memories: Mutex<HashMap<ControllerTask, RolloutMemory>>,
     /// The workloads whose pods each running task changes. A task holds the lock while it plans, so that two Sidecars
     /// do not both use the limit of one workload.
@@ -44,7 +45,7 @@ pub(super) struct SidecarRollouts {
 }
 
 impl SidecarRollouts {
-    /// Shows a pod that has ended to the task's next plan, even if the pod is gone by then.
+    /// Remembers a terminated pod for the task's next plan, in case it is deleted before then.
     pub fn note_ended(&self, task: &ControllerTask, pod: &Arc<CachedObject>) {
         lock(&self.memories).entry(task.clone()).or_default().note_pod(SharedObject(Arc::<CachedObject>::clone(pod)));
     }

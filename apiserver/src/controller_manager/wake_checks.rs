@@ -1,6 +1,7 @@
-//! Checks whether a workload could wake: before it stops, and in rounds while it is stopped. [`wake_check`] decides.
+//! Checks whether a workload with scale-to-zero ("sleep") could start its pods again: before it stops, and periodically
+//! while it is stopped. [`wake_check`] has the rules.
 //!
-//! A round only reads the cache. The result of admission is remembered, because it may call webhooks.
+//! A round of checks reads only the cache. Admission results are cached, because admission may call webhooks.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -27,11 +28,11 @@ use tokio::sync::Notify;
 
 use super::{Controllers, queue::TaskOutcome};
 
-/// The pause after a round lasts [`INTERVAL_FACTOR`] times as long as the round, within these limits.
+/// The interval between rounds is [`INTERVAL_FACTOR`] times the duration of a round, within these limits.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
 const INTERVAL_FACTOR: u32 = 200;
-/// A webhook may change its answer although no object changes. So the check calls it again after these times.
+/// A webhook may change its response without any object changing, so its results expire after these times.
 const ADMITTED_FOR: Duration = Duration::from_secs(600);
 const REFUSED_FOR: Duration = Duration::from_secs(20);
 /// A webhook that hangs must not hold up the other workloads for long.
@@ -54,7 +55,7 @@ const ADMISSION_KINDS: [Kind; 12] = [
 
 type Key = (Kind, String);
 
-/// The workloads of the rounds.
+/// The workloads that are checked periodically.
 #[derive(Default)]
 pub(super) struct WakeChecks {
     watched: Mutex<BTreeMap<Key, LastCheck>>,
@@ -67,7 +68,7 @@ enum LastCheck {
     Nothing,
     /// The last round has agreed with the workload's status.
     Agreed(AdmissionResult),
-    /// The last round has not. The next one writes if it disagrees too, so that a short gap raises no alarm.
+    /// The last round disagreed. The status is written only if the next one does too, so that a blip raises no alert.
     Disagreed,
 }
 
@@ -80,7 +81,7 @@ struct AdmissionResult {
 }
 
 impl Controllers {
-    /// Call this before each plan. If it returns an outcome, the task must end with it.
+    /// Call this before each plan. If it returns an outcome, the task must return that outcome.
     pub(super) async fn check_before_stop(&self, task: &ControllerTask) -> Option<TaskOutcome> {
         let ControllerTask::Control(kind, key) = task else { return None };
         let key = SLEEPING_KINDS.contains(kind).then(|| (*kind, key.clone()))?;
@@ -130,7 +131,7 @@ impl Controllers {
     }
 
     async fn check_in_round(&self, key: Key, rules: u64) {
-        // The triggers of a wake wait in the same task.
+        // Yield, because wake-up triggers are handled in the same tokio task.
         tokio::task::yield_now().await;
         let Some(subject) = self.subject(&key) else { return };
         let inputs = (subject.object().meta().generation, rules);
@@ -204,7 +205,7 @@ fn digest_of_rules(view: &dyn ClusterView, namespace: &str) -> u64 {
     hasher.finish()
 }
 
-/// The room of pods that are ending counts as free, and so does that of pods which this one would preempt.
+/// Capacity used by terminating pods, or by pods that this one would preempt, counts as free.
 fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> bool {
     let stored = cache.ledgers(std::iter::once(node)).pop().flatten();
     let (Some((stored, _)), Ok(charge)) = (stored, ledger::charge(pod)) else { return true };

@@ -1,4 +1,5 @@
-//! Shares one survey among requests, scrapes and subscribers. Without them, nothing runs and nothing is kept.
+//! Shares one problem scanner among API requests, metrics scrapes and subscribers. While there are none, no scan runs
+//! and no state is kept.
 
 use std::{
     sync::{Arc, Mutex},
@@ -14,21 +15,21 @@ use tokio::{
 
 use super::scanner::{FoundProblems, ProblemScanner, ProblemSources};
 
-/// A survey stays for this time after its last use, so that the next scrape or request reads only the changes. It is
-/// longer than the wait for a state without a stored start.
+/// How long an unused scanner is kept, so that the next scan is incremental. This exceeds the time that a state without
+/// a stored start time must last to become a problem.
 const KEEP_UNUSED: Duration = Duration::from_secs(900);
-/// The shortest time between two looks for subscribers. It joins the changes that belong together.
+/// The minimum interval between scans for subscribers, which batches related changes.
 const DEBOUNCE: Duration = Duration::from_secs(1);
 
-/// A list, and the time for which it stands unless an object or a fact changes.
+/// A problem list, and how long it stays valid if no input changes.
 type CachedProblems = (Arc<FoundProblems>, Duration);
 
 /// Finds the problems of the cluster in this server's cache.
 pub struct ProblemFinder {
     sources: ProblemSources,
-    /// Locked during a whole look.
-    survey: Mutex<Option<ProblemScanner>>,
-    /// Requests wait here during a look, so that each of them needs no thread of its own.
+    /// Locked for the duration of a scan.
+    scanner: Mutex<Option<ProblemScanner>>,
+    /// Requests wait here during a scan, so that they do not each block a thread.
     turn: tokio::sync::Mutex<()>,
     subscribers: watch::Sender<Option<Arc<FoundProblems>>>,
     used: Notify,
@@ -36,35 +37,35 @@ pub struct ProblemFinder {
 
 impl ProblemFinder {
     pub(crate) fn new(sources: ProblemSources) -> Arc<ProblemFinder> {
-        let (survey, turn, used) = Default::default();
-        Arc::new(ProblemFinder { sources, survey, turn, subscribers: watch::Sender::new(None), used })
+        let (scanner, turn, used) = Default::default();
+        Arc::new(ProblemFinder { sources, scanner, turn, subscribers: watch::Sender::new(None), used })
     }
 
     pub(super) fn cache(&self) -> &Cache {
         &self.sources.cache
     }
 
-    /// Follows the list. The value is `None` until the first look. The finder works as long as a receiver exists.
+    /// Subscribes to the list. The value is `None` until the first scan. Scans continue while a receiver exists.
     pub fn subscribe(&self) -> watch::Receiver<Option<Arc<FoundProblems>>> {
         let receiver = self.subscribers.subscribe();
         self.used.notify_one();
         receiver
     }
 
-    /// As [`ProblemFinder::current`], for a user who may ask right after a fault.
+    /// Like [`ProblemFinder::current`], but may skip the cooldown, because a user may ask right after a failure.
     pub(super) async fn newest(self: &Arc<Self>) -> CachedProblems {
         let turn = self.turn.lock().await;
-        if let Ok(Some(survey)) = self.survey.try_lock().as_deref_mut() {
-            survey.skip_cooldown();
+        if let Ok(Some(scanner)) = self.scanner.try_lock().as_deref_mut() {
+            scanner.skip_cooldown();
         }
         drop(turn);
         self.current().await
     }
 
-    /// The present list. A look, if one is due, runs on another thread.
+    /// The current list. If a scan is due, it runs on another thread.
     pub(super) async fn current(self: &Arc<Self>) -> CachedProblems {
         let _turn = self.turn.lock().await;
-        if let Some(cached) = self.survey.try_lock().ok().and_then(|survey| self.cached_if_valid(survey.as_ref())) {
+        if let Some(cached) = self.scanner.try_lock().ok().and_then(|scanner| self.cached_if_valid(scanner.as_ref())) {
             return cached;
         }
         let finder = Arc::clone(self);
@@ -74,32 +75,32 @@ impl ProblemFinder {
         })
     }
 
-    /// The present list. A look, if one is due, runs on this thread.
+    /// The current list. If a scan is due, it runs on this thread.
     pub(super) fn current_blocking(&self) -> CachedProblems {
-        let mut kept = lock(&self.survey);
+        let mut kept = lock(&self.scanner);
         self.cached_if_valid(kept.as_ref()).unwrap_or_else(|| {
-            let survey = ProblemScanner::evaluate(&self.sources, kept.take());
-            let survey = kept.insert(survey);
-            (Arc::clone(&survey.found), survey.valid_for(&self.sources))
+            let scanner = ProblemScanner::evaluate(&self.sources, kept.take());
+            let scanner = kept.insert(scanner);
+            (Arc::clone(&scanner.found), scanner.valid_for(&self.sources))
         })
     }
 
-    /// Counts as a use of the survey. `None` if a look is due.
-    fn cached_if_valid(&self, survey: Option<&ProblemScanner>) -> Option<CachedProblems> {
+    /// Marks the scanner as used. `None` if a scan is due.
+    fn cached_if_valid(&self, scanner: Option<&ProblemScanner>) -> Option<CachedProblems> {
         self.used.notify_one();
-        let cached = survey.map(|survey| (Arc::clone(&survey.found), survey.valid_for(&self.sources)));
+        let cached = scanner.map(|scanner| (Arc::clone(&scanner.found), scanner.valid_for(&self.sources)));
         cached.filter(|(_, lasts)| !lasts.is_zero())
     }
 
-    /// Serves the subscribers, and frees a survey that nobody uses.
+    /// Updates the subscribers, and drops the scanner when it is unused.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             if timeout(KEEP_UNUSED, self.used.notified()).await.is_err() {
-                *lock(&self.survey) = None;
+                *lock(&self.scanner) = None;
                 self.used.notified().await;
             }
 
-            // `closed` ends at once if there is no subscriber. A look goes on when `follow` is dropped.
+            // `closed` returns immediately without subscribers. A running scan continues when `follow` is dropped.
             tokio::select! {
                 biased;
                 () = self.subscribers.closed() => {}
@@ -119,7 +120,7 @@ impl ProblemFinder {
             let due = sleep(lasts);
             sleep(DEBOUNCE).await;
 
-            // All arms are cancel safe. A wake-up costs little, because only a change for the rules causes a look.
+            // All arms are cancel safe. Wake-ups are cheap, because only a change that the rules read causes a scan.
             tokio::select! {
                 () = due => {}
                 () = self.cache().wait_past_revision(revision) => {}
@@ -153,7 +154,7 @@ mod tests {
         let finder = ProblemFinder::new(sources);
         tokio::spawn(Arc::clone(&finder).run());
         tokio::task::yield_now().await;
-        assert!(lock(&finder.survey).is_none(), "nobody has asked");
+        assert!(lock(&finder.scanner).is_none(), "nobody has asked");
 
         let mut subscriber = finder.subscribe();
         let published = subscriber.wait_for(Option::is_some).await.expect("the finder lives").clone().expect("a list");

@@ -1,4 +1,4 @@
-//! Counts the problems at each scrape.
+//! The metric `minipod_problems`, which counts the cluster's problems (persistent failures) at each scrape.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -10,9 +10,9 @@ use super::{FoundProblems, ProblemFinder};
 
 /// The most namespaces with series of their own. Those with the most severe problems come first.
 const MAX_NAMESPACES: usize = 100;
-/// The label of all further namespaces. No namespace can have this name.
+/// The label of all remaining namespaces. No namespace can have this name.
 const OTHER_NAMESPACES: &str = "(other)";
-/// With more pods and nodes than this, a look can take too long for a thread that serves requests.
+/// With more pods and nodes than this, a scan can take too long for a thread that serves requests.
 const SMALL_CLUSTER: usize = 1_000;
 
 /// Adds `minipod_problems` to the metrics of the server.

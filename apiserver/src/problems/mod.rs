@@ -1,12 +1,12 @@
-//! Keeps the list of problems, and shows it. The rules are in `minipod_apiserver_problems`, and
-//! `docs/design/problems.md` has the reasons.
+//! Maintains and serves the list of *problems*: persistent failures, each with its cause and a suggested command. The
+//! rules are in `minipod_apiserver_problems`, and the design is in `docs/design/problems.md`.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `survey.rs` | passes the changes of the cache to the rules, and says when a new look is due |
-//! | `finder.rs` | shares one survey among requests, scrapes and subscribers |
+//! | `scanner.rs` | runs the rules on the cache, and decides when the next scan is due |
+//! | `finder.rs` | shares one scanner among requests, scrapes and subscribers |
 //! | `visible.rs` | decides which problems a user may see |
-//! | `service.rs` | is the gRPC service Problems |
+//! | `service.rs` | the `Problems` gRPC service |
 //! | `metric.rs` | counts the problems for `/metrics` |
 
 mod finder;

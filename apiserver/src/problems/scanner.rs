@@ -1,7 +1,7 @@
-//! Passes the changes of the cache to the rules, and says when a new look is due.
+//! Scans the cache for problems (persistent failures) incrementally, and decides when the next scan is due.
 //!
-//! A survey does not follow the cache, because the changes that wait for a follower keep decoded pods in memory. It
-//! compares revisions instead. So it costs the cache's feed nothing, and reads an object once however often it changes.
+//! The scanner does not subscribe to the cache, because queued changes would keep decoded pods in memory. It compares
+//! revisions instead, which adds no work for the reflector and reads each object once however often it changed.
 
 use std::{
     sync::Arc,
@@ -19,22 +19,22 @@ use minipod_proto::{Kind, v1::Problem};
 use nix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
-/// The pause after a look is this many times its CPU time. So the looks take at most 2 % of a core.
+/// The cooldown after a scan, as a multiple of its CPU time. This limits scans to 2 % of a core.
 const COOLDOWN_FACTOR: u32 = 50;
-/// The longest pause after a look. It is the most by which a list can be behind the cache.
+/// The longest cooldown, which bounds how far the list can lag behind the cache.
 const MAX_COOLDOWN: Duration = Duration::from_secs(60);
-/// A request may skip a pause while the pauses that the survey owes are shorter than this.
+/// A request may skip the cooldown as long as the outstanding cooldown time is less than this.
 const COOLDOWN_CREDIT: Duration = Duration::from_secs(30);
-/// Nothing announces a jump of the clock, so a survey compares the clock this often.
+/// How often to check for clock jumps, for which there is no notification.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
-/// Nothing announces the return of the store either.
+/// How often to check whether the datastore is available again.
 const STORE_CHECK: Duration = Duration::from_secs(2);
-/// The first report of a node may change no object, so a survey that awaits one looks again after this time.
+/// The rescan interval while waiting for a node's first report, which may not change any object.
 const NODE_CHECK_MS: i64 = 500;
-/// A start of the API server within this time belongs to the boot of its machine.
+/// An API server that starts within this time after boot is considered part of the boot.
 const BOOT_WINDOW: Duration = Duration::from_secs(600);
 
-/// The result of one look.
+/// The result of one scan.
 #[derive(Debug, Default, PartialEq)]
 pub struct FoundProblems {
     /// All problems. The most severe come first, and then the oldest.
@@ -42,19 +42,20 @@ pub struct FoundProblems {
     /// See [`ProblemReport::young`]. Only `minictl check` shows them.
     pub young: Vec<Problem>,
     /// The sorted ids of the states that have not lasted long enough, or that another problem hides. If such a state
-    /// was a problem before, then that problem has not ended.
+    /// was a problem before, then that problem is not resolved.
     pub undecided: Vec<String>,
-    /// The part of `undecided` that has no stored start, and is older than the survey. It may have lasted for days.
+    /// The `undecided` states that predate the scanner and have no stored start time. They may have lasted for days.
     pub unproven: Vec<ProblemId>,
-    /// The reasons why problems may be missing, or may have ended.
+    /// Reasons why the list may be incomplete or outdated.
     pub doubts: Vec<String>,
     /// See [`ProblemReport::is_settled`].
     pub is_settled: bool,
 }
 
 impl FoundProblems {
-    /// Whether a problem that is neither listed nor undecided has ended. After a start, this takes longer than the
-    /// doubts, because the facts about the store and the other servers begin anew.
+    /// Whether a problem that is neither listed nor undecided can be considered resolved. After startup this stays
+    /// false for longer than `doubts` has entries, because the health of the datastore and the other servers must be
+    /// relearned.
     #[must_use]
     pub fn is_certain(&self) -> bool {
         self.doubts.is_empty() && self.is_settled
@@ -75,7 +76,7 @@ impl FoundProblems {
         };
 
         let mut problems: Vec<Problem> = report.problems.iter().map(|problem| problem.to_message()).collect();
-        // A cache that is not filled yet may show the objects of the past.
+        // A cache that has not synced yet may hold stale objects.
         problems.retain(|problem| inputs.is_filled || Kind::from_name(&problem.object_kind).is_none());
         let mut undecided: Vec<String> = report.undecided.iter().map(ToString::to_string).collect();
         undecided.sort_unstable();
@@ -122,7 +123,7 @@ impl ProblemSources {
     }
 }
 
-/// While these stay equal, only the time changes the result of a look.
+/// While these are unchanged, only the passage of time can change a scan's result.
 #[derive(PartialEq)]
 struct ScanInputs {
     is_filled: bool,
@@ -160,7 +161,7 @@ impl ScanInputs {
     }
 }
 
-/// The last look, with the memory that makes the next one cheap.
+/// The result of the last scan, and the state that makes the next one incremental.
 pub(super) struct ProblemScanner {
     tracker: ProblemTracker,
     /// The tracker has all changes up to this revision.
@@ -168,19 +169,19 @@ pub(super) struct ProblemScanner {
     inputs: ScanInputs,
     due_ms: Option<i64>,
     cooldown_ends: Instant,
-    /// The time at which all pauses would have ended, with the skipped ones.
+    /// When all cooldowns would have expired, including the skipped ones.
     debt_ends: Instant,
     pub found: Arc<FoundProblems>,
 }
 
 impl ProblemScanner {
-    /// Applies the rules. This may take long in a large cluster, above all without an `earlier` survey.
+    /// Runs a scan. This can be slow in a large cluster, especially without an `earlier` scan.
     pub fn evaluate(sources: &ProblemSources, earlier: Option<ProblemScanner>) -> ProblemScanner {
         let cache = &*sources.cache;
         let cpu_before = thread_cpu_time();
         let timers = Timers::now();
 
-        // Both are read before the objects. A change during the look then causes another look.
+        // Read both before the objects, so that a change during the scan triggers another scan.
         let inputs = ScanInputs::read(sources, timers);
         let revision = cache.revision();
         let earlier_debt_ends = earlier.as_ref().map(|earlier| earlier.debt_ends);
@@ -216,7 +217,7 @@ impl ProblemScanner {
         }
     }
 
-    /// Ends the pause, unless the survey owes too many.
+    /// Cancels the cooldown, unless too many have been skipped already.
     pub fn skip_cooldown(&mut self) {
         let now = Instant::now();
         if self.debt_ends < now + COOLDOWN_CREDIT {
@@ -224,12 +225,12 @@ impl ProblemScanner {
         }
     }
 
-    /// The time for which this survey stands unless an object or a fact changes. Zero: a new look is due.
+    /// How long the result stays valid if no input changes. Zero means that a scan is due.
     pub fn valid_for(&self, sources: &ProblemSources) -> Duration {
         let timers = Timers::now();
         let inputs = ScanInputs::read(sources, timers);
 
-        // A list must not seem certain for the rest of a pause after the store has failed.
+        // After a datastore failure, the list must not appear reliable for the rest of the cooldown.
         if (inputs.is_filled, inputs.is_cut_off) != (self.inputs.is_filled, self.inputs.is_cut_off) {
             return Duration::ZERO;
         }

@@ -1,4 +1,4 @@
-//! The service Problems. It reads only the cache, so it also answers while the store has no majority.
+//! The gRPC service behind `minictl problems`. It reads only the cache, so it works even without a datastore quorum.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use super::{ProblemFinder, visible::Viewer};
 
-/// The service Problems.
+/// The `Problems` gRPC service.
 pub struct ProblemsApi {
     pub finder: Arc<ProblemFinder>,
     pub access: Arc<AccessControl>,

@@ -1,4 +1,4 @@
-//! Decides which problems a user may see. Pure.
+//! Filters the cluster's problem list by a user's RBAC permissions. No I/O.
 
 use minipod_apiserver_problems::ProblemId;
 use minipod_identity::{
@@ -10,7 +10,7 @@ use minipod_proto::{
     v1::{Problem, ProblemList},
 };
 
-/// The most problems in one answer. They take less than 1 MB.
+/// The maximum number of problems in a response, which keeps it below 1 MB.
 const MAX_PROBLEMS: usize = 1_000;
 
 /// A user who asks for the problems of one namespace, or for all.
@@ -28,7 +28,7 @@ impl Viewer<'_> {
         self.policy.allows(&Request { group: kind.group(), namespace, ..request })
     }
 
-    /// The right of `minictl store status`.
+    /// Whether the user may run `minictl store status`.
     fn may_see_store(&self) -> bool {
         self.policy.allows(&Request { group: "minipod.dev", ..Request::new(self.user, "get", "stores") })
     }
@@ -48,14 +48,14 @@ impl Viewer<'_> {
         self.namespace.is_empty() || self.namespace == namespace
     }
 
-    /// Whether the user has the rights for the usual problems of the request.
+    /// Whether the user may see the common kinds of problems in the requested scope.
     fn has_usual_permissions(&self) -> bool {
         let kinds = [Kind::Pod, Kind::Deployment, Kind::PersistentVolumeClaim];
         kinds.into_iter().all(|kind| self.may_list(kind, self.namespace))
             && (!self.namespace.is_empty() || (self.may_list(Kind::Node, "") && self.may_see_store()))
     }
 
-    /// A sentence about the states that the user gets, and that may be problems.
+    /// A caveat about the states that are visible to the user and may turn out to be problems.
     pub fn doubt_about(&self, unproven: &[ProblemId]) -> Option<String> {
         let mut visible = unproven.iter().filter(|id| self.gets(&id.object.kind, &id.object.namespace));
         let ProblemId { object, kind } = visible.next()?;
@@ -66,7 +66,7 @@ impl Viewer<'_> {
         Some(format!("{object} may have the problem {}{others}; its start is not known", kind.name()))
     }
 
-    /// The part of all problems that the user gets.
+    /// The problems that are visible to the user.
     pub fn select(&self, all: &[Problem]) -> ProblemList {
         let mut list = ProblemList { is_partial: !self.has_usual_permissions(), ..ProblemList::default() };
         for problem in all {

@@ -1,4 +1,4 @@
-//! The flags for the settings of the whole cluster, see `minipod_apiserver_write::settings`.
+//! The API server's flags for cluster-wide settings. See `minipod_apiserver_write::settings`.
 
 use minipod_apiserver_write::{
     pod_security::Level,
@@ -9,15 +9,15 @@ use minipod_apiserver_write::{
 #[derive(Debug, Default, clap::Args)]
 #[command(about = None, next_help_heading = "Settings of the cluster (one API server names them for all)")]
 pub struct ClusterFlags {
-    /// The address range of all pods. Every node gets a part of it, so the range can only grow while the cluster has
-    /// nodes [default: 10.42.0.0/16].
+    /// CIDR for pod IPs. Each node gets a subnet of it, so it can only grow while the cluster has nodes [default:
+    /// 10.42.0.0/16].
     #[arg(long, env = "MINIPOD_CLUSTER_CIDR")]
     cluster_cidr: Option<ClusterCidr>,
-    /// Prefix length of each node's part of --cluster-cidr. A /24 has 253 addresses for pods. It cannot change while
+    /// Prefix length of each node's subnet of --cluster-cidr. A /24 has 253 addresses for pods. It cannot change while
     /// the cluster has nodes [default: 24].
     #[arg(long, env = "MINIPOD_NODE_CIDR_MASK_SIZE")]
     node_cidr_mask_size: Option<u32>,
-    /// The address range of Services, which no machine and no pod uses. Pods reach the API at its first address
+    /// CIDR for Service cluster IPs. It must not overlap host or pod addresses. Pods reach the API at its first address
     /// [default: 10.43.0.0/16, or 172.30.0.0/16 if --cluster-cidr overlaps that].
     #[arg(long, env = "MINIPOD_SERVICE_CIDR")]
     service_cidr: Option<ServiceRange>,
@@ -32,7 +32,7 @@ pub struct ClusterFlags {
 }
 
 impl ClusterFlags {
-    /// The settings that the flags name, and defaults for the others.
+    /// The settings given by flags, with defaults for the rest.
     ///
     /// # Errors
     /// When the ranges do not fit together.

@@ -1,4 +1,4 @@
-//! The command line of `minipod-apiserver`, and the configuration that follows from it.
+//! The command line of `minipod-apiserver`, and its conversion into the server's configuration.
 
 use std::{
     collections::BTreeMap,
@@ -26,104 +26,101 @@ use crate::{
     tasks::snapshots::{Schedule, Timing},
 };
 
-/// The API server of a minipod cluster. It keeps the cluster's objects in an etcd or in an embedded store.
+/// The API server of a minipod cluster. It stores the cluster's objects in etcd or in an embedded datastore.
 #[derive(Debug, Parser)]
 #[command(name = "minipod-apiserver", version = minipod_component_base::version::full())]
 pub struct Args {
-    /// The store of the cluster's objects: etcd://HOST:PORT[,HOST:PORT…] for an etcd, or embedded for a store inside
-    /// this process, which keeps its data in --data-dir.
+    /// The datastore: etcd://HOST:PORT[,HOST:PORT…] for an external etcd, or embedded to run it in this process with
+    /// its data in --data-dir.
     #[arg(long, env = "MINIPOD_STORE", value_parser = store)]
     store: StoreArg,
     #[command(flatten)]
     etcd: EtcdFlags,
     #[command(flatten)]
     pub join: JoinFlags,
-    /// The directory of the embedded store.
+    /// Data directory of the embedded datastore.
     #[arg(long, env = "MINIPOD_DATA_DIR", default_value = "/var/lib/minipod/store")]
     data_dir: PathBuf,
-    /// A file on another disk, which the server writes when it has an embedded store. While this file exists and the
-    /// store is missing, the server waits instead of beginning a new cluster.
+    /// Marker file, on another disk, that records that this server has an embedded datastore. If the file exists but
+    /// the data is missing, the server waits instead of creating a new cluster.
     #[arg(long, env = "MINIPOD_DATA_MARK", value_name = "FILE")]
     pub data_mark: Option<PathBuf>,
-    /// A fixed list of the members of an embedded store: NAME=https://HOST:PORT,… (http:// without certificates). Every
-    /// API server needs the same list. Without it, further API servers come with --join.
+    /// Static member list of the embedded datastore: NAME=https://HOST:PORT,… (http:// without certificates). It must
+    /// be the same on every API server. Without it, add API servers with --join.
     #[arg(long, env = "MINIPOD_PEERS", value_parser = parse_members, requires = "name")]
     peers: Option<Members>,
-    /// The name of this API server among the store's members. With --peers it is one of that list [default: the host
-    /// name].
+    /// This server's name as a datastore member. With --peers, it must be in that list [default: the host name].
     #[arg(long, env = "MINIPOD_NAME")]
     name: Option<String>,
-    /// The address on which this member serves the other members. With --peers, the default is this member's first URL
-    /// there, or all IPv4 addresses if that URL has a host name. Without --peers, it is port 7660 at the IP address of
-    /// the secure port, and opens only when a second API server joins.
+    /// Listen address for traffic from other datastore members. With --peers, it defaults to this member's first URL in
+    /// that list, or to all IPv4 addresses if the URL has a host name. Otherwise it defaults to port 7660 on the IP
+    /// address of the secure port, and opens only when a second API server joins.
     #[arg(long, env = "MINIPOD_PEER_LISTEN", value_parser = address)]
     peer_listen: Option<SocketAddr>,
-    /// PEM file with the certificate that this member shows to the other members. `minipod-store certs` makes this
-    /// file, the key and the CA certificate.
+    /// PEM certificate that this member presents to other datastore members. `minipod-store certs` generates it, along
+    /// with the key and the CA certificate.
     #[arg(long, env = "MINIPOD_PEER_CERT_FILE", requires = "peers")]
     peer_cert_file: Option<PathBuf>,
     /// PEM file with the key of --peer-cert-file.
     #[arg(long, env = "MINIPOD_PEER_KEY_FILE", requires = "peers")]
     peer_key_file: Option<PathBuf>,
-    /// PEM file with the CA certificate. The other members must show certificates of this CA.
+    /// PEM CA certificate for verifying the other datastore members.
     #[arg(long, env = "MINIPOD_PEER_TRUSTED_CA_FILE", requires = "peers")]
     peer_trusted_ca_file: Option<PathBuf>,
-    /// The address on which to serve the embedded store to etcd clients, such as etcdctl and `minictl store snapshot`;
-    /// for example 127.0.0.1:2379. Its clients can read and write everything, so any address beyond this machine also
-    /// needs --store-cert-file, --store-key-file and --store-trusted-ca-file.
+    /// Listen address for etcd clients of the embedded datastore, such as etcdctl and `minictl store snapshot`; for
+    /// example 127.0.0.1:2379. Clients get full read and write access, so a non-loopback address requires
+    /// --store-cert-file, --store-key-file and --store-trusted-ca-file.
     #[arg(long, env = "MINIPOD_STORE_LISTEN", value_parser = address)]
     store_listen: Option<SocketAddr>,
-    /// PEM file with the certificate that the embedded store shows to its clients.
+    /// PEM certificate that the embedded datastore presents to its clients.
     #[arg(long, env = "MINIPOD_STORE_CERT_FILE", requires = "store_listen")]
     store_cert_file: Option<PathBuf>,
     /// PEM file with the key of --store-cert-file.
     #[arg(long, env = "MINIPOD_STORE_KEY_FILE", requires = "store_listen")]
     store_key_file: Option<PathBuf>,
-    /// PEM file with the CA certificate. The store's clients must show certificates of this CA.
+    /// PEM CA certificate for verifying the client certificates that the datastore requires.
     #[arg(long, env = "MINIPOD_STORE_TRUSTED_CA_FILE", requires = "store_listen")]
     store_trusted_ca_file: Option<PathBuf>,
-    /// Largest size of the embedded store, for example 4Gi; 0 for no limit. The store keeps its keys and their history
-    /// in memory. When 95 % of the quota are in use, the API server refuses new objects. When the store is full, it
-    /// refuses all writes.
+    /// Size limit of the embedded datastore, for example 4Gi, or 0 for none. Keys and their history are held in memory.
+    /// At 95 % of the quota the API server rejects new objects, and at 100 % all writes.
     #[arg(long, env = "MINIPOD_STORE_QUOTA", default_value = "2Gi", value_parser = quota)]
     store_quota: u64,
-    /// Most operations that the store accepts in one transaction (etcd's --max-txn-ops), at least 32. Default: 128 for
-    /// an etcd, 1024 for an embedded store.
+    /// Maximum number of operations in a datastore transaction (etcd's --max-txn-ops), at least 32. Default: 128 for
+    /// etcd, 1024 for the embedded datastore.
     #[arg(long, env = "MINIPOD_STORE_MAX_TXN_OPS", value_parser = txn_ops)]
     store_max_txn_ops: Option<usize>,
-    /// The address of the plain port, which speaks no TLS, or off. Without this flag it is 127.0.0.1:7650, where only
-    /// root's processes of this machine outside of pods get in. At an address that you name, everybody who can reach it
-    /// has root rights on every node. Port 0 selects a free port.
+    /// Listen address of the plaintext port (no TLS, no authentication), or off. The default, 127.0.0.1:7650, accepts
+    /// only local root processes outside of pods. If you set an address, anyone who can reach it has root access to
+    /// every node. Port 0 selects a free port.
     #[arg(long, env = "MINIPOD_LISTEN", value_parser = port)]
     listen: Option<Port>,
-    /// The plain port on 127.0.0.1 if there is no --listen. Only root's processes outside of pods get in there.
+    /// The plaintext port on 127.0.0.1 when --listen is not set. It accepts only root processes outside of pods.
     #[arg(long, env = "MINIPOD_LOCAL_PORT", value_name = "PORT", default_value_t = 7650)]
     local_port: u16,
-    /// The address of the secure port, which speaks TLS and needs a login, or off. Without this flag it is port 6443 at
-    /// the IP address of --listen, or at all IPv4 addresses without --listen. If that port is in use, the server takes
-    /// a free one.
+    /// Listen address of the secure port (TLS and authentication), or off. Defaults to port 6443 on the IP address of
+    /// --listen, or on all IPv4 addresses without --listen. If the default port is in use, the server picks a free one.
     #[arg(long, env = "MINIPOD_SECURE_LISTEN", value_parser = port)]
     secure_listen: Option<Port>,
-    /// Serve IPv4 and IPv6. Without --listen and --secure-listen, the server listens at all IPv6 addresses. Such a port
-    /// takes IPv4 too, and tokens name an address of each family.
+    /// Serve both IPv4 and IPv6 (dual-stack). Without --listen and --secure-listen, the server listens on all IPv6
+    /// addresses. Such a port accepts IPv4 too, and join tokens contain an address of each family.
     #[arg(long, env = "MINIPOD_IPV6")]
     ipv6: bool,
-    /// PEM file with the certificate of the cluster's CA. Without this flag, the first API server makes a CA in the
-    /// directory pki of --data-dir, and the others get it from there.
+    /// PEM certificate of the cluster CA. By default, the first API server generates a CA in the pki subdirectory of
+    /// --data-dir, and the others fetch it from that server.
     #[arg(long, env = "MINIPOD_CA_CERT", requires = "ca_key")]
     ca_cert: Option<PathBuf>,
     /// PEM file with the key of --ca-cert.
     #[arg(long, env = "MINIPOD_CA_KEY", requires = "secrets_key")]
     ca_key: Option<PathBuf>,
-    /// File with the keys that encrypt Secrets in the store: in each line a number, a space, and 32 bytes in base64.
-    /// Keys of later rotations go into the directory pki of --data-dir.
+    /// File with the keys that encrypt Secrets at rest. Each line has a key number, a space, and 32 bytes in base64.
+    /// Keys from later rotations are stored in the pki subdirectory of --data-dir.
     #[arg(long, env = "MINIPOD_SECRETS_KEY", requires = "ca_cert")]
     secrets_key: Option<PathBuf>,
-    /// PEM file with the key that signs the tokens of service accounts. Without this flag the cluster makes one.
+    /// PEM key for signing ServiceAccount tokens. By default, the cluster generates one.
     #[arg(long, env = "MINIPOD_TOKEN_KEY", requires = "ca_cert")]
     token_key: Option<PathBuf>,
-    /// More host names and IP addresses for the certificate of the secure port, separated by commas. It has all
-    /// addresses of this machine, its name, and that of --advertise already.
+    /// Additional host names and IP addresses (SANs) for the serving certificate, separated by commas. This machine's
+    /// name and addresses and the host of --advertise are always included.
     #[arg(long, env = "MINIPOD_TLS_SAN", value_delimiter = ',')]
     tls_san: Vec<String>,
     /// The address at which clients and other API servers reach this server, if it is not the listen address:
@@ -136,32 +133,32 @@ pub struct Args {
     /// The address on which to serve /healthz and /metrics. Without this flag they are not served.
     #[arg(long, env = "MINIPOD_METRICS_LISTEN", value_parser = address)]
     metrics_listen: Option<SocketAddr>,
-    /// How long a node may be silent before it counts as not ready: for example 15s, 500ms or 2m.
+    /// How long a node may miss heartbeats before it is marked not ready, for example 15s, 500ms or 2m.
     #[arg(long, env = "MINIPOD_NODE_GRACE", default_value = "15s", value_parser = duration)]
     node_grace: Duration,
-    /// For tests: divides the times for which bad states must last before they are problems.
+    /// For tests: divides the time that a failure must last before it is reported as a problem.
     #[arg(long, env = "MINIPOD_PROBLEM_HASTE", hide = true, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     problem_haste: u32,
     #[command(flatten)]
     audit: AuditArgs,
     #[command(flatten)]
     oidc: OidcArgs,
-    /// How long the store keeps its history, so that clients can continue lists and watches. 0: this server does not
-    /// compact the store, and somebody else has to.
+    /// How long the datastore retains history, so that clients can resume lists and watches. 0 disables compaction by
+    /// this server; something else must then compact the datastore.
     #[arg(long, env = "MINIPOD_KEEP_HISTORY", default_value = "5m", value_parser = duration)]
     keep_history: Duration,
-    /// Save a snapshot of the store and the cluster's keys at this fixed interval, for example 12h, or off for no
-    /// snapshots. Without this flag, a server with an embedded store saves one at its first start, and then after
-    /// changes, about once an hour.
+    /// Save a snapshot of the datastore and the cluster's keys at this fixed interval, for example 12h, or off to
+    /// disable snapshots. By default, a server with an embedded datastore saves one at its first start, and then about
+    /// once an hour if anything has changed.
     #[arg(long, env = "MINIPOD_SNAPSHOT_EVERY", value_name = "TIME", value_parser = interval)]
     snapshot_every: Option<SnapshotInterval>,
     /// For tests: the shortest interval of the default snapshots. The longer ones are multiples of it.
     #[arg(long, env = "MINIPOD_SNAPSHOT_MIN_INTERVAL", hide = true, default_value = "1m", value_parser = duration)]
     snapshot_min_interval: Duration,
-    /// How many of these snapshots the server keeps. It deletes the oldest ones.
+    /// Number of snapshots to retain. The oldest are deleted first.
     #[arg(long, env = "MINIPOD_SNAPSHOT_KEEP", value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     snapshot_keep: u16,
-    /// The directory for these snapshots, best on another disk [default: snapshots in --data-dir].
+    /// Directory for snapshots, preferably on another disk [default: snapshots in --data-dir].
     #[arg(long, env = "MINIPOD_SNAPSHOT_DIR", value_name = "DIR")]
     snapshot_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -223,7 +220,7 @@ impl Args {
         self.snapshot_dir.clone().unwrap_or_else(|| self.data_dir.join("snapshots"))
     }
 
-    /// The address of the plain port, and which clients it admits; `None` if the port is off.
+    /// The address of the plaintext port, and which clients it admits; `None` if the port is off.
     fn plaintext(&self) -> Option<(SocketAddr, PlaintextAccess)> {
         match self.listen {
             None => Some(((Ipv4Addr::LOCALHOST, self.local_port).into(), PlaintextAccess::LocalRoot)),
@@ -364,8 +361,8 @@ fn quota(text: &str) -> Result<u64, String> {
 fn txn_ops(text: &str) -> Result<usize, String> {
     let count: usize =
         text.parse().map_err(|_| format!("{text:?} is no number of operations; etcd's default is 128"))?;
-    // The transaction of one binding has keys for the pod, the node's ledger, the announced rules, up to 16 conflict
-    // keys, and the pod's volume claims.
+    // A binding transaction has keys for the pod, the node's resource ledger, the registered inter-pod rules, up to 16
+    // conflict keys, and the pod's PVCs.
     if count < 32 { Err(format!("{text}: at least 32 are needed")) } else { Ok(count) }
 }
 

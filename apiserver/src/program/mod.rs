@@ -1,4 +1,4 @@
-//! The program `minipod-apiserver`: reads the flags and runs the server.
+//! The `minipod-apiserver` command: parses the flags and runs the server.
 
 mod cluster_flags;
 mod flags;
@@ -51,7 +51,7 @@ pub fn command() -> clap::Command {
     <Args as clap::CommandFactory>::command()
 }
 
-/// Runs the server with this command line, until a signal ends it.
+/// Runs the server with this command line, until a signal stops it.
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     match run(parse(words)) {
@@ -63,7 +63,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Reads the flags. Wrong flags end the process.
+/// Parses the flags. Exits the process if they are invalid.
 fn parse(words: Vec<OsString>) -> Args {
     let mut command = command();
     let matches = command.try_get_matches_from_mut(words).unwrap_or_else(|error| error.exit());
@@ -124,7 +124,7 @@ async fn serve(args: Args) -> Result<(), MainError> {
     Ok(outcome?)
 }
 
-/// A member of several never begins a store, and has its own error for a lost log.
+/// A member of a multi-member datastore never initializes a new one, and has its own error for a lost WAL.
 fn has_store(dir: &Path) -> bool {
     has_log(dir) || matches!(MemberRecord::read(dir), Ok(Some(_)))
 }

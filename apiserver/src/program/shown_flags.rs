@@ -1,4 +1,4 @@
-//! The flags as the page `/flagz` shows them.
+//! The API server's flags as the `/flagz` endpoint shows them, with secrets redacted.
 
 use std::collections::BTreeMap;
 

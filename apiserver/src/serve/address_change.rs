@@ -1,4 +1,4 @@
-//! Notices that this machine has lost the address at which others know its API server, and logs the remedy.
+//! Detects that this machine no longer has the address that its API server is known by, and logs how to fix that.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const AS_ONLY_SERVER: &str = "nodes that know no other API server cannot reach i
 pub(super) fn new_host(url: &str, advertise: &str) -> Option<String> {
     let (host, _) = host_and_port(url)?;
     let advertised = advertised_host(advertise);
-    // An advertised address may belong to a router. A host name may follow the machine.
+    // An advertised address may belong to a router. A host name may already resolve to the new address.
     if advertised == Some(host) || ip::is_own(host.parse().ok()?) {
         return None;
     }

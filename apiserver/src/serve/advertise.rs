@@ -48,7 +48,7 @@ pub fn identity(
         return Ok((named(own.unwrap_or_default()), tls));
     }
 
-    // Other API servers can use the plain port only if the operator has opened it for them.
+    // Other API servers can use the plaintext port only if the operator has opened it for them.
     let is_open = matches!(config.listen, Some((_, PlaintextAccess::Everybody)));
     if is_open || secure.is_empty() {
         let is_unspecified = config.listen.is_some_and(|(listen, _)| listen.ip().is_unspecified());
@@ -64,8 +64,8 @@ pub fn identity(
     Ok((named(format!("https://{secure}")), None))
 }
 
-/// Without brackets, the last group of an IPv6 address counts as the port. Earlier releases have started with any text,
-/// so this is no error.
+/// Without brackets, the last group of an IPv6 address counts as the port. Earlier versions accepted any string, so
+/// this is only a warning.
 fn is_ambiguous(advertise: &str) -> bool {
     advertise.matches(':').count() > 1 && advertise.parse::<SocketAddr>().is_err()
 }
@@ -80,7 +80,7 @@ fn secure_address(advertise: &str, bound: SocketAddr, of_machine: &[IpAddr]) -> 
         return bound.to_string();
     }
 
-    // `0.0.0.0` takes only IPv4, and `::` both families.
+    // `0.0.0.0` accepts only IPv4, and `::` both families.
     let address =
         of_machine.iter().copied().find(|address| address.is_ipv4() || bound.is_ipv6()).unwrap_or_else(|| {
             tracing::warn!(

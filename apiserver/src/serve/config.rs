@@ -1,4 +1,4 @@
-//! The configuration of a server.
+//! The API server's configuration, built from the flags or by tests.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -12,7 +12,7 @@ use minipod_store::{members::Members, peer::tls::TlsFiles};
 
 use crate::tasks::snapshots::Schedule;
 
-/// The store of the cluster's objects.
+/// The datastore that holds the cluster's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreBackend {
     /// An etcd, or another store with etcd's API, at `host:port` addresses.
@@ -93,7 +93,7 @@ impl StoreListen {
 pub struct SecureListen {
     /// The address on which to serve the API with TLS.
     pub address: SocketAddr,
-    /// Whether to take any free port if this one is in use. False if the operator has named the port.
+    /// Whether to fall back to any free port if this one is in use. False if the operator specified the port.
     pub or_any_port: bool,
 }
 
@@ -106,7 +106,7 @@ pub struct Config {
     pub member: MemberSettings,
     /// The schedule for automatic snapshots of the store, if any.
     pub snapshots: Option<Schedule>,
-    /// The certificates and the login for the store, if it is an etcd.
+    /// The certificates and credentials for an external etcd.
     pub etcd: EtcdAccess,
     /// How the embedded store is served to clients, if at all.
     pub store_listen: Option<StoreListen>,
@@ -114,12 +114,12 @@ pub struct Config {
     pub store_quota_bytes: u64,
     /// Maximum number of operations that the store accepts in a transaction.
     pub max_txn_ops: usize,
-    /// The address of the plain port (no TLS, no login), and who may use it. `None`: there is no plain port.
+    /// The address of the plaintext port (no TLS, no authentication), and who may use it. `None` disables the port.
     pub listen: Option<(SocketAddr, PlaintextAccess)>,
     /// The secure port; `None`: there is none.
     pub secure: Option<SecureListen>,
-    /// Whether the ports at `::` take IPv4 and IPv6, and the server names an address of each. Otherwise the kernel's
-    /// `net.ipv6.bindv6only` decides, and the server names one address.
+    /// Whether ports on `::` accept IPv4 and IPv6, and the server advertises an address of each family. Otherwise
+    /// `net.ipv6.bindv6only` decides, and the server advertises one address.
     pub serves_both_families: bool,
     /// The cluster's CA and this server's certificate.
     pub pki: pki::PkiSettings,
@@ -131,15 +131,15 @@ pub struct Config {
     pub settings: ConfiguredSettings,
     /// Maximum number of the controllers' tasks that run at the same time, at least 1.
     pub controller_tasks: usize,
-    /// How long a node may be silent before it is not ready.
+    /// How long a node may miss heartbeats before it is marked not ready.
     pub node_grace: Duration,
-    /// How long bad states last before they are problems.
+    /// Scales how long a failure must last before it is reported as a problem.
     pub problem_time_scale: TimeScale,
     /// How long the store keeps its history; `None`: somebody else compacts the store.
     pub keep_history: Option<Duration>,
     /// The audit log.
     pub audit: AuditArgs,
-    /// The OpenID Connect provider whose tokens the server accepts as logins.
+    /// The OpenID Connect provider whose tokens the server accepts for authentication.
     pub oidc: OidcArgs,
     /// Limits on the memory of the cache.
     pub limits: Limits,
@@ -179,7 +179,7 @@ impl Config {
         flags
     }
 
-    /// A function that returns the present names and addresses for this server's certificate.
+    /// A function that returns the current names and addresses for this server's certificate.
     pub(super) fn hosts(&self, settings: SettingsSlot) -> impl Fn() -> Vec<String> + Send + Sync + use<> {
         let listen = self.secure.map_or(SocketAddr::from(([0, 0, 0, 0], 0)), |secure| secure.address);
         let advertise = self.advertise.clone();

@@ -1,7 +1,7 @@
-//! Does the TLS handshakes of the secure port while the embedded store still opens.
+//! Performs TLS handshakes on the secure port while the embedded datastore is still opening, to speed up restarts.
 //!
-//! A large store needs seconds to open, and uses one core for that. Meanwhile all nodes connect, and their handshakes
-//! need seconds too. The server holds these connections back until the store has confirmed its CA.
+//! A large datastore takes seconds to open, on one core. Meanwhile all nodes reconnect, and their handshakes take
+//! seconds too. These connections are parked until the datastore confirms the server's CA.
 
 use std::{io, time::Duration};
 
@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{Config, StoreBackend};
 
-/// The door accepts connections for so long. A server that never gets the cluster's CA must not collect them for ever.
+/// How long the listener accepts connections. A server that never gets the cluster CA must not accumulate them forever.
 const OPEN_FOR: Duration = Duration::from_secs(30);
 
 /// Accepts connections with the CA in this server's files, and holds them back.
@@ -68,8 +68,8 @@ impl EarlyListener {
         }
     }
 
-    /// Passes the connections on to `doors` if `pki` has the same CA, and otherwise closes them. Returns when the last
-    /// handshake has ended.
+    /// Hands the connections to `acceptor` if `pki` has the same CA, and otherwise closes them. Returns when the last
+    /// handshake has finished.
     pub async fn hand_over(self, pki: &Pki, acceptor: &Acceptor) {
         let EarlyListener { authority, acceptor: early_acceptor, mut held, .. } = self;
         drop(early_acceptor);

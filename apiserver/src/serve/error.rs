@@ -1,4 +1,4 @@
-//! Why a server does not start, or ends without a shutdown.
+//! Errors that prevent the API server from starting, or that stop it unexpectedly.
 
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -59,10 +59,10 @@ pub enum StartError {
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
-/// Why a server ended without a shutdown.
+/// Why a server stopped without a shutdown request.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The embedded store has ended, so the server cannot store anything.
+    /// The embedded datastore has stopped, so the server cannot store anything.
     #[error("the embedded store has ended: {0}")]
     Store(String),
     /// The listener for the API failed.

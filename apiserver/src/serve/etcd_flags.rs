@@ -1,4 +1,4 @@
-//! The flags for an etcd that needs TLS or a login. The TLS flags have the same names as in kube-apiserver.
+//! The flags for an etcd that needs TLS or authentication. The TLS flags have the same names as in kube-apiserver.
 
 use std::path::{Path, PathBuf};
 
@@ -11,20 +11,21 @@ use super::StoreBackend;
 #[derive(Debug, clap::Args)]
 #[command(about = None)]
 pub struct EtcdFlags {
-    /// PEM file with the CA certificate of the etcd. With this flag, the API server speaks TLS with the etcd. It reads
-    /// this file, --etcd-certfile and --etcd-keyfile again when they change.
+    /// PEM CA certificate for verifying etcd. Setting it enables TLS to etcd. This file, --etcd-certfile and
+    /// --etcd-keyfile are reloaded when they change.
     #[arg(long, env = "MINIPOD_ETCD_CAFILE", value_name = "FILE")]
     etcd_cafile: Option<PathBuf>,
-    /// PEM file with the certificate that the API server shows to the etcd.
+    /// PEM client certificate that the API server presents to etcd.
     #[arg(long, env = "MINIPOD_ETCD_CERTFILE", value_name = "FILE", requires_all = ["etcd_keyfile", "etcd_cafile"])]
     etcd_certfile: Option<PathBuf>,
     /// PEM file with the key of --etcd-certfile.
     #[arg(long, env = "MINIPOD_ETCD_KEYFILE", value_name = "FILE", requires = "etcd_certfile")]
     etcd_keyfile: Option<PathBuf>,
-    /// The user with which the API server logs in to the etcd. The user needs etcd's role root.
+    /// User name for authenticating to etcd. The user needs etcd's root role.
     #[arg(long, env = "MINIPOD_ETCD_USER", value_name = "NAME", requires = "password")]
     etcd_user: Option<String>,
-    /// The password of --etcd-user. Prefer the variable or a file, because all users of a machine see command lines.
+    /// Password of --etcd-user. Prefer the environment variable or a file, because command lines are visible to all
+    /// local users.
     #[arg(long, env = "MINIPOD_ETCD_PASSWORD", hide_env_values = true, group = "password", requires = "etcd_user")]
     etcd_password: Option<String>,
     /// File whose first line is the password of --etcd-user.

@@ -1,4 +1,4 @@
-//! The API: its services, and the connections on which they are served.
+//! Assembles the API server's gRPC services and its Kubernetes HTTP API, and serves them.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -61,20 +61,20 @@ use tower::Layer;
 use super::{Components, Config, StartError, StoreBackend, upgrades};
 use crate::{problems::ProblemsApi, tasks::alerts::AlarmsApi};
 
-/// Interval of the pings to each client. If a client does not answer within [`PING_TIMEOUT`], its connection is
-/// closed, which ends its sessions and watches. The timer wakes up even a connection that needs no ping. With this
-/// interval, that happens once in three heartbeats of a node.
+/// The keepalive ping interval. If a client does not respond within [`PING_TIMEOUT`], its connection is closed along
+/// with its sessions and watches. The timer wakes even a connection that needs no ping; at this interval, once every
+/// three node heartbeats.
 const PING_EVERY: Duration = Duration::from_secs(16);
-/// Time limit for the answer to a ping.
+/// How long to wait for the response to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum size of a scheduler's answer to why a pod is pending, in bytes. It may have an entry for every node.
+/// Maximum size of a scheduler's explanation of why a pod is pending, in bytes. It may have an entry for every node.
 const EXPLANATION_LIMIT_BYTES: usize = 64 << 20;
 
 /// The gRPC services, and the layer that answers all other requests.
 pub struct Services(Routes, KubernetesLayer);
 
 /// Serves `services` on the connections. `guard` authenticates and authorizes each request first. When the shutdown
-/// begins, the server stops accepting connections. It ends when the last connection has closed.
+/// begins, the server stops accepting connections. It returns when the last connection has closed.
 pub async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
     Services(services, kubernetes): Services,

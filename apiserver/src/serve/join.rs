@@ -15,9 +15,9 @@ use super::{Config, StartError, StoreBackend, advertise, store};
 #[derive(Debug, clap::Args)]
 #[command(about = None)]
 pub struct JoinFlags {
-    /// The token of `minictl token create --for=apiserver`. With it, this server gets the cluster's CA and keys from a
-    /// running API server. With --store=embedded and without --peers, it also becomes a member of their store. It needs
-    /// the token only once.
+    /// Join token from `minictl token create --for=apiserver`. The server uses it to fetch the cluster's CA and keys
+    /// from a running API server. With --store=embedded and without --peers, it also joins the datastore as a member.
+    /// The token is needed only once.
     #[arg(
         long,
         env = "MINIPOD_APISERVER_JOIN",
@@ -26,11 +26,11 @@ pub struct JoinFlags {
         conflicts_with = "ca_cert"
     )]
     join: Option<JoinToken>,
-    /// The API servers to ask for the keys, https://HOST:PORT [default: those in the token].
+    /// API servers to fetch the keys from, https://HOST:PORT [default: those in the token].
     #[arg(long, value_name = "URL", requires = "join")]
     server: Option<Servers>,
-    /// The kubeconfig file of this machine's node agent. With it, a joining server may have the name of that node even
-    /// if the cluster knows the node at another address.
+    /// Kubeconfig of this machine's node agent. It allows a joining server to use that node's name even if the node is
+    /// registered with a different address.
     #[arg(long, env = "MINIPOD_NODE_KUBECONFIG", value_name = "FILE")]
     node_kubeconfig: Option<PathBuf>,
 }

@@ -1,19 +1,20 @@
-//! Starts the API server. [`start`] shows the parts of a server, and the order in which they start.
+//! API server startup. Read from [`start`] to see the server's components and the order in which they start.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
 //! | `config.rs` | the configuration |
-//! | `advertise.rs` | how clients and other API servers find this one |
-//! | `etcd_flags.rs` | TLS and a login for an etcd |
-//! | `join.rs` | gets the cluster's keys with a join token |
-//! | `store.rs` | opens the store |
-//! | `moved.rs` | notices that the machine's address has changed |
-//! | `ports.rs` | the plain port and the secure port |
-//! | `early.rs` | TLS handshakes while the store opens |
-//! | `grpc.rs` | puts the services together, and serves them |
-//! | `state_metrics.rs` | the metrics of the process and of the stored objects |
-//! | `workload_metrics.rs` | the metrics of sleep and of releases |
-//! | `upgrades.rs` | serves connections that may switch to WebSocket or SPDY |
+//! | `advertise.rs` | the addresses advertised to clients and other API servers |
+//! | `etcd_flags.rs` | TLS and credentials for an external etcd |
+//! | `join.rs` | fetches the cluster's keys with a join token |
+//! | `store.rs` | opens the datastore |
+//! | `peer_list.rs` | warns about likely typos in `--peers` |
+//! | `address_change.rs` | detects that the machine's address has changed |
+//! | `ports.rs` | the plaintext port and the secure port |
+//! | `early_listener.rs` | TLS handshakes while the datastore opens |
+//! | `grpc.rs` | assembles and serves the services |
+//! | `state_metrics.rs` | metrics about the process and the stored objects |
+//! | `workload_metrics.rs` | metrics about sleeping workloads and sidecar rollouts |
+//! | `upgrades.rs` | serves connections that may upgrade to WebSocket or SPDY |
 
 mod address_change;
 mod advertise;
@@ -107,14 +108,14 @@ use crate::{
     },
 };
 
-/// After the shutdown has begun, connections have this long to end by themselves.
+/// How long open connections get to finish during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of new sessions that wait for the controller of the claims' directories, which takes them at once.
+/// Capacity of the channel that reports newly connected nodes to `DirectoryController`, which drains it promptly.
 const NEW_SESSION_QUEUE_SIZE: usize = 256;
 
 /// A running server.
 pub struct RunningServer {
-    /// The address of the plain port, or of the secure port if there is no plain port.
+    /// The address of the plaintext port, or of the secure port if the former is disabled.
     pub address: SocketAddr,
     /// The address of the secure port.
     pub secure: Option<SocketAddr>,
@@ -122,22 +123,22 @@ pub struct RunningServer {
     pub pki: PkiSlot,
     /// The address of /healthz and /metrics.
     pub metrics_address: Option<SocketAddr>,
-    /// Ends when the server has ended.
+    /// Completes when the server has stopped.
     pub ended: JoinHandle<Result<(), ServeError>>,
 }
 
-/// The parts that the loops and the services share.
+/// The components that the background tasks and the API services share.
 struct Components {
-    /// The newest list of the addresses that move between the nodes.
+    /// The current list of virtual IPs.
     addresses: watch::Sender<Option<minipod_proto::v1::MovingAddresses>>,
-    /// The newest table of the gateway.
+    /// The current routing table of the gateway (the built-in ingress proxy).
     gateway: watch::Sender<Option<Arc<GatewayTable>>>,
-    /// The newest facts about the store, the API servers and the certificates.
+    /// The current health of the datastore, the API servers and the certificates.
     data_facts: watch::Sender<Arc<minipod_apiserver_problems::data::DataFacts>>,
     own_failures: Arc<LocalFailures>,
     scheduler_link: watch::Sender<SchedulerLink>,
     problems: Arc<ProblemFinder>,
-    /// Takes the name of each node whose session begins.
+    /// Carries the name of each node whose agent opens a session (its long-lived stream to this server).
     begun_sessions: mpsc::Sender<String>,
     chain: Arc<WriteChain>,
     outbound: Arc<Outbound>,
@@ -163,17 +164,17 @@ struct Assembly {
     new_sessions: mpsc::Receiver<String>,
 }
 
-/// Starts a server. It serves at once, but answers UNAVAILABLE until it has reached the store.
+/// Starts a server. It accepts requests immediately, but returns UNAVAILABLE until it has reached the datastore.
 ///
 /// # Errors
 /// When the server cannot listen or cannot open its embedded store, or its configuration is invalid.
 pub fn start(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<RunningServer, StartError>> {
-    // Without the box, each crate that awaits the start would compile the start and its tasks again.
+    // Without boxing, every crate that awaits this future would recompile it and all of its tasks.
     Box::pin(start_server(config, shutdown))
 }
 
 async fn start_server(config: Config, shutdown: Shutdown) -> Result<RunningServer, StartError> {
-    // Bind the addresses first, so that a wrong one is reported before the store is opened.
+    // Bind first, so that an invalid address is reported before the datastore is opened.
     let ports = Ports::bind(&config)?;
     let audit = AuditLog::open(&config.audit)?;
     let Assembly { components, embedded_store, event_queue, new_sessions } =
@@ -305,7 +306,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
     Ok(Assembly { components, embedded_store: store.embedded, event_queue, new_sessions })
 }
 
-/// Serves the API until the shutdown, or until the embedded store ends.
+/// Serves the API until shutdown, or until the embedded datastore stops.
 async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
     services: grpc::Services,
@@ -318,7 +319,7 @@ async fn serve(
         tokio::time::sleep(DRAIN_TIMEOUT).await;
     };
 
-    // Watches never end by themselves. They are dropped after the drain time.
+    // Watches never finish on their own, so they are dropped after the drain timeout.
     let outcome = tokio::select! {
         served = grpc::serve(connections, services, auth, shutdown.clone()) => served.map_err(ServeError::from),
         () = drained => Ok(()),
@@ -445,7 +446,7 @@ impl Components {
         }
     }
 
-    /// The server is healthy while the cache follows the store. It is ready if the store also has space for new
+    /// The server is healthy while its cache is in sync with the datastore, and ready if there is also space for new
     /// objects.
     fn checks(&self) -> http::Checks {
         let cache = Arc::clone(&self.registry.cache);
@@ -458,8 +459,8 @@ impl Components {
         }
     }
 
-    /// Starts the tasks that run for the life of the process. Returns the parts for the nodes' sessions, whose tables
-    /// these tasks keep up to date.
+    /// Starts the background tasks. Returns the state shared by all node sessions, including the tables that these
+    /// tasks maintain.
     fn start_loops(
         &self,
         config: &Config,

@@ -1,5 +1,5 @@
-//! The ports of the API: binds them, and accepts connections there. The *secure* port speaks TLS and needs a login. The
-//! *plain* port has neither.
+//! Binds the API's ports and accepts connections. The *secure* port requires TLS and authentication. The *plaintext*
+//! port has neither.
 
 use std::{io, net::SocketAddr};
 
@@ -17,7 +17,7 @@ pub struct Ports {
     plaintext: Option<(TcpListener, PlaintextAccess)>,
     secure: Option<TcpListener>,
     early: Option<EarlyListener>,
-    /// The address of the plain port.
+    /// The address of the plaintext port.
     pub plaintext_address: Option<SocketAddr>,
     /// The address of the secure port.
     pub secure_address: Option<SocketAddr>,

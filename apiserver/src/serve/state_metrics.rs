@@ -1,4 +1,4 @@
-//! The metrics with Kubernetes' names that are read at each scrape: the build, the process, and the stored objects.
+//! Kubernetes-compatible metrics that are computed at each scrape: build information, process usage and object counts.
 
 use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 
@@ -66,7 +66,7 @@ fn process(page: &Registry, started: Time) {
     }
 }
 
-/// The counters of a registry are whole numbers, so this metric has its own text.
+/// The registry's counters are integers, so this metric is formatted by hand.
 fn cpu_time() -> Option<String> {
     let seconds = Duration::from(clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).ok()?).as_secs_f64();
     let mut page = Exposition::default();

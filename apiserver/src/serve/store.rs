@@ -1,4 +1,4 @@
-//! Opens the store: connects to an etcd, or opens an embedded store and serves it to its other members and clients.
+//! Opens the datastore: connects to etcd, or opens the embedded datastore and serves it to its peers and clients.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -219,7 +219,7 @@ async fn own_member(store: &Store) -> Result<MemberClient, StartError> {
     Ok(MemberClient::with(store.client(None).await?, "the store of this process"))
 }
 
-/// Waits until the embedded store ends, and returns the reason. Without an embedded store it never returns.
+/// Waits until the embedded datastore stops, and returns the reason. Never returns with an external etcd.
 pub async fn ended(store: Option<&Store>) -> String {
     match store {
         Some(store) => match store.ended().await {

@@ -23,7 +23,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// for HTTP/1 is larger.
 pub const HEADER_LIMIT_BYTES: u32 = 256 << 10;
 
-/// Answers the requests of one connection, until it ends or switches to another protocol.
+/// Serves one connection until it closes or upgrades to another protocol.
 pub async fn serve<S>(connection: Connection, api: S)
 where
     S: Service<Request<Body>, Response = HttpResponse, Error = Infallible> + Clone + Send + 'static,

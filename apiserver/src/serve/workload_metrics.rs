@@ -1,5 +1,5 @@
-//! The metrics of sleep and of the releases of Sidecars. They follow from the stored objects, so every API server has
-//! them.
+//! Metrics about sleeping (scaled-to-zero or frozen) workloads and sidecar rollouts. They are derived from stored
+//! objects, so every API server exports them.
 
 use minipod_api_types::ClusterView;
 use minipod_component_base::metrics::Registry;
@@ -13,7 +13,7 @@ use minipod_proto::{
 /// The name, the help text and the value of a gauge.
 type Gauge = (&'static str, &'static str, usize);
 
-/// Adds the metrics to a new page.
+/// Adds the metrics to the registry of one scrape.
 pub(super) fn add(page: &Registry, view: &dyn ClusterView) {
     for kind in SLEEPING_KINDS.into_iter().chain(sidecars::KINDS) {
         for object in view.list(kind, "") {

@@ -6,15 +6,15 @@ use minipod_apiserver_members::cluster_keys::KeyManager;
 use minipod_apiserver_pki::kubeconfigs;
 use tokio::sync::watch;
 
-/// The record of a dead server is deleted some time after `running` has changed, so the task also looks regularly.
+/// The record of a dead server is deleted some time after `running` has changed, so the task also polls.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 
 /// Runs for ever. `running` changes when an API server comes or goes.
 pub async fn run(keeper: Arc<KeyManager>, mut running: watch::Receiver<Vec<String>>) {
     let pki = keeper.slot.wait().await;
     loop {
-        // The records in the store count, not `running`. A server that is cut off hears none of the others, and just
-        // then its administrator needs their addresses.
+        // Use the datastore's records rather than `running`. A partitioned server sees no other server running, which
+        // is exactly when its administrator needs their addresses.
         if keeper.cache.unhealthy_reason().is_none() {
             let secure = keeper.cache.replicas().into_values().map(|seen| seen.secure);
             let addresses: BTreeSet<String> = secure.filter(|address| !address.is_empty()).collect();

@@ -1,8 +1,8 @@
-//! Shows where the API servers run: in the Endpoints and the EndpointSlices of the Service `kubernetes`, and by a label
-//! of their nodes. The nodes do not route by these objects.
+//! Publishes where the API servers run: in the Endpoints and the EndpointSlices of the Service `kubernetes`, and by a
+//! label of their nodes. The nodes do not route by these objects.
 //!
 //! A server writes when its own list of the running servers changes, and when one of the objects is deleted. It does
-//! not answer the writes of others. So two servers that disagree for a while do not overwrite each other without end.
+//! not react to the writes of others. So two servers that disagree for a while do not overwrite each other forever.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -83,7 +83,7 @@ impl Controller for ApiEndpointController {
         let all = Vec::from_iter(servers.iter().chain(servers.iter().filter_map(|first| seconds.get(first))).cloned());
         let written = write_endpoints(&self.chain, &resolve(&all).await).await;
         match written.and(label_nodes(&self.chain.registry, &servers).await) {
-            // Another attempt would get the same answer.
+            // A retry would fail in the same way.
             Err(error @ (ApiError::Invalid(_) | ApiError::Forbidden(_))) => {
                 tracing::warn!(%error, "the API servers are not listed as endpoints");
                 Ok(TaskOutcome::DONE)

@@ -1,5 +1,5 @@
-//! Checks the servers of APIServices. It fetches their resources for the discovery, and writes the condition
-//! `Available`. It also publishes the CAs with which these servers check their callers.
+//! Checks the extension API servers behind APIServices: fetches their discovery data and sets the `Available`
+//! condition. Also publishes the CAs that these servers use to authenticate their callers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,9 +28,9 @@ use serde_json::json;
 
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// Pause between two checks of a server that answers.
+/// How often to check an available server.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
-/// Pause between two checks of a server that does not answer. Its clients wait for the condition.
+/// How often to check an unavailable server, whose clients are waiting for the condition.
 const CHECK_INTERVAL_WHILE_DOWN: Duration = Duration::from_secs(2);
 /// Time limit for the check of one server.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,8 +73,7 @@ impl Controller for ApiServiceController {
         queue.push(ApiServiceTask::Publish);
     }
 
-    /// Ignores changes of the status. Otherwise two API servers that disagree would overwrite each other without a
-    /// pause.
+    /// Ignores changes of the status. Otherwise two API servers that disagree would overwrite each other in a loop.
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<ApiServiceTask>) {
         let states = change.before.zip(change.after);
         if states.is_none_or(|(before, after)| minipod_api_types::has_new_spec(&before.object, &after.object)) {

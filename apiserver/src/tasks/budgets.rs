@@ -116,7 +116,7 @@ fn present_counts(cache: &Cache, entry: &CachedObject, budget: &PodDisruptionBud
     Standing::of(budget.spec(), cache.counted(entry).unwrap_or_default())
 }
 
-/// The counts in the status, if the status belongs to the present spec.
+/// The counts in the status, if the status belongs to the current spec.
 fn stored_counts(budget: &PodDisruptionBudget) -> Option<Standing> {
     let status = budget.status.as_ref()?;
     let current = budget.metadata.as_ref().is_some_and(|meta| meta.generation == status.observed_generation);

@@ -1,8 +1,8 @@
-//! Removes volume claims that users have deleted. First the pods that use the claim must end, and its finalizers must
-//! be removed. Then the claim's node deletes the data, unless the claim's PersistentVolume has the policy `Retain`.
-//! At last this task removes the claim.
+//! Completes the deletion of PersistentVolumeClaims (PVCs). First the PVC's pods must terminate and its finalizers must
+//! be removed. Then its node deletes the data, unless the PersistentVolume's reclaim policy is `Retain`. Finally the
+//! object is removed.
 //!
-//! Every API server does this. Each step may happen twice without harm.
+//! Every API server runs this controller, so each step is idempotent.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,9 +21,9 @@ use minipod_proto::{
 
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// Pause between two checks of a claim that a stopped workload keeps.
+/// How often to recheck a PVC that a workload scaled to zero by sleep still needs.
 const IN_USE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Time limit for a node's answer. The node answers as soon as it has moved the directory away, before it deletes the
+/// Timeout for a node's response. The node responds as soon as it has moved the directory away, before it deletes the
 /// files.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -79,8 +79,8 @@ impl Controller for ClaimRemovalController {
     }
 }
 
-/// Whether a pod keeps the deleted claim. The cache shows the claim's mark, so it also shows every pod that was bound
-/// before.
+/// Whether a pod still uses the deleted PVC. The cache has seen the deletion timestamp, so it also has every pod that
+/// was bound before it.
 fn has_pod(registry: &Registry, claim: &PersistentVolumeClaim) -> bool {
     let key = claim.key();
     let index = registry.storage_index();
@@ -88,7 +88,7 @@ fn has_pod(registry: &Registry, claim: &PersistentVolumeClaim) -> bool {
     pods.any(|entry| entry.object.as_pod().is_some_and(|pod| volumes::keeps_claim(pod, claim)))
 }
 
-/// Whether a finalizer of somebody else keeps the claim. The protection finalizer stands for this task.
+/// Whether the PVC has a finalizer other than the protection finalizer, which this controller handles.
 fn has_other_finalizer(meta: &ObjectMeta) -> bool {
     meta.finalizers.iter().any(|finalizer| finalizer != claims::PROTECTION)
 }

@@ -1,4 +1,4 @@
-//! Makes the store drop old history. Several servers may do this, because a second compaction does no harm.
+//! Compacts the datastore's MVCC history. Compaction is idempotent, so several servers may run it.
 
 use std::{
     collections::VecDeque,
@@ -35,8 +35,8 @@ pub async fn run(storage: Storage, cache: Arc<Cache>, keep: Duration) {
     }
 }
 
-/// The store's present revision. If a client has a continue token for it, one write ends that revision first. So the
-/// token expires in an idle cluster at the same time as in a busy one, as clients of Kubernetes expect.
+/// The datastore's current revision. If a client holds a continue token for it, a dummy write advances the revision
+/// first, so that tokens expire in an idle cluster as they do in a busy one. Kubernetes clients expect that.
 async fn revision_to_keep(storage: &Storage, cache: &Cache) -> Result<i64, StoreError> {
     let now = storage.revision().await?;
     if cache.paged_revision.load(Ordering::Relaxed) != now {

@@ -30,7 +30,7 @@ const START_DELAY: Duration = Duration::from_millis(50);
 const QUIET: Duration = Duration::from_millis(100);
 /// Events are kept this long after they were last seen (Kubernetes: `--event-ttl`).
 const EVENT_TTL_S: i64 = 3_600;
-/// Pause between two deletions of old events.
+/// How often expired events are deleted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of old events that are deleted at the same time: about as many as fit into one transaction of the
 /// store.

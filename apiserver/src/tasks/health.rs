@@ -1,4 +1,5 @@
-//! Tells the gRPC health service whether this server can serve: whether the cache follows the store.
+//! Reports to the gRPC health service whether this server can serve, that is, whether its cache is in sync with the
+//! datastore.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,5 +1,5 @@
-//! Keeps two copies of each image that belongs to the cluster, and drops the older versions that nothing needs.
-//! minipod-apiserver-images does the work.
+//! Maintains two replicas of each cluster image (an image uploaded with `minictl image load`), and deletes unused older
+//! versions. The logic is in minipod-apiserver-images.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use minipod_proto::Kind;
 
 use crate::controller_manager::{Controller, Leader, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 
-/// Each copy takes the disks and the network of two nodes.
+/// Each copy loads the disks and the network of two nodes.
 const COPIES_AT_ONCE: usize = 2;
 
 /// Only the leader works, so that two servers do not make the same copy.

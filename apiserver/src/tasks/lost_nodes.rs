@@ -1,9 +1,9 @@
-//! Removes pods from nodes that are lost or deleted. [`minipod_proto::node_loss`] decides about each pod.
+//! Removes pods from lost and deleted nodes. [`minipod_proto::node_loss`] decides for each pod.
 //!
-//! To *move* a pod is to replace it with a new one that has no node yet. A node runs movable pods only while it has a
-//! *lease*, which `minipod_apiserver_nodes` renews. A node is *lost* when its agent is silent and its lease has
-//! expired. A pod that is not movable, but has a controller that replaces it, is only removed. Pods leave lost nodes
-//! only while at least half of all nodes are *heard*, that is, not silent.
+//! To *move* a pod is to replace it with a new, unscheduled one. A node runs movable pods only while it holds a
+//! *lease*, which `minipod_apiserver_nodes` renews. A node is *lost* when it is unreachable and its lease has expired.
+//! A pod that is not movable but has a controller to replace it is simply removed. Pods leave lost nodes only while at
+//! least half of all nodes are reachable.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -29,7 +29,8 @@ pub(super) struct LostPodRemover<'a> {
     task: &'a NodeMonitor,
     /// Deleted nodes that have pods, each with the time at which this server noticed that.
     deleted: HashMap<String, Instant>,
-    /// Lost nodes whose pods cannot move because too few nodes are heard. The set prevents repeated `MoveHeld` events.
+    /// Lost nodes whose pods cannot move because too few nodes are reachable. The set prevents repeated `MoveHeld`
+    /// events.
     blocked_nodes: HashSet<String>,
 }
 
@@ -94,7 +95,7 @@ impl<'a> LostPodRemover<'a> {
         }
     }
 
-    /// The number of heard nodes, and of all nodes. `troubled` is sorted by name, and has all tainted nodes.
+    /// The number of reachable nodes, and the total. `unhealthy` is sorted by name, and includes all tainted nodes.
     fn count_reachable(&self, unhealthy: &[Arc<CachedObject>]) -> (usize, usize) {
         let now = Instant::now();
         let all = self.task.registry.cache.all(Kind::Node);
@@ -108,8 +109,8 @@ impl<'a> LostPodRemover<'a> {
         (all.iter().filter(is_heard).count(), all.len())
     }
 
-    /// If the node is lost, returns guards that make a move fail when the lease or the Node object changes meanwhile.
-    /// `revision` is that of the Node object, or 0 for a deleted node.
+    /// If the node is lost, returns preconditions that make a move fail when the lease or the Node object changes
+    /// meanwhile. `revision` is that of the Node object, or 0 for a deleted node.
     fn guards_if_lost(&self, node: &str, revision: i64, silence: Duration) -> Option<[Guard; 2]> {
         let lease = self.task.registry.cache.lease_of(node);
         let rest =
@@ -145,7 +146,7 @@ impl<'a> LostPodRemover<'a> {
     }
 
     /// Moves or removes the pods of nodes that were deleted some time ago, and then deletes the nodes' leases. No agent
-    /// will report the end of these pods.
+    /// will report the termination of these pods.
     pub(super) async fn empty_deleted(&mut self) -> Result<(), ApiError> {
         let Registry { cache, storage, .. } = &*self.task.registry;
         let mut deleted = cache.nodes_with_pods();
@@ -174,7 +175,7 @@ impl<'a> LostPodRemover<'a> {
     }
 }
 
-/// Whether a node is silent and its lease has expired. `lease` is the remaining time of the lease in the store.
+/// Whether a node is unreachable and its lease has expired. `lease` is the remaining time of the lease in the store.
 fn is_lost(lease: Option<Duration>, silence: Duration, grace: Duration) -> bool {
     match lease {
         Some(rest) => rest.is_zero() && silence >= grace,

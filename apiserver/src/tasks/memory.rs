@@ -1,5 +1,5 @@
-//! Gives unused memory back to the operating system. Many small changes of objects leave more than half of the heap
-//! unused, in pieces that the allocator keeps.
+//! Periodically returns free memory to the operating system. Many small object updates fragment the heap, leaving more
+//! than half of it unused but held by the allocator.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use minipod_component_base::memory;
 /// Interval between two calls. Objects that are in use have to be decoded again after each call.
 const GIVE_BACK_EVERY: Duration = Duration::from_secs(60);
 
-/// Gives memory back again and again.
+/// Runs forever.
 pub async fn run(cache: Arc<Cache>) {
     loop {
         tokio::time::sleep(GIVE_BACK_EVERY).await;
@@ -18,7 +18,7 @@ pub async fn run(cache: Arc<Cache>) {
             cache.drop_decoded();
             memory::release_unused();
         };
-        // This fails only at the end of the process.
+        // This fails only while the process exits.
         let _ = tokio::task::spawn_blocking(give_back).await;
     }
 }

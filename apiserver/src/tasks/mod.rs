@@ -1,4 +1,4 @@
-//! The tasks that run for the life of the process. [`crate::serve`] starts them.
+//! The API server's background tasks. [`crate::serve`] starts them.
 //!
 //! The *controllers* reconcile single objects. [`crate::controller_manager`] runs each of them on a queue.
 //!
@@ -6,45 +6,46 @@
 //! |---|---|
 //! | [`namespaces`] | creates the namespace `default`, and empties deleted namespaces and custom kinds |
 //! | [`budgets`] | keeps the status of disruption budgets up to date |
-//! | [`claims`] | removes deleted volume claims and their data |
+//! | [`claims`] | removes deleted PVCs and their data |
 //! | [`volumes`] | binds PersistentVolumes to claims, attaches them, and creates the claims of ephemeral volumes |
 //! | [`accounts`] | gives each namespace the service account `default`, and a ConfigMap with the CA's certificate |
 //! | [`credentials`] | gives token Secrets their token, and approved requests their certificate |
-//! | [`api_services`] | checks whether the servers of APIServices answer |
-//! | [`claim_directories`] | marks volume claims as `Lost` while their node is gone or lacks their directory |
+//! | [`api_services`] | checks whether the servers of APIServices are available |
+//! | [`claim_directories`] | marks PVCs as `Lost` while their node is gone or lacks their directory |
 //! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
-//! | [`virtual_ips`] | assigns pool addresses to LoadBalancers, and lists the moving addresses for the nodes |
-//! | [`service_ranges`] | writes the status of further ServiceCIDRs, and removes deleted ones |
+//! | [`virtual_ips`] | assigns pool addresses to LoadBalancers, and lists the virtual IPs for the nodes |
+//! | [`service_ranges`] | writes the status of additional ServiceCIDRs, and removes deleted ones |
 //! | [`images`] | keeps two copies of each loaded image; only the leader runs it |
-//! | [`roles`] | writes the default roles, and follows the changes of all roles |
+//! | [`roles`] | writes the default roles, and watches all roles |
 //! | [`api_endpoints`] | lists the API servers as the endpoints of the Service `kubernetes`, and labels their nodes |
 //!
-//! The other tasks have loops of their own. They follow timers, sessions or records of the store, or build a table.
+//! The other tasks have loops of their own. They are driven by timers, agent connections or datastore records, or build
+//! a table that is pushed to the node agents.
 //!
 //! | task | what it does |
 //! |---|---|
-//! | [`node_monitor`] | marks silent nodes and their pods as not ready, and calls [`lost_nodes`] |
-//! | [`lost_nodes`] | moves or ends the pods of lost and deleted nodes |
+//! | [`node_monitor`] | marks unreachable nodes and their pods as not ready, and calls [`lost_nodes`] |
+//! | [`lost_nodes`] | moves or deletes the pods of lost and deleted nodes |
 //! | [`routes`] | keeps the table of routes between the nodes |
 //! | [`network`] | keeps the table of Services for the nodes |
 //! | [`policies`] | keeps the table of NetworkPolicies for the nodes |
 //! | [`site_certificates`] | issues, orders and renews the certificates of the gateway's hosts |
-//! | [`gateway`] | keeps the table of the gateway for the nodes, the host records, and the status of Ingresses |
-//! | [`alerts`] | sends the messages about problems, and the heartbeats |
+//! | [`gateway`] | keeps the ingress proxy's routing table, host name ownership, and the status of Ingresses |
+//! | [`alerts`] | sends alerts, and heartbeats to external monitors |
 //! | [`events`] | writes Event objects, and deletes old ones |
-//! | [`space`] | checks how full the store is |
-//! | [`data_facts`] | gathers the facts about the store, the API servers and the certificates for the problems |
-//! | [`snapshots`] | saves snapshots of the store, and deletes old ones |
-//! | [`compaction`] | makes the store drop old history |
+//! | [`space`] | checks how full the datastore is |
+//! | [`data_facts`] | monitors the datastore, the API servers and the certificates for the problem list |
+//! | [`snapshots`] | saves snapshots of the datastore, and deletes old ones |
+//! | [`compaction`] | compacts the datastore's history |
 //! | [`health`] | tells the gRPC health service whether this server can serve |
-//! | [`settings`] | stores the settings that all API servers share, and follows their changes |
+//! | [`settings`] | stores the settings that all API servers share, and watches them |
 //! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
 //! | [`admin_kubeconfig`] | keeps the list of all API servers in `admin.conf` |
-//! | [`refused_nodes`] | writes into a silent node's status why its agent was refused |
+//! | [`refused_nodes`] | writes into an unreachable node's status why its agent was refused |
 //! | [`memory`] | gives unused memory back to the operating system |
 //!
 //! Every API server runs all of these tasks. So each step must be harmless if another server performs it too. The task
-//! that fills the cache is in `minipod_apiserver_cache::feed`, because nothing else may write to the cache.
+//! that fills the cache is in `minipod_apiserver_cache::reflector`, because nothing else may write to the cache.
 
 pub mod accounts;
 pub mod admin_kubeconfig;

@@ -1,5 +1,5 @@
-//! Keeps the table of Services that the sessions send to the nodes. The work for a change grows with the changed
-//! Services, and not with all Services.
+//! Maintains the table of Services that is pushed to the node agents. Updates are incremental: their cost depends only
+//! on the Services that changed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use minipod_proto::{
 };
 use tokio::sync::watch;
 
-/// The minimum pause between two updates of the table, because each update sends a message to every node.
+/// The minimum interval between two updates of the table, because each update sends a message to every node.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(5);
 /// How often the addresses of the servers are determined anew, while a Service may want one of them.
 const RESERVE_EVERY: Duration = Duration::from_secs(5);
@@ -65,7 +65,7 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
             tables.send_replace(Some(Arc::new(RuleTable::new(number, services.rows.clone()))));
         }
 
-        // The pause is at least as long as the work, so the task takes at most half of a core.
+        // Sleep at least as long as the work took, which limits the task to half a core.
         tokio::time::sleep(start.elapsed().max(MIN_UPDATE_INTERVAL)).await;
     }
 }
@@ -80,7 +80,7 @@ fn allowed_sources(cache: &Cache) -> ClusterIpSources {
     ClusterIpSources { ranges: allowed.ranges.iter().map(ToString::to_string).collect() }
 }
 
-/// The rows, and the indexes with which they follow the cache.
+/// The table's rows, and the indexes for updating them incrementally.
 #[derive(Default)]
 struct Services {
     rows: ServiceRows,
@@ -91,7 +91,7 @@ struct Services {
 }
 
 impl Services {
-    /// Follows changes of the cache, and returns whether the rows have changed. `None`: some changes are not known.
+    /// Applies cache changes, and returns whether the rows changed. `None` means that some changes were missed.
     async fn follow(&mut self, cache: &Cache, changes: Option<Vec<States>>) -> bool {
         let mut stale = BTreeSet::<String>::new();
         let is_balancer_on = exposure::is_balancer_on(cache);
@@ -154,7 +154,7 @@ fn exposed_addresses(route: &ServiceRoute) -> Option<Vec<String>> {
     is_exposed.then(|| route.external_ips.iter().chain(limited).cloned().collect())
 }
 
-/// Of a node's further addresses, the server knows only those at which the node has refused a port.
+/// A node's secondary addresses are known only if it has refused a port on them.
 fn own_addresses(node: Option<&Node>) -> Vec<String> {
     let Some(node) = node else { return Vec::new() };
     let further = node.status().refused_ports.iter().filter(|refused| refused.is_own_address && node.is_ready());

@@ -1,10 +1,9 @@
-//! Marks nodes whose agents are silent: sets their Ready condition to `Unknown`, taints them as unreachable, and sets
-//! their pods to not ready. [`super::lost_nodes`] then moves pods to other nodes.
+//! Detects unreachable nodes, like Kubernetes' node lifecycle controller: sets their Ready condition to `Unknown`,
+//! taints them, and marks their pods as not ready. [`super::lost_nodes`] then moves pods to other nodes.
 //!
-//! Heartbeats are not written into the store. Each API server knows when it last heard from the nodes that are
-//! connected to it. Every few seconds it writes one key with their names (its *summary*). The other servers count that
-//! write as a contact with these nodes, and take its time from their own clocks. They see the write through their
-//! *feed*, the watch that copies the store's changes into their cache.
+//! Heartbeats are not written to the datastore. Each API server tracks them for the nodes that have a *session* (agent
+//! stream) with it, and every few seconds writes one key with those nodes' names: its *summary*. When another server's
+//! cache receives that write, it counts as a heartbeat of these nodes, timed by that server's own clock.
 
 use std::{
     sync::Arc,
@@ -34,11 +33,11 @@ use super::{data_facts::LocalFailures, lost_nodes::LostPodRemover};
 /// Another server's summary is deleted when it has not been renewed for this many write intervals.
 const SUMMARY_INTERVALS: u32 = 20;
 
-/// The cleanup after deleted nodes iterates over all nodes several times. So the pause between two cleanups is this
+/// The cleanup after deleted nodes iterates over all nodes several times. So the interval between two cleanups is this
 /// time multiplied by the number of nodes. That bounds the cleanup's share of the CPU in a cluster of any size.
 const CLEANUP_INTERVAL_PER_NODE: Duration = Duration::from_millis(2);
 
-/// Longest pause after a failed attempt to write a summary.
+/// The longest delay after a failed attempt to write a summary.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Watches the nodes, and writes this server's summary.
@@ -48,7 +47,7 @@ pub(crate) struct NodeMonitor {
     pub members: Members,
     pub recorder: Recorder,
     pub own_failures: Arc<LocalFailures>,
-    /// How long a node may be silent.
+    /// How long a node may miss heartbeats.
     pub grace: Duration,
 }
 
@@ -56,7 +55,7 @@ impl NodeMonitor {
     /// Runs until the shutdown.
     pub async fn run(self, shutdown: Shutdown) {
         // The two loops run concurrently, because it can take long to mark many nodes and their pods. If this server
-        // wrote no summary in the meantime, the other servers would consider its nodes silent.
+        // wrote no summary in the meantime, the other servers would consider its nodes unreachable.
         tokio::join!(self.watch_nodes(&shutdown), self.publish_summaries(&shutdown));
         // Deletes this server's summary, so that the others do not look for nodes here.
         let gone = KeyWrite::Delete(keys::replica(&self.sessions.identity().id));
@@ -69,7 +68,7 @@ impl NodeMonitor {
     async fn publish_summaries(&self, shutdown: &Shutdown) {
         let every = (self.grace / 3).clamp(Duration::from_millis(100), Duration::from_secs(5));
         loop {
-            // While the feed from the store is broken, a write would fail too.
+            // While the datastore watch is down, a write would fail too.
             let outcome = match self.registry.cache.unhealthy_reason() {
                 None => self.write_summary(every).await,
                 Some(trouble) => Err(ApiError::Unavailable(trouble)),
@@ -97,8 +96,8 @@ impl NodeMonitor {
         let is_alone = replicas.keys().all(|id| *id == ours.id);
         let had_nodes = replicas.get(&ours.id).is_some_and(|seen| !seen.nodes.is_empty());
 
-        // A repeated summary is only a sign of life for other servers, and each write wears an SD card. The members
-        // decide too, because a server of version 0.1.0 reads summaries but writes none while it has no nodes.
+        // An unchanged summary only tells other servers that this one is alive, and every write wears an SD card. Check
+        // the member list too, because a 0.1.0 server reads summaries but writes none while it has no nodes.
         let is_stored = replicas.get(&ours.id).is_some_and(|seen| *seen.nodes == *nodes);
         if is_alone && is_stored && members.is_only_member().await {
             return Ok(());
@@ -121,7 +120,7 @@ impl NodeMonitor {
         Ok(())
     }
 
-    /// Marks silent nodes, and removes pods from lost and deleted nodes, until the shutdown.
+    /// Marks unreachable nodes, and removes pods from lost and deleted nodes, until the shutdown.
     async fn watch_nodes(&self, shutdown: &Shutdown) {
         let registry = &self.registry;
         let sessions = &self.sessions;
@@ -131,7 +130,7 @@ impl NodeMonitor {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
         let mut remover = LostPodRemover::new(self);
-        // When the feed from the store broke; `None` while it runs.
+        // When the datastore watch failed; `None` while it works.
         let mut broken_since = None::<Instant>;
         let mut last_cleanup = Instant::now();
         loop {
@@ -142,10 +141,10 @@ impl NodeMonitor {
                 () = shutdown.requested() => return,
             }
 
-            // This regular reading notices the clock's jumps for all timers of the server.
+            // Reading the clock regularly detects jumps for all of the server's timers.
             let _ = Timers::now();
 
-            // While the feed is broken, this server does not hear of contacts at other servers.
+            // While the datastore watch is down, this server misses the heartbeats that other servers receive.
             if registry.cache.unhealthy_reason().is_some() {
                 if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {
                     // This makes agents and watchers connect to another API server, which may still reach the store.
@@ -155,8 +154,8 @@ impl NodeMonitor {
                 continue;
             }
 
-            // After the feed was broken or this process was paused, the known contact times are outdated. They would
-            // make live nodes look silent.
+            // After a watch outage or a process pause, the heartbeat times are stale and would make healthy nodes look
+            // unreachable.
             if broken_since.take().is_some() || waiting.elapsed() > every + grace / 2 {
                 sessions.reset_contacts();
             }
@@ -228,13 +227,13 @@ impl NodeMonitor {
         }
 
         for entry in nodes {
-            // The usual case: the node is not silent.
+            // The common case: the node is reachable.
             if sessions.silence(&entry.key, now) < grace {
                 continue;
             }
 
-            // If a session begins meanwhile on any server, the agent is alive, and the writes of the marks must fail.
-            // So this guard is made before the silence is checked for the last time.
+            // If the agent connects to any server meanwhile, marking the node must fail. So create this precondition
+            // before the final heartbeat check.
             let session_revision = registry.cache.session_of(&entry.key).map_or(0, |seen| seen.revision);
             let no_new_session = Guard::new(keys::session(&entry.key), session_revision);
             if sessions.silence(&entry.key, now) < grace {
@@ -244,8 +243,8 @@ impl NodeMonitor {
                 self.mark_node(&entry.key, &no_new_session).await?;
             }
 
-            // This also runs if the node is marked already, because the server that marked it may have ended before it
-            // marked the pods.
+            // This also runs if the node is marked already, because the server that marked it may have stopped before
+            // it marked the pods.
             self.mark_pods(&entry.key, &no_new_session).await?;
         }
 
@@ -287,7 +286,7 @@ impl NodeMonitor {
         Ok(())
     }
 
-    /// Whether a node that is not silent has a mark that this server should remove.
+    /// Whether a reachable node is still marked unreachable, and this server should clear that.
     fn has_outdated_mark(&self, name: &str, node: &Node) -> bool {
         let is_marked = is_marked_silent(node) || node_loss::unreachable(node).is_some();
         // Normally the server with the node's session removes the marks. But version 0.1.0 makes a node ready and
@@ -295,7 +294,7 @@ impl NodeMonitor {
         is_marked && (node.is_ready() || self.sessions.locate(name) == SessionLocation::Here)
     }
 
-    /// Removes the marks of a node whose agent is connected.
+    /// Clears the unreachable condition and taint of a node whose agent is connected.
     async fn unmark_node(&self, name: &str) -> Result<(), ApiError> {
         let registry = &self.registry;
         let mut silent_seconds = None;
@@ -320,7 +319,7 @@ impl NodeMonitor {
         Ok(())
     }
 
-    /// Marks the pods of a silent node as not ready. Their node and phase do not change.
+    /// Marks the pods of an unreachable node as not ready. Their node and phase do not change.
     async fn mark_pods(&self, node: &str, no_new_session: &Guard) -> Result<(), ApiError> {
         let NodeMonitor { registry, sessions, .. } = self;
         for entry in registry.cache.pods_of(node) {
@@ -357,7 +356,7 @@ impl NodeMonitor {
     }
 }
 
-/// Whether a silent node still needs its condition or its taint.
+/// Whether an unreachable node still needs its condition or its taint.
 fn lacks_mark(node: &Node) -> bool {
     may_be_used(node) || node_loss::unreachable(node).is_none()
 }

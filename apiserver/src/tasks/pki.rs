@@ -20,9 +20,9 @@ const CHECK_CLOCK_EVERY: Duration = Duration::from_secs(2);
 /// The server's certificate is valid for a year, and is renewed after this time.
 const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
 
-/// Gets the CA, hands it to the rest of this server through `keeper.slot`, and then renews certificates for ever.
-/// `own_hosts` returns the present names and addresses of the server. `moving` may have one more address. `url` is the
-/// server's address for users; `None` without a TLS port.
+/// Obtains the CA, publishes it through the server's `PkiSlot`, and then renews certificates forever. `own_hosts`
+/// returns the server's current names and addresses. `moving` may add a virtual IP. `url` is the server's address for
+/// users; `None` without a TLS port.
 pub async fn run(
     keeper: Arc<KeyManager>,
     settings: SettingsSlot,
@@ -86,8 +86,8 @@ async fn next_check(checked: SystemTime) {
     }
 }
 
-/// Whether a certificate must be renewed. Clients judge it by the wall clock, which may have been wrong at its issue.
-/// If that clock has gone back, the certificate may not be valid yet.
+/// Whether a certificate must be renewed. Clients validate it against the wall clock, which may have been wrong when it
+/// was issued. If that clock has gone back, the certificate may not be valid yet.
 fn is_due(issued: SystemTime, now: SystemTime) -> bool {
     !now.duration_since(issued).is_ok_and(|age| age <= RENEW_AFTER)
 }

@@ -1,4 +1,4 @@
-//! Keeps the table of NetworkPolicies that the sessions send to the nodes.
+//! Maintains the table of NetworkPolicies that is pushed to the node agents.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +14,7 @@ use minipod_decisions::policies::{Resolver, address_of, address_of_gateway};
 use minipod_proto::{Kind, sleep_ignore::Ignored};
 use tokio::sync::watch;
 
-/// The minimum pause between two updates of the table, because each update sends a message to every node.
+/// The minimum interval between two updates of the table, because each update sends a message to every node.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts the task that keeps the table up to date.
@@ -51,7 +51,7 @@ async fn run(registry: Arc<Registry>, follower: Arc<ChangeListener>, table: watc
         let changes = resolver.take_changes();
         table.send_if_modified(|table| table.advance(changes, policy_changes));
 
-        // The pause is at least as long as the work, so the task takes at most half of a core.
+        // Sleep at least as long as the work took, which limits the task to half a core.
         tokio::time::sleep(start.elapsed().max(MIN_UPDATE_INTERVAL)).await;
     }
 }

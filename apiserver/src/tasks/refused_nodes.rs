@@ -1,4 +1,5 @@
-//! Adds to the Ready condition of a silent node why its agent was last refused. The agent's next status removes it.
+//! Appends to an unreachable node's Ready condition why the API server last rejected its agent. The agent's next status
+//! report clears it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +10,7 @@ use minipod_proto::{
     v1::{Node, Object},
 };
 
-/// Stands between the condition's own message and the refusal.
+/// Separates the condition's own message from the reason for the rejection.
 const SEPARATOR: &str = "; the API server has refused its agent: ";
 /// Limits the writes that a refused node can cause.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +29,7 @@ pub async fn run(registry: Arc<Registry>, access: Arc<AccessControl>) {
     }
 }
 
-/// `None` if the node is not silent, or shows this refusal already.
+/// `None` if the node is reachable, or shows this refusal already.
 fn with_refusal(object: &Object, refusal: &str) -> Option<Node> {
     let mut node = object.as_node().filter(|node| !node.is_ready() && node_loss::unreachable(node).is_some())?.clone();
     let ready = node.status_mut().conditions.iter_mut().find(|condition| condition.r#type == "Ready")?;

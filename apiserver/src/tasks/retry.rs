@@ -8,7 +8,7 @@ use std::{
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::backoff::Backoff;
 
-/// The first and the longest pause between two attempts.
+/// The initial and the maximum delay between attempts.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Failures are not logged for this long, because a store that starts has no leader yet.

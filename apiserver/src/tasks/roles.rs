@@ -1,5 +1,5 @@
-//! Tells `Access`, which authorizes requests, of each change of the RBAC roles. Writes the default roles, and the
-//! rules of aggregated roles (ClusterRoles that collect the rules of other roles).
+//! Keeps the authorizer (`AccessControl`) up to date with RBAC changes. Also writes the default roles and the rules of
+//! aggregated ClusterRoles.
 
 use std::sync::Arc;
 
@@ -65,8 +65,8 @@ impl Controller for RoleController {
     }
 }
 
-/// Version 0.1.1 needed no right for `externalIPs`, so the users of an upgraded cluster get that right, once. A server
-/// writes the key before the default roles. So a cluster that has roles without the key is an upgraded one.
+/// Version 0.1.1 required no permission for `externalIPs`, so users of an upgraded cluster are granted it, once. A
+/// server writes a marker key before the default roles, so roles without that key indicate an upgraded cluster.
 async fn keep_external_ips(chain: &WriteChain) -> Result<(), ApiError> {
     // The cache's first list may be of an old revision.
     chain.registry.catch_up().await?;
@@ -93,7 +93,7 @@ async fn write_defaults(chain: &WriteChain) -> Result<(), ApiError> {
     let (due, withheld) = applicable_defaults(&existing);
     let changes = reconcile(&existing.cluster, &due);
 
-    // The registry joins writes of the same moment into one transaction.
+    // The registry batches concurrent writes into one transaction.
     let create = |object| chain.create_if_missing(object);
     join_all(to_objects(&changes.create).into_iter().map(create)).await.into_iter().collect::<Result<(), _>>()?;
     let update = |object| chain.update_as_server(object);

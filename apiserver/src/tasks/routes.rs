@@ -1,5 +1,5 @@
-//! Keeps the table of routes: the stage of encryption, each node's address, pod address range and key, and the holders
-//! of moving addresses. Sessions send it to their agents whenever it changes.
+//! Maintains the node-to-node route table: the network's encryption stage, each node's address, pod CIDR and WireGuard
+//! key, and the owners of virtual IPs. It is pushed to the node agents whenever it changes.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -12,10 +12,10 @@ use minipod_proto::{
 };
 use tokio::sync::watch;
 
-/// Pause after each update of the table, because every update sends a message to every node. If many nodes register
-/// during the pause, one update covers them all.
+/// The delay after each update, because every update goes to every node. Nodes that register meanwhile share one
+/// update.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(50);
-/// The pause grows by this time for each node, so that the updates need a bounded share of the CPU in any cluster.
+/// The interval grows by this time for each node, so that the updates need a bounded share of the CPU in any cluster.
 const UPDATE_INTERVAL_PER_NODE: Duration = Duration::from_micros(200);
 
 /// Keeps the table up to date. It sends nothing before the cache has caught up with the store.
@@ -60,7 +60,7 @@ pub async fn run(registry: Arc<Registry>, mut lists: VirtualIpLists, table: watc
             Some(list) => holders.of(list),
             // A server without the cluster's keys never gets a list.
             None if exposure::stored_pool(&**cache).is_none() => BTreeMap::new(),
-            // A table without the moving addresses would tell the nodes that there are none.
+            // A table without the virtual IPs would tell the nodes that there are none.
             None => continue,
         };
         if table.borrow().as_ref().is_none_or(|sent| !sent.has(routes.values(), stage, &moving)) {

@@ -1,4 +1,4 @@
-//! Gives the further ServiceCIDRs their status and their finalizer, and removes a deleted one when no Service needs it.
+//! Sets the status and finalizer of additional ServiceCIDRs, and removes a deleted one when no Service needs it.
 //! [`minipod_decisions::service_ranges`] decides.
 
 use std::sync::Arc;

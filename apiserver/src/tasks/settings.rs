@@ -1,4 +1,4 @@
-//! Stores the cluster's settings when this server starts, and then follows the changes that other servers make. The
+//! Stores the cluster's settings when this server starts, and then watches for changes that other servers make. The
 //! rules are in `minipod_apiserver_write::settings`.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
@@ -17,7 +17,7 @@ use minipod_proto::{Kind, v1::Object};
 
 use super::retry::retry;
 
-/// The pause between two attempts to write into a full store. Each attempt reads all nodes.
+/// The retry delay while the datastore is full. Each attempt reads all nodes.
 const FULL_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Proposes the settings of this server's command line, `own`, and keeps `registry.settings` up to date.
@@ -65,7 +65,7 @@ impl SettingsTask {
                     Ok(CommitOutcome::Done { .. }) => {}
                     Ok(CommitOutcome::Conflict { .. }) => continue,
                     Err(StoreError::Full { .. }) => {
-                        // The server must work all the same, because users free the store through it.
+                        // The server must work anyway, because users need it to free up space.
                         self.adopt(chosen.values);
                         return Ok(Proposal::StoreIsFull);
                     }
@@ -98,7 +98,7 @@ impl SettingsTask {
         }
     }
 
-    /// The flags of this server that name another value than `settings` has.
+    /// This server's flags whose values differ from `settings`.
     fn ignored(&self, settings: &Settings) -> impl Iterator<Item = Setting> {
         self.own.named.iter().copied().filter(move |setting| self.own.values.flag(*setting) != settings.flag(*setting))
     }

@@ -1,4 +1,4 @@
-//! Checks regularly how full the store is.
+//! Polls the datastore's quota usage, so that the API server can reject new objects before it is full.
 
 use std::{sync::Arc, time::Duration};
 

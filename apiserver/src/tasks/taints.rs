@@ -21,14 +21,14 @@ use minipod_proto::{
 
 use crate::controller_manager::{Controller, ObjectChange, TASKS_AT_ONCE, TaskOutcome, TaskQueue};
 
-/// The wall clock may jump while a pod's toleration runs, so its task looks again after at most this time.
+/// The wall clock may jump while a pod's toleration runs, so its task rechecks after at most this time.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
-/// Pause while the cache does not follow the store. The end of that trouble is no change, so it wakes no task.
+/// The polling interval while the cache is out of sync. Recovery changes no object, so it triggers no task.
 const STALE_CACHE_DELAY: Duration = Duration::from_secs(1);
-/// Pause after a failed deletion. It is long, because each attempt asks the webhooks and records an event.
+/// The delay after a failed deletion. It is long, because each attempt calls the webhooks and records an event.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Has a task for each pod of a tainted node. The node has a waiting task too, so that the controller follows pods.
+/// Has a task for each pod of a tainted node. The node has a waiting task too, so that the controller watches pods.
 pub(crate) struct TaintController {
     pub chain: Arc<WriteChain>,
 }
@@ -92,15 +92,15 @@ pub(super) fn tolerance_left(pod: &Pod, taint: &Taint, timers: Timers) -> Option
     Some(Duration::from_millis(u64::try_from(end_ms - timers.now_ms).unwrap_or(0)))
 }
 
-/// The taint that ends an active pod first, and the time until then.
+/// The taint that evicts an active pod first, and the time until then.
 fn first_eviction<'a>(pod: &Pod, node: &'a Node, timers: Timers) -> Option<(&'a Taint, Duration)> {
     let ends = node_loss::evicting_taints(node).filter_map(|taint| Some((taint, tolerance_left(pod, taint, timers)?)));
     ends.min_by_key(|(_, left)| *left).filter(|_| !pod.is_terminal() && !pod.is_terminating())
 }
 
-/// Whether no agent will report the end of a deleted pod. A movable pod leaves when its lease has ended.
+/// Whether no agent will report a deleted pod's termination. A movable pod is handled when its node's lease expires.
 fn is_stranded(pod: &Pod, node: &Node) -> bool {
-    // On the node of an earlier release, the taint may be from a time when it gave up no pods.
+    // On a node with an older agent, the taint may date from when it did not force-delete pods.
     let gives_up_pods = node.declares(PERSISTENT_VOLUMES);
     pod.is_terminating() && is_out_of_service(node) && gives_up_pods && !node_loss::is_movable(pod)
 }
@@ -116,7 +116,7 @@ async fn evict_if_due(
     };
 
     let same_node = Guard::new(keys::object(Kind::Node, &node_entry.key), node_entry.revision);
-    // A finalizer may keep a pod that is given up already.
+    // A finalizer may keep a pod that was already force-deleted.
     let written = if is_stranded(pod, node)
         && !matches!(delete::force_remove(&pod_entry.object, None, registry.now()), UpdateDecision::Keep)
     {

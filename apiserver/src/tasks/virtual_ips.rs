@@ -1,4 +1,5 @@
-//! Records which LoadBalancer has which address of the pool, and keeps the list of moving addresses for the nodes.
+//! Assigns addresses from the pool to LoadBalancer Services, and maintains the list of virtual IPs (VIPs) for the
+//! nodes. Another node takes over a VIP when its owner fails. The protocol calls the list `MovingAddresses`.
 
 use std::{
     collections::BTreeSet,
@@ -34,7 +35,7 @@ pub(crate) struct VirtualIpController {
     /// This server's secure port.
     pub api_port: u16,
     pub lists: watch::Sender<Option<MovingAddresses>>,
-    /// The problems of the pool that have an event already.
+    /// The pool's configuration errors for which an event was already recorded.
     pub reported: Mutex<Vec<String>>,
 }
 
@@ -113,7 +114,7 @@ impl VirtualIpController {
     }
 }
 
-/// Whether this is a node that should hold an address only while no other one can.
+/// Whether this node should own a VIP only if no other node can.
 fn is_last_resort(entry: &CachedObject) -> bool {
     let object = entry.object.peek();
     object.as_node().is_some_and(|node| node.spec().unschedulable || node.meta().labels.contains_key(EXCLUDED))
@@ -151,7 +152,7 @@ fn list_of(pool: &Pool, is_usable: impl Fn(Ipv4Addr) -> bool, pki: &Pki, api_por
         return list;
     }
 
-    // Each API server derives the same key, and nothing of the CA's key follows from it.
+    // Every API server derives the same key, which reveals nothing about the CA's key.
     let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, pki.authority.key().as_bytes()), b"moving addresses");
     let authority = pki.authority.certificate().to_owned();
     MovingAddresses { api_port: api_port.into(), authority, key: key.as_ref().to_vec().into(), ..list }

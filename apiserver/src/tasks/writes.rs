@@ -1,11 +1,11 @@
-//! The write of a task that has decided from the cache.
+//! A compare-and-swap write for background tasks that base their decisions on the cache.
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_proto::v1::Object;
 
-/// Performs `verdict(object)` without admission, and waits until the cache shows the result. Returns false if the
-/// stored object is gone or has another resourceVersion, because another API server may have newer facts.
+/// Applies `decide(object)` without admission, and waits until the cache reflects it. Returns false if the object was
+/// deleted or has another resourceVersion, because another API server may have newer information.
 pub(super) async fn write_unless_changed(
     registry: &Registry,
     object: Object,

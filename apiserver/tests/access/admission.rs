@@ -1,4 +1,4 @@
-//! Tests of the write chain's built-in steps, and of the writes that the cluster itself makes.
+//! Tests of built-in admission and validation, and of the writes that the cluster itself makes.
 
 use futures_util::future::join_all;
 use minipod_proto::v1::{Pod, PreemptRequest, preempt_request::Victim};

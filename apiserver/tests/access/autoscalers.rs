@@ -1,4 +1,4 @@
-//! Tests of autoscalers with metrics adapters and custom resources. The test plays the node and the adapter's pod.
+//! Tests of autoscalers with metrics adapters and custom resources. The test simulates the node and the adapter's pod.
 
 use std::sync::{Arc, Mutex};
 
@@ -153,13 +153,13 @@ async fn an_autoscaler_asks_the_adapters_as_kubernetes_does() {
     let requests = adapter.0.lock().expect("the requests").clone();
     assert!(requests.iter().any(|(number, head)| *number > 0 && head.contains(ACCOUNT)), "no connection is kept");
 
-    // A real adapter asks whether its caller has the right.
+    // A real adapter checks that its caller is authorized.
     let right = "{verb: list, group: external.metrics.k8s.io, resource: queue_messages, namespace: default}";
     let review = format!("{{spec: {{user: '{ACCOUNT}', resourceAttributes: {right}}}}}");
     let review = admin.expect("POST /apis/authorization.k8s.io/v1/subjectaccessreviews", &review, 201).await;
     assert_eq!(review["status"]["allowed"], true);
 
-    // A kept connection does not outlast the trust in its server.
+    // A pooled connection must not be reused once its server is no longer trusted.
     let other = base64::encode(front_proxy::authority(&secure.authority).expect("a CA").certificate().as_bytes());
     let path = format!("{API_SERVICES}/v1beta1.external.metrics.k8s.io");
     admin.expect(&format!("PATCH {path}"), &format!("{{spec: {{caBundle: '{other}'}}}}"), 200).await;
@@ -201,8 +201,8 @@ async fn a_custom_resource_is_scaled_through_its_scale() {
     admin.until_shown(&format!("{CORE}/events"), "FailedRescale").await;
 }
 
-/// Each hanging autoscaler waits for 10 s. If they shared the one place of the other tasks, they would hold it for
-/// longer than the test waits.
+/// Each hanging autoscaler waits for 10 s. If they shared the single worker slot with other tasks, they would hold it
+/// for longer than the test waits.
 #[tokio::test]
 async fn a_hanging_adapter_fails_only_its_own_autoscalers() {
     let secure = Arc::new(with_two_nodes(SecureCluster::with_config(|config| config.controller_tasks = 1).await).await);

@@ -1,4 +1,4 @@
-//! Tests of the logins that token Secrets and CertificateSigningRequests get.
+//! Tests of the credentials issued for token Secrets and CertificateSigningRequests.
 
 use std::process::Command;
 
@@ -58,7 +58,7 @@ async fn answer(secure: &SecureCluster, admin: &User<'_>, request: Object, text:
     admin.expect(&format!("GET {path}"), "{}", 200).await["status"].take()
 }
 
-/// A user who may write all parts of requests, and has `verb` on `signer`. The user `verb` has the same rights.
+/// A user who may write all parts of requests, and has `verb` on `signer`. The user `verb` has the same permissions.
 async fn csr_manager<'a>(secure: &'a SecureCluster, verb: &str, signer: &str) -> User<'a> {
     let rules = format!(
         "rules: [{{apiGroups: [certificates.k8s.io], verbs: [create, get, patch, update], resources: ['*']}}, \

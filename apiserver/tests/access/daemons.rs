@@ -1,5 +1,5 @@
-//! Tests that a node has rights only for itself and its own pods, and tests of the certificates with which daemons log
-//! in.
+//! Tests of node authorization (a node may access only itself and its own pods), and of the daemons' client
+//! certificates.
 
 use std::time::{Duration, SystemTime};
 
@@ -64,7 +64,7 @@ pub async fn next(session: &mut Streaming<ServerMessage>) -> server_message::Mes
     next.expect("no error").and_then(|next| next.message).expect("a message")
 }
 
-/// Opens the tunnel for the next request that `is_wanted`, sends `frames`, and then stays silent.
+/// Opens the tunnel for the next request that `is_wanted`, sends `frames`, and then sends nothing more.
 pub async fn open_tunnel(
     secure: &SecureCluster,
     session: &mut Streaming<ServerMessage>,
@@ -262,7 +262,7 @@ async fn image_and_snapshot_transfers_stop_when_their_permission_is_revoked() {
     let snapshot = store.snapshot(StoreSnapshotRequest {}).await.expect("the snapshot begins").into_inner();
 
     unbind(&secure, "eve").await;
-    // The server checks all long calls in one round. So when the first ones have ended, the snapshot is refused too.
+    // The server reauthorizes all long-running calls together, so once the first ones are aborted, the snapshot is too.
     let ends = async {
         let of_load = load.await.expect("the task").err();
         let of_save = saved.filter_map(Result::err).next().await;

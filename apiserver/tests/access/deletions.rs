@@ -67,7 +67,7 @@ async fn a_pod_keeps_its_token_for_its_grace_period() {
     };
     delete(3_600).await;
 
-    // The server's cache has the mark when it shows this later write.
+    // Once the cache has this later write, it has the deletion timestamp too.
     secure.bearer(&secure.account("later").await).who_am_i().await.expect("a login");
     let token = admin.create_token(&bound_to(Kind::Pod)).await.expect("a token for a pod that stops").token;
     secure.bearer(&token).who_am_i().await.expect("the pod has time to stop");

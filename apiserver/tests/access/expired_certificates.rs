@@ -1,4 +1,4 @@
-//! Logins of daemons that have expired or are not valid yet.
+//! Tests of daemons whose client certificates have expired or are not yet valid.
 
 use std::time::{Duration, SystemTime};
 
@@ -37,7 +37,7 @@ impl Key {
         Key::of("system:node:a", NODES)
     }
 
-    /// A login that is issued this many days from now.
+    /// A client certificate that is issued this many days from now.
     fn login(&self, authority: &CertificateAuthority, days: i64) -> KeyAndCertificate {
         let shift = Duration::from_secs(days.unsigned_abs() * 86_400);
         let time = if days < 0 { SystemTime::now() - shift } else { SystemTime::now() + shift };

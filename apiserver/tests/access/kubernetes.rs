@@ -1,5 +1,5 @@
-//! Tests of Kubernetes' HTTP API that need no real client: rights, watches and wrong input. `tests/tests/kubectl` has
-//! the real clients.
+//! Tests of Kubernetes' HTTP API that need no real client: authorization, watches and invalid input.
+//! `tests/tests/kubectl` has the real clients.
 
 use http_body_util::BodyExt;
 use minipod_identity::credentials::Credentials;
@@ -43,7 +43,7 @@ impl User<'_> {
         channel.oneshot(request.expect("a request")).await.expect("an answer")
     }
 
-    /// The HTTP code, and each line of the answer.
+    /// The HTTP code, and each line of the response.
     pub async fn lines(&self, request: &str, media_type: &str, body: String) -> (u16, Vec<Json>) {
         let answer = self.send(request, media_type, body).await;
         let code = answer.status().as_u16();
@@ -51,8 +51,8 @@ impl User<'_> {
         (code, serde_json::Deserializer::from_slice(&body).into_iter().map(|line| line.expect("JSON")).collect())
     }
 
-    /// Sends a body of YAML, checks the code of the answer, and returns the answer. The method `APPLY` is a server-side
-    /// apply.
+    /// Sends a body of YAML, checks the code of the response, and returns the response. The method `APPLY` is a
+    /// server-side apply.
     pub async fn expect(&self, request: &str, body: &str, code: u16) -> Json {
         let body = yaml(body).to_string();
         let (found, mut lines) = match request.strip_prefix("APPLY") {
@@ -63,7 +63,7 @@ impl User<'_> {
         lines.pop().unwrap_or_default()
     }
 
-    /// Waits until the answer to a GET contains a text.
+    /// Waits until the response to a GET contains a string.
     pub async fn until_shown(&self, path: &str, text: &str) {
         eventually(&format!("{path} shows {text}"), || async {
             let answer = self.ask(&format!("GET {path}"), json!({})).await.1.to_string();

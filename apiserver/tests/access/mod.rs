@@ -1,4 +1,5 @@
-//! Tests of rights, of the audit log and of tokens. They use [`SecureCluster`] from `identity.rs`, an API server with TLS.
+//! Tests that need authenticated clients: authorization, admission, auditing and tokens. They use [`SecureCluster`]
+//! from `identity.rs`, an API server with TLS.
 
 mod admission;
 mod audit;
@@ -42,7 +43,7 @@ use minipod_proto::{
 
 use crate::identity::SecureCluster;
 
-/// The options of a client that waits long. The server shares the test's only thread, and on a busy machine its work
+/// The options of a client with long timeouts. The server shares the test's only thread, and on a busy machine its work
 /// can block that thread for longer than a client usually waits.
 fn long_timeout_options(servers: &str) -> Options {
     let patience = std::time::Duration::from_secs(120);

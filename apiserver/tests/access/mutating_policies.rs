@@ -39,7 +39,7 @@ fn binding(policy: &str, more: &str) -> String {
     format!("{{{GROUP}, kind: MutatingAdmissionPolicyBinding, spec: {{policyName: {policy}, {more}}}}}")
 }
 
-/// Creates or replaces an object, and returns the code and the answer.
+/// Creates or replaces an object, and returns the code and the response.
 async fn apply(user: &User<'_>, collection: &str, name: &str, body: &str) -> (u16, Json) {
     let request = format!("PATCH {collection}/{name}?fieldManager=a");
     let (code, mut lines) = user.lines(&request, "application/apply-patch+yaml", yaml(body).to_string()).await;
@@ -140,7 +140,7 @@ async fn a_mutation_changes_the_object_or_fails_as_a_whole() {
     let stored = admin.expect("POST /apis/example.com/v1/namespaces/default/backups", backup, 201).await;
     assert_eq!([&stored["spec"]["copies"], &stored["a"]], [&json!(4), &Json::Null]);
 
-    // A policy that refuses all writes keeps nobody from a deletion, or from its own repair.
+    // A policy that rejects all writes must not block deletions, or its own repair.
     set(&admin, "a", &policy("*", &["Object{a: object.none}"], ""), "").await;
     admin.expect(&format!("POST {CORE}/secrets"), "{metadata: {name: a}}", 403).await;
     admin.expect(&format!("DELETE {WEB}"), "{}", 200).await;

@@ -1,4 +1,4 @@
-//! Logins with the tokens of an OpenID Connect provider, which the test serves on loopback.
+//! Tests of OpenID Connect authentication, against a provider that the test serves on loopback.
 
 use std::{
     sync::{Arc, Mutex},

@@ -1,4 +1,5 @@
-//! Tests of the service Problems. The crate `minipod_apiserver_problems` tests the rules.
+//! Tests of the `Problems` gRPC service, which lists the cluster's persistent failures. The rules are tested in
+//! `minipod_apiserver_problems`.
 
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ async fn create_pod(admin: &Client, (namespace, name): (&str, &str), node: &str,
         admin.create(pod.clone()).await.map_err(|error| error.to_string())
     });
     let mut pod = created.await;
-    // The server may mark the pod of a silent node meanwhile.
+    // The server may mark the pod of an unreachable node meanwhile.
     pod.meta_mut().resource_version.clear();
     pod.status_mut().phase = phase.into();
     admin.update_status(pod).await.expect("the status is written");
@@ -73,7 +74,7 @@ async fn two_servers_list_the_same_problem_until_it_ends() {
     let [one, other] = [one, other].map(|options| Client::new(&options).expect("a client"));
     assert!(until_listed(&one, "", &[]).await.lacks_alarm_target);
 
-    // One server knows the state before, and the other one looks for the first time.
+    // One server has scanned before, and the other scans for the first time.
     create_pod(&one, ("default", "once"), "", "Failed").await;
     let mut lists = Vec::new();
     for client in [&one, &other] {
@@ -150,7 +151,7 @@ async fn a_team_learns_of_the_lost_node_of_its_pods_and_nothing_of_other_teams()
     secure.add(binding("", "system:node:gone", "view")).await;
     refused(secure.client("system:node:gone", NODES).problems("").await, "it is a node");
 
-    // The right to act as ann in some requests does not show her problems.
+    // Permission to impersonate ann for some requests does not reveal her problems.
     let rule = "{verbs: ['impersonate:user-info'], apiGroups: [authentication.k8s.io], resources: [users]}";
     secure.add(object("ClusterRole", "name: deputy", &format!("rules: [{rule}]"))).await;
     secure.add(binding("", "deputy", "deputy")).await;

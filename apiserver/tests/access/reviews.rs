@@ -14,8 +14,8 @@ pub const TOKEN: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 const ACCESS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 const OWN_ACCESS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 
-/// Posts a review. Returns the HTTP status code and the answer's field `status`. If `token` is empty, the request has
-/// no login.
+/// Posts a review. Returns the HTTP status code and the response's field `status`. If `token` is empty, the request is
+/// anonymous.
 pub async fn post(secure: &SecureCluster, token: &str, path: &str, spec: Json) -> (u16, Json) {
     let request = http::Request::post(path).header("content-type", "application/json");
     let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
@@ -26,7 +26,7 @@ pub async fn post(secure: &SecureCluster, token: &str, path: &str, spec: Json) -
     (code, serde_json::from_slice::<Json>(&body).expect("JSON")["status"].take())
 }
 
-/// Creates a service account that may review the tokens and rights of other users, and returns its token.
+/// Creates a service account that may review the tokens and permissions of other users, and returns its token.
 pub async fn delegator(secure: &SecureCluster) -> String {
     secure.add(binding("", "system:serviceaccount:default:service", "system:auth-delegator")).await;
     secure.account("service").await

@@ -1,4 +1,4 @@
-//! Stored roles, the rule that nobody grants more than they have, and impersonation.
+//! Tests of RBAC: stored roles, privilege escalation prevention, and impersonation.
 
 use std::{convert::Infallible, sync::Arc, time::SystemTime};
 
@@ -41,7 +41,7 @@ async fn a_binding_counts_from_its_creation_to_its_deletion() {
         refused(eve.list_objects(Kind::Pod, &query).await, "cannot list pods");
     }
 
-    // Deleting a binding that the server has created by default must take its rights away too.
+    // Deleting a binding that the server has created by default must revoke its permissions too.
     admin.delete_object(Kind::ClusterRoleBinding, "", SCHEDULER, &DeleteOptions::default()).await.expect("deleted");
     refused(secure.client(SCHEDULER, "").list_objects(Kind::Pod, &query).await, "cannot list pods");
 }
@@ -127,7 +127,7 @@ async fn nobody_grants_more_than_they_have() {
     let herself = r#"{"subjects": [{"kind": "User", "name": "eve"}]}"#;
     refused(eve.patch_object(Kind::RoleBinding, "default", "boss", herself).await, "cannot grant");
 
-    // The check of rights must see the same object that the store would get. So a second namespace inside the content,
+    // The escalation check must see the same object that the store would get. So a second namespace inside the content,
     // or an unreadable time, must not get a role past the check.
     let mut document = Document::try_from(object("Role", "name: s", EVERYTHING)).expect("a document");
     let content = format!(r#"{{"metadata": {{"namespace": "own"}}, {EVERYTHING}}}"#);

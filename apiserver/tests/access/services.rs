@@ -1,4 +1,4 @@
-//! The addresses and ports that a Service may take, and the right for `externalIPs`.
+//! Tests of the addresses and ports that a Service may use, and of the permission for `externalIPs`.
 
 use minipod_apiserver_storage::{KeyWrite, Storage, keys};
 use minipod_client::{Client, ClientError};

@@ -1,4 +1,5 @@
-//! Tests of Sidecars that need no node: validation, rights, and the admission of pods with a helper.
+//! Tests of Sidecar objects that need no node: validation, authorization, and the admission of pods with injected
+//! sidecars (`spec.helpers`).
 
 use minipod_proto::{
     Kind, Resource, helpers,
@@ -159,11 +160,11 @@ async fn admission_tries_a_revision_on_workloads_without_pods() {
     let baseline = "{metadata: {labels: {pod-security.kubernetes.io/enforce: baseline}}}";
     admin.expect(&format!("PATCH {CORE}"), baseline, 200).await;
 
-    // The quota takes the app only with the default of the limit range.
+    // The quota admits the app only with the default of the limit range.
     secure.add(object("LimitRange", "name: a", "spec: {limits: [{type: Container, defaultRequest: {cpu: 1}}]}")).await;
     secure.add(object("ResourceQuota", "name: a", "spec: {hard: {requests.cpu: 2}}")).await;
 
-    // Admission refuses the second workload with any helper or none.
+    // Admission rejects the second workload with or without a sidecar.
     for (name, more) in [("name: a", ""), ("name: b", "hostPID: true")] {
         let pod = format!("{{spec: {{restartPolicy: Never, containers: [{{name: app, image: a}}], {more}}}}}");
         let fields = format!("spec: {{schedule: '0 0 29 2 *', jobTemplate: {{spec: {{template: {pod}}}}}}}");

@@ -1,4 +1,4 @@
-//! Tests of WebSocket and of the subresource `proxy`, over HTTP/1.1. The test plays the node and the pod.
+//! Tests of WebSocket and of the subresource `proxy`, over HTTP/1.1. The test simulates the node and the pod.
 
 use minipod_identity::{
     authority::{MONTH, Subject},
@@ -26,7 +26,7 @@ use crate::support::WAIT_TIMEOUT;
 
 const POD: &str = "/api/v1/namespaces/default/pods/a";
 const WEBSOCKET: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: a\r\n";
-/// The frame with which the server ends a WebSocket.
+/// The frame with which the server closes a WebSocket.
 const CLOSE: &[u8] = b"\x88\x02\x03\xe8";
 
 async fn send(

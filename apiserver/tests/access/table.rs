@@ -111,8 +111,8 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
     }
 }
 
-/// Makes a call, and returns the error if the server refuses the caller's login or rights. Any other error gives
-/// `None`, because the call has then passed authorization.
+/// Makes a call, and returns the error if authentication or authorization fails. Any other error gives `None`, because
+/// the call has then passed authorization.
 async fn refusal(channel: Channel, call: &str, message: &[u8]) -> Option<Status> {
     let framed = [&[0][..], &u32::try_from(message.len()).expect("short").to_be_bytes(), message].concat();
     let body = Body::new(http_body_util::Full::new(bytes::Bytes::from(framed)));

@@ -1,5 +1,5 @@
-//! Gives each write of each kind to gRPC and to Kubernetes' HTTP API, and compares what is stored and what is refused.
-//! gRPC has no custom kinds, no server-side apply, and no subresources `scale`, `approval` and `finalize`.
+//! Sends each write of each kind through gRPC and through Kubernetes' HTTP API, and compares what is stored and what is
+//! refused. gRPC has no custom kinds, no server-side apply, and no subresources `scale`, `approval` and `finalize`.
 
 use std::{collections::BTreeMap, time::SystemTime};
 
@@ -54,7 +54,7 @@ enum Outcome {
     Refused(u16),
 }
 
-/// The life of one object. The JSON is the body of a patch. Other verbs send the sample with that patch applied.
+/// The lifecycle of one object. The JSON is the body of a patch. Other verbs send the sample with that patch applied.
 fn script(kind: Kind, sample: &Sample) -> Vec<(Verb, Json, Outcome)> {
     use {Outcome::*, Verb::*};
     let label = |value: &str| json!({"metadata": {"labels": {"b": value}}});
@@ -170,7 +170,7 @@ impl Subject<'_> {
         }
     }
 
-    /// The error has the HTTP code and the answer. If the server demands a resourceVersion, this function sends the
+    /// The error has the HTTP code and the response. If the server requires a resourceVersion, this function sends the
     /// request again with the stored version.
     async fn write_by_http(&self, verb: Verb, patch: &Json) -> Result<(), (u16, Json)> {
         let says = |answer: &Result<(), (u16, Json)>, words: &str| {
@@ -281,7 +281,7 @@ fn comparable(object: &Object) -> Json {
         json["status"].take();
     }
 
-    // A task also takes the finalizer `kubernetes` from a deleted namespace.
+    // A task also removes the finalizer `kubernetes` from a deleted namespace.
     if object.kind_of() == Some(Kind::Namespace) && meta.deletion_timestamp.is_some() {
         json["spec"].take();
     }

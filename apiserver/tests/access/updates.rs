@@ -152,7 +152,7 @@ async fn parses_by_kind(secure: &SecureCluster, admin: &User<'_>, name: &str) ->
 async fn the_steps_of_a_write_share_one_parse() {
     let secure = SecureCluster::with_config(|config| config.settings.values.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
-    // A creation has one parse for the steps, and one for the answer. A patch has one more for its base, and one for
+    // A creation has one parse for the steps, and one for the response. A patch has one more for its base, and one for
     // the steps' stored object. The read of a stored Service or Ingress has a further one, for the cache's indexes.
     let plain = [("Deployment", 2, 4), ("Service", 2, 5), ("Ingress", 2, 5), ("PersistentVolume", 2, 4)];
     assert_eq!(parses_by_kind(&secure, &admin, "a").await, plain);

@@ -1,4 +1,4 @@
-//! Deletions that wait for other objects.
+//! Tests of namespace and CRD deletions, which wait for other objects.
 
 use minipod_apiserver::serve::Config;
 use minipod_proto::{

@@ -1,4 +1,4 @@
-//! The three promises of backups, as a user sees them after each step.
+//! Checks the three backup invariants after each step of the simulation, from a user's point of view.
 
 use std::{collections::BTreeMap, fs, sync::Arc};
 
@@ -17,7 +17,7 @@ use super::{
 pub const RESTORES: &str = "a backup that is shown as good does not restore";
 pub const LAST_STAYS: &str = "a claim's last good backup is gone";
 pub const GAP_IS_REPORTED: &str = "a claim is without protection, and nothing says so";
-/// The daily schedule may be late by this much without a word. A clock that is set back costs up to a day.
+/// The daily schedule may be late by this much without a warning. A clock that is set back costs up to a day.
 const QUIET_SECONDS: i64 = 3 * DAY;
 
 #[derive(Default)]
@@ -26,12 +26,12 @@ pub struct InvariantChecker {
     newest: BTreeMap<String, i64>,
     /// For each claim, the last time at which a user had a reason not to expect a fresh backup.
     excused_at: BTreeMap<String, i64>,
-    /// The repositories with rotten bytes that a check may not have read yet, each with the end of that excuse.
+    /// Repositories with corruption that verification may not have found yet, each with the deadline for finding it.
     pub corrupt_until: BTreeMap<String, i64>,
 }
 
 impl InvariantChecker {
-    /// A user or a bad disk has destroyed backups of the claims whose keys begin so.
+    /// Exempts the PVCs with this key prefix, because a user or a bad disk destroyed their backups.
     pub fn excuse(&mut self, prefix: &str) {
         self.newest.retain(|key, _| !key.starts_with(prefix));
         self.excused_at.retain(|key, _| !key.starts_with(prefix));
@@ -103,7 +103,7 @@ impl InvariantChecker {
     }
 }
 
-/// Restores all of a backup that is not shown as damaged. Wrong content has no excuse.
+/// Restores everything in a backup that is not reported as damaged. Wrong content is always a failure.
 pub fn restore(world: &World, namespace: &str, backup: &BackupSummary) -> Result<(), minipod_backup::Error> {
     let repository = world.repository(namespace);
     if backup.damage.is_empty() {

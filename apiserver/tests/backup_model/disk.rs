@@ -1,4 +1,4 @@
-//! A destination in memory that can fill up, rot, and lose its writer.
+//! An in-memory backup destination that can simulate a full disk, bit rot and a crash of its writer.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ pub struct DiskState {
     pub files: BTreeMap<String, Bytes>,
     /// The names of all packs in the order of their writes. Names depend on random keys, but a seed fixes this order.
     written: Vec<String>,
-    /// The room for packs. Other files come from a reserve, as in a real directory.
+    /// The capacity for restic pack files. Other files use reserved space, as in a real directory.
     pub capacity_bytes: Option<usize>,
     /// The API server dies after so many further changes.
     pub changes_left: Option<u32>,

@@ -1,4 +1,4 @@
-//! Histories of the loaded images in the cluster's backups.
+//! Simulation tests of how cluster backups save the images uploaded with `minictl image load`.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -53,7 +53,7 @@ async fn restorable(world: &World) -> Vec<u64> {
     numbers
 }
 
-/// The layers that the backups have requested from keepers since the last call.
+/// The layers that the backups have requested from replica holders since the last call.
 fn asked(world: &World) -> Vec<u64> {
     let journal = std::mem::take(&mut world.state().journal);
     (0..4).filter(|number| journal.contains(&digest(*number))).collect()

@@ -1,6 +1,6 @@
-//! Plays months of backups in virtual time, with the API server's own procedures and real repositories in memory.
-//! `MINIPOD_BACKUP_SEEDS=100` plays more histories. A seed fixes the events. It does not fix the names of packs, which
-//! depend on random keys, and so not the day on which the daily care reads a rotten one.
+//! Simulates months of backups in virtual time, with the API server's real backup code and in-memory repositories.
+//! `MINIPOD_BACKUP_SEEDS=100` runs more histories. A seed determines the events, but not the names of pack files, which
+//! depend on random keys. So the day on which maintenance reads a corrupt pack can vary.
 
 mod checker;
 mod disk;
@@ -23,12 +23,12 @@ use self::{
 };
 
 const DAYS: i64 = 90;
-/// Each plan keeps at most 5 backups by its numbers, for its objects and for each of two claims.
+/// Retention keeps at most 5 backups per plan, for its objects and for each of two PVCs.
 const MAX_BACKUPS: usize = 2 * 5 * 3;
 
 struct History {
     world: Arc<World>,
-    judge: InvariantChecker,
+    checker: InvariantChecker,
     rng: Rng,
     /// The events so far.
     events: Vec<String>,
@@ -41,25 +41,25 @@ impl History {
         world.add_plan("", "'0 3 * * *', keep: 1, keepWeekly: 2").await;
         world.add_plan("shop", "'0 15 */3 * *', keep: 1").await;
         let mut history =
-            History { world, judge: InvariantChecker::default(), rng: Rng::with_seed(seed), events: Vec::new() };
+            History { world, checker: InvariantChecker::default(), rng: Rng::with_seed(seed), events: Vec::new() };
         history.steps().await.map_err(|fault| format!("{fault}\nseed {seed}:\n{}", history.events.join("\n")))
     }
 
     async fn steps(&mut self) -> Result<(), String> {
         let world = Arc::clone(&self.world);
-        self.judge.check(&world).await?;
+        self.checker.check(&world).await?;
         while world.state().seconds < DAYS * DAY {
             let event = self.event().await;
             self.events.push(format!("hour {}: {event}", world.state().seconds / HOUR));
             world.pass([2 * HOUR, DAY, DAY, DAY][self.rng.usize(..4)]).await;
             world.disk.state().changes_left = None;
-            self.judge.check(&world).await?;
+            self.checker.check(&world).await?;
             assert!(world.backups("shop").await.unwrap().len() <= MAX_BACKUPS);
         }
 
         self.heal();
         world.pass_days(3).await;
-        self.judge.check(&world).await?;
+        self.checker.check(&world).await?;
         let last = world.listed("").await.pop().unwrap_or_default();
         let is_healed = last.missing.is_empty() && last.total_claims == CLAIMS.len() as u64;
         if is_healed { Ok(()) } else { Err(format!("backups do not heal: {last:?}")) }
@@ -99,7 +99,7 @@ impl History {
             "delete" => self.delete(namespace, number).await,
             "rot" => self.corrupt_pack(namespace, number),
             "verify" => {
-                for (namespace, until) in &mut self.judge.corrupt_until {
+                for (namespace, until) in &mut self.checker.corrupt_until {
                     protect::verify(&*world, namespace, 100).await.unwrap();
                     *until = 0;
                 }
@@ -120,11 +120,11 @@ impl History {
         let all = self.world.backups(namespace).await.unwrap();
         if let Some(backup) = all.get(number % all.len().max(1)) {
             protect::delete(&*self.world, namespace, backup).await.unwrap();
-            self.judge.excuse(namespace);
+            self.checker.excuse(namespace);
         }
     }
 
-    /// A pack gets a wrong bit, or is lost.
+    /// Flips a bit in a pack file, or deletes the file.
     fn corrupt_pack(&mut self, namespace: &str, number: usize) {
         let now = self.world.state().seconds;
         let mut disk = self.world.disk.state();
@@ -136,7 +136,7 @@ impl History {
             disk.files.remove(name);
         }
 
-        self.judge.corrupt_until.insert(namespace.to_owned(), now + 31 * DAY);
+        self.checker.corrupt_until.insert(namespace.to_owned(), now + 31 * DAY);
     }
 }
 

@@ -1,4 +1,5 @@
-//! The model's side of [`Destination`] and [`BackupEnvironment`]. Its nodes save real files with the real library.
+//! The backup simulation's implementations of [`Destination`] and [`BackupEnvironment`]. Its nodes save real files with
+//! the real backup library.
 
 use std::{fs, io::Cursor, sync::Arc, time::Duration};
 
@@ -68,7 +69,7 @@ impl Destination for World {
         Time::from_unix(self.clock_seconds(), 0)
     }
 
-    /// Work takes no time here, so a timer ends only when all work that is left hangs.
+    /// Work takes no simulated time, so a timer fires only when all remaining work is blocked.
     fn timer(&self, _: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async {
             loop {

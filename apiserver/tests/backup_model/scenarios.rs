@@ -1,4 +1,4 @@
-//! Single histories, with their exact results.
+//! Hand-written scenarios for the backup simulation, with exact expected results.
 
 use minipod_apiserver_claim_data::{
     decide::retention::expired,

@@ -1,4 +1,4 @@
-//! The model's cluster: its objects, its clock, and what users and machines do to it.
+//! The cluster of the backup simulation: its objects, its clock, and the user actions and failures that affect it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +36,7 @@ const DESTINATION: &str = "{apiVersion: minipod.dev/v1, kind: BackupDestination,
 
 type Objects = BTreeMap<(Kind, String), SharedObject>;
 
-/// A fault that the judge must find.
+/// A deliberate bug that the invariant checker must detect.
 #[derive(Clone, Copy, PartialEq)]
 pub enum InjectedBug {
     /// A bit of each backup changes on its way to the destination.
@@ -61,9 +61,9 @@ pub struct WorldState {
     pub clock_error_seconds: i64,
     /// The claims that cannot be saved. `Wait` stands for a dead node.
     pub failures: BTreeMap<String, JobError>,
-    /// The claim whose backup never ends.
+    /// The claim whose backup never finishes.
     pub hanging: &'static str,
-    /// The namespace that goes while a node saves the next claim.
+    /// The namespace that is deleted while a node saves the next claim.
     pub deleted_by_next_save: &'static str,
     /// The claim and the true time of each snapshot.
     pub saved: BTreeMap<String, (String, i64)>,
@@ -76,7 +76,7 @@ pub struct WorldState {
     /// The namespaces in which a backup hangs now.
     pub stuck: BTreeSet<String>,
     pub injected_bug: Option<InjectedBug>,
-    /// The content that the keepers of images give for each digest.
+    /// The content that image replica holders return for each digest.
     pub blobs: BTreeMap<String, Vec<u8>>,
 }
 
@@ -264,7 +264,7 @@ impl World {
         }
     }
 
-    /// Whether the API server has lived to the end of its job. Otherwise it starts again.
+    /// Whether the API server finished its job without crashing. Otherwise it is restarted.
     fn has_survived(&self) -> bool {
         self.disk.state().changes_left.take_if(|left| *left == 0).is_none()
     }

@@ -1,5 +1,5 @@
-//! Starts a private etcd, and an API server inside the test process, on free ports. Both end with the test, even if the
-//! test fails.
+//! Starts a private etcd, and an API server inside the test process, on free ports. Both stop with the test, even if
+//! the test fails.
 #![allow(dead_code)]
 
 #[path = "../../../tests/src/port.rs"]
@@ -26,7 +26,7 @@ use minipod_proto::v1::{
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+/// The timeout for all waits. It only guards against hangs, so it is generous enough for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A small random number generator with a seed. A failed test names its seed, so that the run can be repeated.
@@ -103,14 +103,14 @@ impl Etcd {
         ask().is_ok_and(|answer: String| answer.contains("\"health\":\"true\""))
     }
 
-    /// Ends etcd and gives it an empty data directory, as if its disk were not mounted. Returns the old data, which
+    /// Stops etcd and gives it an empty data directory, as if its disk were not mounted. Returns the old data, which
     /// [`Etcd::use_data`] can restore.
     pub fn lose_data(&mut self) -> TempDir {
         self.kill();
         std::mem::replace(&mut self.data, tempfile::tempdir().expect("a temporary directory"))
     }
 
-    /// Ends etcd and gives it another data directory.
+    /// Stops etcd and gives it another data directory.
     pub fn use_data(&mut self, data: TempDir) {
         self.kill();
         self.data = data;
@@ -194,7 +194,7 @@ impl Server {
         }
     }
 
-    /// Asks the port of the metrics, because a request to the API would appear in the audit log and in the metrics.
+    /// Polls the metrics port, because a request to the API would appear in the audit log and in the metrics.
     pub async fn until_cache_is_filled(&self) {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         eventually("the cache is filled", || async {
@@ -265,7 +265,7 @@ impl Cluster {
     }
 }
 
-/// Repeats `look` until it succeeds. After [`WAIT_TIMEOUT`] it panics with the last error.
+/// Retries `probe` until it succeeds. Panics with the last error after [`WAIT_TIMEOUT`].
 pub async fn eventually<T, F: Future<Output = Result<T, String>>>(what: &str, mut probe: impl FnMut() -> F) -> T {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {

@@ -1,4 +1,4 @@
-//! Pods with rules about other pods. The unit tests of these rules use this file too.
+//! Builds pods with affinity, anti-affinity and topology spread rules. The unit tests of these rules use this file too.
 //!
 //! Each rule has a node label `key`. The nodes with the same value of this label form a *domain*, such as a zone.
 #![allow(dead_code)]

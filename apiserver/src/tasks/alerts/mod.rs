@@ -1,6 +1,7 @@
-//! Sends the messages about problems, and the heartbeats. `minipod_apiserver_alarms` decides each step.
+//! Sends alerts about the cluster's problems, and heartbeats to external monitors. `minipod_apiserver_alarms` has the
+//! logic; this module does the I/O.
 //!
-//! Each AlarmTarget has a task of its own, so a receiver that hangs delays no other one.
+//! Each alert target (`AlarmTarget`) has its own task, so a hung receiver does not delay the others.
 
 mod outage_file;
 mod service;
@@ -24,19 +25,19 @@ pub(crate) struct AlertsTask {
     pub tunnels: Arc<Tunnels>,
     pub problems: Arc<ProblemFinder>,
     pub identity: Identity,
-    /// Another server takes over a target when its sender has been silent for this long.
+    /// Another server takes over a target when the sending server has been unreachable for this long.
     pub grace: Duration,
     /// A directory that this server has with any kind of store; empty if it has none.
     pub dir: PathBuf,
 }
 
 impl AlertsTask {
-    /// Starts a task for each target. Such a task ends when its target is gone, or when this future is dropped.
+    /// Starts a task for each target. It stops when the target is deleted or this future is dropped.
     pub async fn run(self: Arc<Self>) {
         let cache = &self.registry.cache;
         let follower = cache.follow(|kind, _| kind == Kind::AlarmTarget);
 
-        // A cache that still shows the past has targets that were deleted since.
+        // A cache that has not synced yet may contain deleted targets.
         cache.wait_past_revision(0).await;
         let changed = watch::Sender::new(());
         let mut started = HashSet::new();
@@ -60,7 +61,7 @@ impl AlertsTask {
     }
 }
 
-/// Reads a target's Secret, and returns its revision too. The error is a sentence without a value of the Secret.
+/// Reads a target's Secret and its revision. Error messages never contain the Secret's values.
 fn read_receiver(cache: &Cache, secret_name: &str) -> Result<(Receiver, i64), String> {
     let key = format!("{SECRETS_NAMESPACE}/{secret_name}");
     let entry = cache.get(Kind::Secret, &key);

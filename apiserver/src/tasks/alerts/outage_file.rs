@@ -1,6 +1,7 @@
-//! Keeps the alarm about this server's store in a file, because the store cannot take it.
+//! Persists the alert about a datastore outage in a local file, since it cannot be written to the datastore.
 //!
-//! An administrator often restarts the server to bring its store back. The next process then still sends the end.
+//! Administrators often restart the server to fix an outage. The file lets the new process send the resolved
+//! notification.
 
 use std::{
     path::{Path, PathBuf},
@@ -10,10 +11,10 @@ use std::{
 use minipod_proto::alarms::Alarm;
 use tokio::{fs, time::timeout};
 
-/// The disk may be the reason why the store is gone, and the message must not wait for it.
+/// The disk may be the cause of the outage, and the alert must not wait for it.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The file of one target. It exists only until the receiver has heard of the end.
+/// The file for one target. It is deleted once the receiver knows that the outage is resolved.
 pub(super) struct OutageFile {
     path: Option<PathBuf>,
     pub alarms: Vec<Alarm>,

@@ -1,4 +1,4 @@
-//! The service Alarms, which sends a test message from this API server.
+//! The `Alarms` gRPC service, which sends a test alert from this API server.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::read_receiver;
 
-/// The service Alarms.
+/// The `Alarms` gRPC service.
 pub(crate) struct AlarmsApi(pub Arc<Registry>);
 
 grpc_service! {

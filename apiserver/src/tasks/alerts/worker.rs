@@ -1,4 +1,4 @@
-//! Performs the steps of one target's [`Notifier`].
+//! The task for one alert target. It executes the steps that the target's [`Notifier`] decides on.
 
 use std::{
     sync::Arc,
@@ -39,7 +39,7 @@ struct TargetView {
 }
 
 impl TargetView {
-    /// Takes a new state of the target. `None` if this server cannot read it.
+    /// Updates the target. `None` if this server cannot parse it.
     fn set_target(&mut self, task: &AlertsTask, object: &Object, revision: i64) -> Option<()> {
         (self.target, self.revision) = (AlarmTarget::read(object)?, revision);
         let wants_list = self.target.spec.format != AlarmFormat::Heartbeat;
@@ -73,14 +73,14 @@ impl TargetView {
     }
 }
 
-/// Serves the target with this name and uid until it is gone. `targets` tells of changes of any target.
+/// Serves the target with this name and uid until it is deleted. `targets` signals changes to any target.
 pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut targets: watch::Receiver<()>) {
     let AlertsTask { registry, identity, grace, .. } = &*task;
     let cache = &registry.cache;
     let started = Instant::now();
     let now = || Moment { running: started.elapsed(), wall: Time::from_unix(registry.now().seconds, 0) };
 
-    // The address of the plain port is loopback on every server.
+    // The address of the plaintext port is loopback on every server.
     let address = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
     let mut view = TargetView::default();
     let mut kept_courier = None;
@@ -130,7 +130,7 @@ pub(super) async fn run(task: Arc<AlertsTask>, name: String, uid: String, mut ta
                 reason.clone_into(&mut logged);
                 courier.delivered(failure.as_ref(), now());
             }
-            // The Secret has gone a moment ago. The next step records that.
+            // The Secret was just deleted. The next step records that.
             (NotifierStep::Send(_), Err(_)) => {}
         }
     }
@@ -168,7 +168,8 @@ async fn save(
     }
 }
 
-/// Asks the nodes at the same time. A node that does not answer costs a few seconds, and the message lacks its log.
+/// Fetches logs from the nodes concurrently. An unresponsive node delays the alert by a few seconds, and its log is
+/// omitted.
 async fn with_logs(task: &AlertsTask, mut message: AlertMessage) -> AlertMessage {
     let wanted = std::mem::take(&mut message.wanted_logs);
     let asked =

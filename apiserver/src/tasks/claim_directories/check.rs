@@ -1,4 +1,4 @@
-//! Checks the claims of one node: asks the node for their directories, and writes their next states.
+//! Checks the PVCs on one node: queries the node for their data directories, and updates their state.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::tasks::writes::write_unless_changed;
 
-/// Time limit for a node's answer.
+/// Timeout for a node's response.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How this server learns about the directories of a node.
@@ -26,9 +26,9 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum NodeAvailability {
     /// The Node object does not exist.
     Gone,
-    /// The node is silent, or its agent is too old to tell.
+    /// The node is unreachable, or its agent is too old to list directories.
     CannotTell,
-    /// The agent has its session here, and answers.
+    /// The agent is connected to this server and can be queried.
     Ask,
 }
 
@@ -57,7 +57,7 @@ impl DirectoryController {
                     .map_or(DirectoryFinding::Missing, |path| DirectoryFinding::Present(path)),
             };
 
-            // The node may just have removed the directory, as the deletion demands.
+            // The node may just have removed the directory as part of the deletion.
             if finding == DirectoryFinding::Missing && claim.meta().deletion_timestamp.is_some() {
                 continue;
             }

@@ -1,4 +1,6 @@
-//! Decides the next state of a bound claim from the facts about its node. No I/O.
+//! Computes the next state of a bound PVC from what is known about its node. No I/O.
+//!
+//! An *epoch* numbers a PVC's data directory. Each move, restore or promotion of a standby copy increments it.
 
 use minipod_proto::{
     Resource,
@@ -7,7 +9,7 @@ use minipod_proto::{
     v1::{ContainerStatus, PersistentVolumeClaim, Pod},
 };
 
-/// Limits that keep a node's wrong answer from using up a claim's epochs or filling its record.
+/// Limits that keep a bad response from a node from exhausting a PVC's epochs or bloating its record.
 const MAX_EPOCH: u64 = 1 << 32;
 const MAX_SPARES: usize = 32;
 
@@ -16,7 +18,7 @@ const MAX_SPARES: usize = 32;
 pub enum DirectoryFinding<'a> {
     /// The Node object does not exist.
     NodeGone,
-    /// The node is silent, or its agent is too old to tell.
+    /// The node is unreachable, or its agent is too old to list directories.
     CannotTell,
     /// The node has the directory at this path.
     Present(&'a str),
@@ -49,8 +51,8 @@ impl ClaimUsers {
     }
 }
 
-/// The claim in its next state, which may equal the present one. The caller must read `users` before it asks the
-/// node, because a pod may make the directory and start right after the answer.
+/// The PVC in its next state, which may be unchanged. The caller must read `users` before querying the node, because a
+/// pod may create the directory and start right after the response.
 pub fn next_state(
     claim: &PersistentVolumeClaim,
     finding: DirectoryFinding<'_>,
@@ -76,11 +78,11 @@ pub fn next_state(
     next
 }
 
-/// The claim with an entry for a node's directory, if that is from a change that the store has forgotten. A running
-/// change never looks so, because it raises `last_epoch` before a node makes the directory.
+/// Records a node's directory in the PVC if it stems from an operation that a restored datastore knows nothing about.
+/// An operation in progress never matches, because it increments `last_epoch` before the directory is created.
 ///
-/// The entry has its path at once, so the node does not rename the directory. Another restore of the store finds it
-/// again, or needs it as the claim's own.
+/// The entry includes the path right away, so the node does not rename the directory. After another datastore restore
+/// it must be found again, or may be the PVC's primary directory.
 pub fn with_newer_copy(
     claim: &PersistentVolumeClaim,
     node: &str,

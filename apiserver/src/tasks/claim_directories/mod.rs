@@ -1,10 +1,10 @@
-//! Follows the directories of bound volume claims. A claim records that it has a directory, so that no agent makes a
-//! second, empty one. It becomes `Lost` when its node is gone or lacks the directory, and `Bound` again when a node of
-//! that name has it.
+//! Tracks the node-local data directories of bound PersistentVolumeClaims (PVCs). A PVC records that its directory
+//! exists, so that no agent creates a second, empty one. It becomes `Lost` when its node is deleted or lacks the
+//! directory, and `Bound` again when a node of that name has it.
 //!
-//! Only the API server that holds a node's session asks the node. Every API server looks after the claims of deleted
-//! and silent nodes. This file says when a node is checked, `check` does it, and `decide` has the rules. `newer` finds
-//! the directories that a restored store does not know.
+//! Only the API server that a node is connected to queries it. Every server handles the PVCs of deleted and unreachable
+//! nodes. This file schedules the checks, `check` runs them, and `decide` has the rules. `newer` finds directories that
+//! a restored datastore does not know about.
 
 mod check;
 mod decide;
@@ -39,11 +39,11 @@ use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue
 
 /// Changes within this time cause only one check of their node.
 const DEBOUNCE: Duration = Duration::from_millis(500);
-/// Pause between two checks of a node that lacks a directory. Only a check notices that the directory is back.
+/// How often to check a node that lacks a directory. Only polling detects that it is back.
 const UNSETTLED_INTERVAL: Duration = Duration::from_secs(3);
-/// Pause between two checks of any other node. They find a directory that somebody has removed under a running agent.
+/// How often to check other nodes, to detect a directory that was removed while the agent was running.
 const SETTLED_INTERVAL: Duration = Duration::from_secs(300);
-/// An API server asks at most so many nodes at the same time, because each question costs a TLS connection.
+/// How many nodes are queried concurrently. Each query costs a TLS connection.
 const CONCURRENT_CHECKS: usize = 32;
 
 /// Has tasks for each node.
@@ -145,7 +145,7 @@ impl Controller for DirectoryController {
     }
 }
 
-/// The record of a standby copy changes every few seconds, and says nothing about the directory.
+/// The record of a standby copy (the replica on a second node) changes every few seconds, and is irrelevant here.
 fn has_only_new_copies((before, after): (&PersistentVolumeClaim, &PersistentVolumeClaim)) -> bool {
     matches!(after.directory(), Directory::At(_))
         && (before.node(), before.directory(), &before.status) == (after.node(), after.directory(), &after.status)

@@ -1,5 +1,5 @@
-//! Finds the directories that claims have got after the snapshot from which the store was restored. Any node may have
-//! one, so the API server asks each node once in each session.
+//! Finds PVC data directories that are newer than the snapshot from which the datastore was restored. Any node may have
+//! one, so each node is queried once whenever its agent connects.
 
 use std::collections::HashMap;
 

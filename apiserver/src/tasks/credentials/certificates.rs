@@ -1,4 +1,4 @@
-//! Answers an approved CertificateSigningRequest with a certificate, or with the condition `Failed`.
+//! Signs approved CertificateSigningRequests, or sets their `Failed` condition.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use minipod_proto::{Kind, base64, v1::Object};
 
 const CLIENT_USE: &str = "client auth";
 const OTHER_USES: [&str; 2] = ["digital signature", "key encipherment"];
-/// The shortest life of a certificate. Earlier releases stored requests for less.
+/// The minimum certificate lifetime. Earlier versions stored requests with shorter ones.
 const MIN_LIFETIME_S: i64 = 600;
 
 pub(super) async fn serve(

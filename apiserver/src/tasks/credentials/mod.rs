@@ -1,6 +1,6 @@
-//! Gives token Secrets their token, and approved CertificateSigningRequests their certificate.
+//! Issues tokens for ServiceAccount token Secrets, and certificates for approved CertificateSigningRequests.
 //!
-//! Every API server does this. Each write names the resourceVersion that it has seen, so only one server succeeds.
+//! Every API server runs this controller. Each write is conditional on the resourceVersion, so only one succeeds.
 
 mod certificates;
 mod token_secrets;
@@ -20,11 +20,11 @@ use minipod_proto::Kind;
 
 use crate::controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 
-/// Answers the Secrets and requests that are not dormant.
+/// Skips inactive legacy objects, which an earlier version stored without acting on them.
 pub(crate) struct CredentialController {
     chain: Arc<WriteChain>,
     pki: PkiSlot,
-    /// The key of each token Secret, after the key of its service account.
+    /// Pairs of a ServiceAccount's key and the key of one of its token Secrets.
     token_secrets: Mutex<BTreeSet<(String, String)>>,
 }
 

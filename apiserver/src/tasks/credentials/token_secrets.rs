@@ -70,8 +70,8 @@ fn filled(chain: &WriteChain, pki: &Pki, secret: &Secret, account: &ObjectMeta) 
         ..BoundObjects::default()
     };
 
-    // A token that the author has brought stays, as in Kubernetes. But the copy of a token Secret gets its own token,
-    // because the copied one ends with the original.
+    // A user-supplied token is kept, as in Kubernetes. But a copy of a token Secret gets a new token, because the
+    // copied one is revoked with the original.
     let token = String::from_utf8_lossy(secret.data.get(SECRET_KEY).map_or(&[][..], |token| token));
     let is_copy = pki.tokens.verify(&token, &[API], 0).is_ok_and(|it| it.exp.is_none() && it.kubernetes != objects);
     let mut filled = secret.clone();

@@ -1,4 +1,4 @@
-//! Reads the dates of the certificates that the cluster uses or needs.
+//! Reads the validity periods of the cluster's certificates, so that expiring or missing ones are reported as problems.
 
 use std::{collections::HashMap, path::Path};
 
@@ -12,10 +12,10 @@ use minipod_proto::{
 };
 use minipod_routing::certificate_names::{CHAIN_KEY, HOST_ANNOTATION, PROBLEM_ANNOTATION};
 
-/// The keys of the table's rows with certificates begin with this, and end with the key of the Secret.
+/// In the gateway's table, a certificate row's key is this prefix followed by the Secret's key.
 const ROW_PREFIX: &str = "certificate/";
 
-/// The cluster's CA, and this server's certificate in a fixed list of members.
+/// The cluster CA, and this server's peer certificate if the member list is static.
 pub(super) fn of_server(pki: Option<&Pki>, member_file: Option<&Path>) -> Vec<CertificateFacts> {
     let authority = pki.map(|pki| (CertificateRole::ClusterCa, parse_validity(pki.authority.certificate().as_bytes())));
     let member = member_file.map(|file| {
@@ -46,7 +46,7 @@ pub(super) struct SecretReader {
 struct ReadSecret {
     /// 0 for a Secret that does not exist.
     revision: i64,
-    /// Whether the cluster has to make the certificate.
+    /// Whether the cluster is responsible for issuing the certificate.
     is_of_site: bool,
     life: Option<CertificateValidity>,
     failure: Option<OngoingFailure>,
@@ -90,7 +90,7 @@ impl SecretReader {
     }
 }
 
-/// The dates of a Secret's certificate, and why the cluster gets no better one for a site.
+/// The validity of a Secret's certificate, and why issuing or renewing it fails.
 fn read_secret(key: &str, stored: Option<&Object>, is_of_site: bool) -> (Option<CertificateValidity>, Option<String>) {
     let Some((meta, Some(object::Kind::Secret(secret)))) = stored.map(|stored| (stored.meta(), &stored.kind)) else {
         return (None, is_of_site.then(|| format!("the API server has not written the Secret {key}")));

@@ -1,4 +1,4 @@
-//! Decides from the answers of the store's members which of them are away.
+//! Determines from the status reports of the datastore's members which of them are unavailable.
 
 use minipod_apiserver_members::peers::OLD_VERSION_PROBLEM;
 use minipod_apiserver_problems::data::{OngoingFailure, StoreMemberFacts};
@@ -6,7 +6,7 @@ use minipod_proto::v1::{StoreMember, Time};
 
 /// All members, or none if all of them work. `before` is the last result.
 pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Time) -> Vec<StoreMemberFacts> {
-    // A silent address of an etcd that no member has announced has no id. It stands for a member that was not asked.
+    // An unresponsive etcd endpoint that no member advertises has no id. It represents a member that was not queried.
     let mut nameless = report.iter().filter(|member| member.id == 0);
 
     // Without a leader, as in an election, the members that answer are not the cause.

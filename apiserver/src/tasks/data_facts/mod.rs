@@ -1,8 +1,9 @@
-//! Gathers the facts for the cluster's problems that no object has: the state of the store, of the other API servers
-//! and of the certificates.
+//! Monitors the health of the datastore, the API servers and the certificates. No API object records this, so the task
+//! publishes it as `DataFacts` for the rules behind `minictl problems` and alerts.
 //!
-//! The task runs also while nobody asks for problems, so that each fact has the time of its start. While all is well,
-//! it asks no other API server: each server's summary in the store has its time and its failures.
+//! It runs even while nobody lists problems, so that the start time of each failure is known. In a healthy cluster it
+//! contacts no other API server: each server regularly writes a *summary* with its clock and its failures to the
+//! datastore.
 
 mod certificates;
 mod members;
@@ -20,15 +21,15 @@ use tokio::{sync::watch, time::sleep};
 
 pub use self::servers::LocalFailures;
 
-/// The shortest and the longest pause between two looks at the feed and at the summaries.
+/// Bounds of a tick: the interval at which the datastore connection and the servers' summaries are checked.
 const MIN_TICK: Duration = Duration::from_millis(200);
 const MAX_TICK: Duration = Duration::from_secs(5);
-/// The ticks between two questions to the store, and between two looks at the certificates.
+/// How often to poll the datastore's status, in ticks.
 const STORE_TICKS: u32 = 2;
 /// How often to check the certificates, in ticks.
 const CERTIFICATE_TICKS: u32 = 6;
 
-/// The sources of the facts, and their place.
+/// Polls its sources, and publishes the results through `facts`.
 pub(crate) struct DataFactsTask {
     pub registry: Arc<Registry>,
     pub sessions: Arc<Sessions>,
@@ -36,13 +37,13 @@ pub(crate) struct DataFactsTask {
     pub own_failures: Arc<LocalFailures>,
     pub pki: PkiSlot,
     pub gateway: GatewayTables,
-    /// The file with this server's certificate in a fixed list of members.
+    /// This server's peer certificate file, if the datastore has a static member list.
     pub member_certificate: Option<PathBuf>,
     pub facts: watch::Sender<Arc<DataFacts>>,
 }
 
 impl DataFactsTask {
-    /// Runs for ever. A member of the store that hangs delays only the facts about the members and the space.
+    /// Runs forever. The loops are independent, so a hung datastore member delays only the member and quota checks.
     pub async fn run(self, node_grace: Duration) {
         let tick = (node_grace / 3).clamp(MIN_TICK, MAX_TICK);
         tokio::join!(
@@ -139,7 +140,7 @@ impl DataFactsTask {
         }
     }
 
-    /// Replaces a part of the facts. The receivers wake only if it has changed.
+    /// Replaces the field that `select` returns with the result of `compute`. Notifies receivers only if it changed.
     fn update<T: PartialEq>(&self, select: impl FnOnce(&mut DataFacts) -> &mut T, compute: impl FnOnce(&T) -> T) {
         self.facts.send_if_modified(|facts| {
             let field = select(Arc::make_mut(facts));

@@ -1,4 +1,4 @@
-//! The failures and the clocks of the API servers.
+//! Tracks each API server's clock skew and failing background work, for the problem list.
 
 use std::sync::Mutex;
 
@@ -8,7 +8,7 @@ use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_component_base::lock;
 use minipod_proto::v1::Time;
 
-/// The work of this server that fails. Its summary tells the other servers.
+/// This server's failing background work. Other servers learn of it from its summary in the datastore.
 #[derive(Default)]
 pub struct LocalFailures {
     snapshot: Mutex<Option<OngoingFailure>>,
@@ -16,17 +16,17 @@ pub struct LocalFailures {
 }
 
 impl LocalFailures {
-    /// Takes the result of a scheduled snapshot. `reason` is `None` after a success.
+    /// Records the result of a scheduled snapshot. `reason` is `None` after a success.
     pub fn note_snapshot(&self, reason: Option<String>) {
         note(&self.snapshot, reason);
     }
 
-    /// Takes the result of a check of the server's certificate and of the logins that it writes.
+    /// Records the result of renewing the serving certificate and the kubeconfigs that the server writes.
     pub fn note_renewal(&self, reason: Option<String>) {
         note(&self.renewal, reason);
     }
 
-    /// Adds the failures and the present time to a summary.
+    /// Adds the failures and the current time to a summary.
     pub fn add_to(&self, summary: ReplicaSummary, now: Time) -> ReplicaSummary {
         let [snapshot_failure, renewal_failure] = [&self.snapshot, &self.renewal].map(|failure| {
             lock(failure)
@@ -72,12 +72,12 @@ fn of_other(seen: &ObservedReplica, before: &[ApiServerFacts], now: Time) -> Api
     ApiServerFacts { address, clock: clock(known, ahead_seconds, now), snapshot_failure, renewal_failure }
 }
 
-/// The name of a server in problems. The address of its plain port may be the same on all machines.
+/// The name of a server in problems. The address of its plaintext port may be the same on all machines.
 fn address(secure: &str, relay: &str) -> String {
     if secure.is_empty() { relay.rsplit('/').next().unwrap_or_default() } else { secure }.to_owned()
 }
 
-/// The known difference stays while the measured one is close to it, so that the facts rest.
+/// Keeps the known clock skew while new measurements are close to it, so that jitter causes no updates.
 fn clock(known: Option<(i64, Time)>, ahead_seconds: i64, now: Time) -> Option<(i64, Time)> {
     match known {
         Some((seconds, _)) if seconds.abs_diff(ahead_seconds) < OFF_SECONDS.unsigned_abs() / 2 => known,

@@ -1,4 +1,5 @@
-//! The objects of the Gateway API, and the writes that they need.
+//! Tracks the Gateway API objects, and computes the writes that they require. An *inner port* is the port on which the
+//! gateway proxy actually serves a Gateway's listener, behind that Gateway's Service.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -47,13 +48,13 @@ pub(super) struct GatewayApi {
 }
 
 impl GatewayApi {
-    /// Follows the present state of an object. Returns whether more than its status or its metadata has changed.
+    /// Records the current state of an object. Returns whether more than its status or its metadata has changed.
     pub fn set(&mut self, source: Source, entry: Option<Arc<CachedObject>>) -> bool {
         let old = self.all.remove(&source).map(|old| old.object);
         let Some(entry) = entry else { return old.is_some() };
         let new = ApiObject::of(source.kind, &entry.object.peek());
 
-        // The old spec has the result of the check of its patterns, which is slow.
+        // Reuse the old spec, which caches the result of the slow pattern validation.
         let (object, has_changed) = match old.filter(|old| old.uid == new.uid && old.generation == new.generation) {
             Some(mut old) => {
                 old.status = new.status;
@@ -65,15 +66,15 @@ impl GatewayApi {
         has_changed
     }
 
-    /// Follows the present state of the ConfigMap with the inner ports.
+    /// Records the current state of the ConfigMap with the inner ports.
     pub fn set_inner_ports(&mut self, entry: Option<&CachedObject>) {
         self.inner_ports = entry.map(|entry| InnerPorts::read(data_of(&entry.object))).unwrap_or_default();
         self.inner_ports_meta = entry.map(|entry| entry.object.meta().clone());
     }
 
-    /// Follows all objects after some changes were missed.
+    /// Reloads all objects after missed changes.
     pub fn reload(&mut self, cache: &Cache) {
-        // The records come first. With older Gateways, a plan would end the record of a new one.
+        // Read the records first. If the Gateways were older than them, a plan would drop a new Gateway's record.
         self.set_inner_ports(cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{PORTS}")).as_deref());
         self.all.retain(|source, _| cache.has(Kind::Custom, &source.stored_key()));
         for entry in cache.all(Kind::Custom) {
@@ -96,7 +97,7 @@ impl GatewayApi {
         self.all.get(source).map(|known| &*known.entry)
     }
 
-    /// Decides again.
+    /// Recomputes `outcome`.
     pub fn decide(
         &mut self,
         cache: &Cache,
@@ -172,7 +173,7 @@ impl GatewayApi {
         let kinds = [Kind::Service, Kind::EndpointSlice];
         let parts = kinds.map(|kind| cache.get(kind, &key));
 
-        // The garbage collector handles the parts of a Gateway that is being deleted.
+        // The garbage collector handles the dependents of a Gateway that is being deleted.
         if meta.deletion_timestamp.is_some() {
             return None;
         }
@@ -192,7 +193,7 @@ impl GatewayApi {
             return Some(status.next_of_gateway(object, gateway, plan.addresses, now));
         }
 
-        // The Service stays until another controller has the Gateway, so that a slip does not give its address away.
+        // The Service stays until another controller has the Gateway, so that a typo does not release its address.
         let is_orphan = self.controller_of(object).is_none_or(|controller| controller == CONTROLLER);
         let [service, slice] = parts;
         let needless = service.filter(|_| !is_orphan).into_iter().chain(slice);

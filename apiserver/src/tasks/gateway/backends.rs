@@ -1,4 +1,4 @@
-//! Finds the endpoints of the Services that the routes lead to.
+//! Resolves the backend Services of the gateway's routes to endpoints.
 
 use std::{collections::HashMap, net::Ipv4Addr};
 
@@ -14,7 +14,7 @@ use minipod_controllers::network::slices_of;
 use minipod_proto::{Kind, v1::Object};
 use minipod_routing::table::Row;
 
-/// Notes the addresses that a pod has got or lost.
+/// Records the IP addresses that a pod has gained or lost.
 pub(super) fn follow_pod(builder: &mut TableBuilder, (before, after): &States) {
     let addresses =
         [before, after].map(|pod| held_by(&pod.as_ref()?.object.peek_metadata()).map(|(address, _)| address));
@@ -51,7 +51,7 @@ fn resolve(builder: &mut TableBuilder, cache: &Cache, network: &Network, backend
     }
 }
 
-/// The address of a pod that has not ended.
+/// The address of a pod that has not terminated.
 fn held_by(object: &Object) -> Option<(Ipv4Addr, AddressOwner)> {
     let pod = object.as_pod().filter(|pod| !pod.is_terminal())?;
     let holder = if pod.spec().host_network { AddressOwner::HostNetworkPod } else { AddressOwner::Pod };

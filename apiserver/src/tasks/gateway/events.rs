@@ -1,4 +1,5 @@
-//! Records the new notes as events. Equal events of several API servers are counted in one object.
+//! Records the gateway's *notes* (diagnostics about an Ingress or route) as Kubernetes events. Identical events from
+//! several API servers are aggregated.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use minipod_apiserver_ingress::{endpoints::NO_ENDPOINTS, note::Note, sites::HOST
 use minipod_apiserver_write::events::Recorder;
 use minipod_proto::{Kind, v1::ObjectMeta};
 
-/// The events of one object in one round. The queue of events serves the whole cluster.
+/// The limit per object and round, because the whole cluster shares the event queue.
 const MAX_EVENTS: usize = 10;
 /// Every new Ingress has these notes for a moment.
 const TRANSIENT_REASONS: [&str; 2] = [NO_ENDPOINTS, HOST_PENDING];
@@ -21,12 +22,12 @@ pub(super) fn of_notes(recorder: &Recorder, entry: &CachedObject, notes: &[Note]
     }
 }
 
-/// The mistakes in one of the administrator's ConfigMaps that have an event.
+/// The errors in one of the gateway's ConfigMaps for which an event was already recorded.
 #[derive(Default)]
 pub(super) struct ReportedConfigErrors(Vec<String>);
 
 impl ReportedConfigErrors {
-    /// Records those of the present mistakes that are new.
+    /// Records an event for each error that is new.
     pub fn set(&mut self, recorder: &Recorder, map: &ObjectMeta, reason: &str, mut present: Vec<String>) {
         present.truncate(MAX_EVENTS);
         for message in present.iter().filter(|message| !self.0.contains(message)) {

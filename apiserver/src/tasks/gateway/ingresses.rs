@@ -1,4 +1,5 @@
-//! The Ingresses and their classes. An Ingress is read again only when its spec, its annotations or the classes change.
+//! Tracks Ingresses and IngressClasses for the gateway. An Ingress is parsed again only when its spec, its annotations
+//! or the classes change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,7 +47,7 @@ impl Ingresses {
         self.all.get(key).map(|known| &*known.entry)
     }
 
-    /// Follows the present state of an Ingress.
+    /// Records the current state of an Ingress.
     pub fn set(&mut self, key: &str, entry: Option<Arc<CachedObject>>, builder: &mut TableBuilder) {
         self.read(key, entry, false, builder);
     }
@@ -65,7 +66,7 @@ impl Ingresses {
 
         if has_new_classes || old.as_ref().is_none_or(|old| !has_same_meaning(&old.entry.object, &entry.object)) {
             status.was_ours |= is_ours;
-            // An Ingress that an earlier release has stored closes no path.
+            // An inactive legacy Ingress, stored by an earlier version, blocks no path.
             let missing =
                 class.as_ref().filter(|class| !self.class_names.contains(*class) && inactive::is_enforced(meta));
             let read = || Ingress::new(meta, &content, &self.classes);
@@ -76,14 +77,14 @@ impl Ingresses {
         self.unchecked.insert(key.to_owned());
     }
 
-    /// Follows all Ingresses after some changes were missed.
+    /// Reloads all Ingresses after missed changes.
     pub async fn reload(&mut self, cache: &Cache, builder: &mut TableBuilder) {
         let gone: Vec<String> = self.all.keys().filter(|key| !cache.has(Kind::Ingress, key)).cloned().collect();
         gone.iter().for_each(|key| self.set(key, None, builder));
         self.read_all(cache.all(Kind::Ingress), false, builder).await;
     }
 
-    /// Follows the present classes.
+    /// Reloads the IngressClasses.
     pub async fn load_classes(&mut self, cache: &Cache, builder: &mut TableBuilder) {
         let stored = cache.all(Kind::IngressClass);
         let built_in = stored.iter().find(|class| class.key == minipod_routing::CLASS);
@@ -105,7 +106,7 @@ impl Ingresses {
         }
     }
 
-    /// Follows the addresses and the ports at which the public classes are served.
+    /// Sets the addresses and the ports at which the public classes are served.
     pub fn set_addresses(&mut self, addresses: &[String], ports: &GatewayPorts) {
         let list = |addresses: &[String]| AddressList::new(&ports.status(addresses.iter().map(String::as_str)));
         let mut lists = BTreeMap::from([(None, list(addresses))]);
@@ -117,13 +118,13 @@ impl Ingresses {
         }
     }
 
-    /// Notes that the gateway may have begun or ended to serve an Ingress.
+    /// Queues a status check, because the gateway may have started or stopped serving the Ingress.
     pub fn check_status(&mut self, key: String) {
         self.unchecked.insert(key);
     }
 
-    /// The writes for all wrong statuses. An Ingress without any host lists no address, so that no DNS record leads to
-    /// the site of another team.
+    /// The writes for all outdated statuses. An Ingress without any host lists no address, so that no DNS record points
+    /// to another tenant's site.
     pub fn status_writes(&mut self, builder: &TableBuilder) -> Vec<GatewayWrite> {
         let empty = AddressList::new(&[]);
         let mut writes = Vec::new();

@@ -1,21 +1,22 @@
-//! Keeps the table of the gateway, which the sessions send to the nodes. `minipod_apiserver_ingress` makes the
-//! decisions. This task gives it the objects, and writes the results.
+//! Maintains the routing table of the gateway, minipod's built-in ingress proxy, which is pushed to the node agents.
+//! `minipod_apiserver_ingress` has the logic. This task feeds it objects and writes the results, in reconcile passes
+//! called *rounds*.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `state.rs` | follows the cache, and performs the steps of a round |
-//! | `ingresses.rs` | the Ingresses and their classes |
+//! | `state.rs` | applies cache changes, and runs a round |
+//! | `ingresses.rs` | Ingresses and IngressClasses |
 //! | `status.rs` | the status of an Ingress |
-//! | `api.rs` | the objects of the Gateway API, and the writes that they need |
-//! | `backends.rs` | the endpoints of the Services that the routes lead to |
-//! | `nodes.rs` | the addresses, labels and gateways of the nodes |
-//! | `records.rs` | stores which namespace has which host, and which ports the gateway has |
-//! | `writes.rs` | performs one write, and creates the GatewayClass |
-//! | `writer.rs` | repeats writes until they succeed |
-//! | `events.rs` | records the new notes as events |
+//! | `api.rs` | Gateway API objects, and the writes that they require |
+//! | `backends.rs` | the endpoints of backend Services |
+//! | `nodes.rs` | node addresses, labels and gateway state |
+//! | `records.rs` | host records (which namespace owns which host name), and the gateway's ports |
+//! | `writes.rs` | executes one write, and creates the GatewayClass |
+//! | `writer.rs` | retries writes until they succeed |
+//! | `events.rs` | records diagnostics as events |
 //!
-//! All API servers decide the same from the same objects. Each write names the revision that it is based on, so a
-//! server that lags behind cannot undo the write of another one.
+//! All API servers compute the same result from the same objects. Each write is conditional on the revision that it is
+//! based on, so a lagging server cannot undo another's write.
 
 mod api;
 mod backends;
@@ -43,7 +44,7 @@ use writer::PendingWrites;
 
 use super::retry::retry;
 
-/// The minimum pause between two rounds, because each new table sends a message to every node.
+/// The minimum interval between two rounds, because each new table sends a message to every node.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Keeps the table, the host records and the status of Ingresses and Gateways up to date.
@@ -59,8 +60,8 @@ pub async fn run(chain: Arc<WriteChain>, tables: watch::Sender<Option<Arc<Gatewa
     );
 }
 
-/// A new cluster gets the class, as its default, before the namespace `default`. So a class that is missing after that
-/// belongs to an upgraded cluster, or an administrator has deleted it. It must take no Ingress of another controller.
+/// In a new cluster, the class is created as the default class, before the namespace `default`. If it is missing later,
+/// the cluster was upgraded or an administrator deleted it, and it must not take over another controller's Ingresses.
 async fn create_class(chain: &WriteChain) {
     let cache = &chain.registry.cache;
     loop {
@@ -92,7 +93,7 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
         // All arms are cancel safe.
         let changes: Option<Vec<States>> = tokio::select! {
             changes = busy.as_ref().unwrap_or(&idle).next() => changes,
-            // A follower lasts as long as the cache, and keeps the changes that nobody reads.
+            // Drain the idle listener: it lives as long as the cache, and would accumulate unread changes.
             _ = idle.next(), if busy.is_some() => continue,
             () = tokio::time::sleep_until(wake_at.into()), if state.due().is_some() => Some(Vec::new()),
             new = registry.settings.until(|now| *now != settings) => {
@@ -110,7 +111,7 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
         }
 
         let work = state.round(chain, outputs).await;
-        // The pause is at least as long as the work, so the task takes at most half of a core.
+        // Sleep at least as long as the work took, which limits the task to half a core.
         tokio::time::sleep(work.max(MIN_UPDATE_INTERVAL)).await;
     }
 }

@@ -1,4 +1,5 @@
-//! The addresses, labels and gateways of the nodes. A heartbeat changes none of them.
+//! Tracks what the gateway's table needs from Nodes: addresses, labels and gateway state. Heartbeats change none of
+//! these.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,14 +32,14 @@ struct NodeInfo {
 /// The results that a node's change makes stale.
 pub(super) struct NodeChange {
     pub has_new_addresses: bool,
-    /// Whether the node has begun or ended to run a gateway, or its gateway has another address or state.
+    /// Whether the node has started or stopped running a gateway, or its gateway has another address or state.
     pub has_new_gateway: bool,
 }
 
 impl NodeInfo {
     fn of(node: &Node, is_chosen: bool) -> NodeInfo {
         let status = node.status();
-        // Of a node's further addresses, the server knows only those at which the node has refused a port.
+        // A node's secondary addresses are known only if it has refused a port on them.
         let further = status.refused_ports.iter().filter(|port| port.is_own_address).map(|port| &port.address);
         let stated =
             status.addresses.iter().map(|stated| &stated.address).chain(further).filter_map(|text| text.parse().ok());
@@ -48,7 +49,7 @@ impl NodeInfo {
             is_chosen && node.is_ready() && status.gateway.as_ref().is_some_and(|gateway| !gateway.ports.is_empty());
         let listed = node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| listens);
 
-        // A node must not lead the Gateways' clients to an address outside of its own pod range.
+        // A node must not direct the Gateways' clients to an address outside of its own pod range.
         let is_own = |address: &Ipv4Addr| {
             Range::try_from(node.spec().pod_cidr.clone()).is_ok_and(|range| range.0.contains(&IpAddr::V4(*address)))
         };
@@ -75,7 +76,7 @@ impl GatewayNodes {
         nodes
     }
 
-    /// Follows the present state of a node.
+    /// Records the current state of a node.
     pub fn set(&mut self, name: &str, entry: Option<&CachedObject>) -> NodeChange {
         let new = entry.and_then(|entry| {
             let object = entry.object.peek();

@@ -1,4 +1,5 @@
-//! Stores which namespace has which host, and which ports of the nodes the gateway has. One ConfigMap has both.
+//! Persists the gateway's *host records* (which namespace owns which host name) and the host ports that it holds, in
+//! one ConfigMap.
 
 use std::{
     collections::BTreeSet,

@@ -1,7 +1,8 @@
-//! Follows the cache, and gives each change to the [`TableBuilder`], which decides again where the change matters.
+//! The state of the gateway task. It passes each cache change to the [`TableBuilder`], which recomputes the affected
+//! part of the routing table.
 //!
-//! The Ingresses, Gateways, nodes and records come from the follower's changes, and not from the cache, which may be
-//! ahead. So they are all of one revision, and a write never undoes something that this server has not seen.
+//! Ingresses, Gateways, nodes and host ownership records come from the change stream rather than the cache, which may
+//! be ahead. They therefore share one revision, and a write never undoes a change that this server has not seen.
 
 use std::{
     net::IpAddr,
@@ -40,11 +41,11 @@ use super::{
     writer::PendingWrites,
 };
 
-/// The pause after a failed write of the host records.
+/// The delay after a failed write of the host records.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The rounds that may wait for another server's write of the host records, before the table goes out without it.
 const MAX_CONFLICTS: u32 = 3;
-/// The wall clock may jump, so the task reads it again after this time while a record or a certificate will end.
+/// The wall clock may jump, so it is reread this often while a record or certificate is waiting to expire.
 const LONGEST_WAIT_S: i64 = 600;
 
 /// The results outside of the builder that changes have made stale. Each one also makes the next ones stale.
@@ -61,14 +62,14 @@ struct Stale {
     statuses: bool,
 }
 
-/// The ways by which the task hands on its results.
+/// The channels through which the task publishes its results.
 pub(super) struct GatewayOutputs {
     pub tables: watch::Sender<Option<Arc<GatewayTable>>>,
     pub statuses: PendingWrites,
     pub api_writes: PendingWrites,
 }
 
-/// All that the task knows.
+/// The task's state between rounds (reconcile passes).
 #[derive(Default)]
 pub(super) struct GatewayState {
     builder: TableBuilder,
@@ -108,7 +109,7 @@ impl GatewayState {
         self.stale != Stale::default() || self.builder.has_work() || self.due().is_some_and(|due| due <= Instant::now())
     }
 
-    /// Follows changes of the cache. `None`: some changes are not known.
+    /// Applies cache changes. `None` means that some were missed.
     pub async fn follow(&mut self, chain: &WriteChain, changes: Option<Vec<States>>) {
         let cache = &chain.registry.cache;
         for change in changes.as_deref().unwrap_or_default() {
@@ -122,7 +123,7 @@ impl GatewayState {
 
         if changes.is_none() {
             self.locked = cache.locked();
-            // The records come first. With older Ingresses, a plan would end the record of a new one.
+            // Read the records first. If the Ingresses were older than them, a plan would drop a new Ingress's record.
             self.set_records(chain, cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{HOSTS}")).as_deref());
             self.set_settings(chain, cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{SETTINGS}")).as_deref());
             self.ingresses.reload(cache, &mut self.builder).await;
@@ -204,7 +205,7 @@ impl GatewayState {
             }
             Kind::ServiceCIDR => self.load_nodes(chain),
             Kind::Namespace => {
-                // `kube-system` has the switch of the built-in LoadBalancer.
+                // The setting that enables the built-in load balancer is on `kube-system`.
                 self.stale.settings |= entry.key == NAMESPACE;
                 // A listener can select routes by the labels of the route's namespace.
                 if has_gateways {

@@ -1,4 +1,4 @@
-//! The status of an Ingress, as the store has it and as it should be.
+//! The stored and the desired status of an Ingress that the gateway serves.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -21,7 +21,7 @@ pub(super) struct IngressStatusRecord {
     pub was_ours: bool,
 }
 
-/// A short form of a list, because a list has up to 100 nodes.
+/// A hash of the list, which can have up to 100 nodes.
 fn digest(list: &[IngressLoadBalancerIngress]) -> u64 {
     let mut hasher = DefaultHasher::new();
     json!(list).to_string().hash(&mut hasher);

@@ -1,5 +1,4 @@
-//! Performs the writes that the last round has found necessary, and repeats those that fail. The table does not wait
-//! for them.
+//! Executes and retries the gateway task's writes in the background, so that they do not delay the routing table.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -34,7 +33,7 @@ struct Failure {
 
 pub(super) async fn run(chain: &WriteChain, wanted: &PendingWrites) {
     let mut wanted = wanted.0.subscribe();
-    // By the subject. A new round must not repeat a write that a quota or a webhook keeps refusing.
+    // Keyed by `GatewayWrite::subject`. A new round must not repeat a write that a quota or a webhook keeps refusing.
     let mut failures: HashMap<String, Failure> = HashMap::new();
     loop {
         let writes = Arc::clone(&wanted.borrow_and_update());

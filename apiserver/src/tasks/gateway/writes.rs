@@ -1,4 +1,4 @@
-//! Performs one write of the task, and creates the GatewayClass.
+//! Executes a single write of the gateway task, and creates the built-in GatewayClass.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl GatewayWrite {
 
     pub async fn perform(&self, chain: &WriteChain) -> Result<(), ApiError> {
         match self {
-            // The plan has compared the newest parts with an older Gateway. The newer one brings another round.
+            // The plan was based on an outdated Gateway. Its change triggers another round.
             GatewayWrite::Part { gateway, .. } | GatewayWrite::Delete { gateway, .. }
                 if !is_current(chain, gateway) =>
             {
@@ -94,7 +94,7 @@ fn is_current(chain: &WriteChain, entry: &CachedObject) -> bool {
     now.is_some_and(|now| now.revision == entry.revision)
 }
 
-/// A change of the object brings a new round, so an outdated write is no failure.
+/// A conflict is not a failure, because the object's change triggers another round.
 fn unless_outdated<T>(result: Result<T, ApiError>) -> Result<(), ApiError> {
     match result {
         Ok(_)
@@ -128,7 +128,7 @@ async fn set_status(chain: &WriteChain, entry: &CachedObject, status: &Json) -> 
     unless_outdated(chain.update(&request, &entry.key, &|_| Ok(new.clone())).await)
 }
 
-/// Creates the class `minipod` whenever it is missing while its definition exists. It takes no Gateway of another
+/// Creates the class `minipod` whenever it is missing while its CRD exists. It cannot take over a Gateway of another
 /// controller, because each Gateway names its class.
 pub(super) async fn create_class(chain: &WriteChain) {
     let cache = &chain.registry.cache;

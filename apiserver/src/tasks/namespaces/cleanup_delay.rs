@@ -26,7 +26,7 @@ impl CleanupDelay {
     /// Notes that an object was removed, or marked for deletion. The object's namespace does not matter, because a file
     /// also has cluster-wide objects and those of other namespaces.
     pub fn note_deletion(&mut self, kind: Kind, key: &str, now: Instant) {
-        // Pods and events go all the time without a client.
+        // Pods and events are deleted constantly without any client being involved.
         if !matches!(kind, Kind::Pod | Kind::Event) {
             self.last_deletion = Some(now);
         }
@@ -56,7 +56,7 @@ mod tests {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
 
-        // The kind of the further deletions, their number, and the end of the pause. They come every 900 ms.
+        // The kind and number of subsequent deletions, one every 900 ms, and when the delay expires.
         for (kind, count, end_ms) in [
             (Kind::Secret, 0, 1_000),
             (Kind::Secret, 2, 2_800),

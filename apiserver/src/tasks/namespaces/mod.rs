@@ -1,8 +1,9 @@
 //! Creates the namespace `default`. When a namespace or a CustomResourceDefinition is marked for deletion, this task
 //! deletes its objects, and then removes the namespace or the definition itself.
 //!
-//! The pods of a namespace go first, because a running pod relies on the NetworkPolicies, Secrets and roles beside it.
-//! A definition goes only after the dependents of its objects, because the garbage collector needs it to find them.
+//! The pods of a namespace are deleted first, because a running pod relies on the NetworkPolicies, Secrets and roles
+//! beside it. A definition is removed only after the dependents of its objects, because the garbage collector needs it
+//! to find them.
 
 mod cleanup_delay;
 mod remaining_content;
@@ -37,12 +38,13 @@ use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue
 
 /// Changes of the remaining objects within this time cause only one run, which reads all of them.
 const DEBOUNCE: Duration = Duration::from_millis(250);
-/// Pause while the garbage collector deletes the dependents of a definition's objects. They may be of any kind.
+/// The polling interval while the garbage collector deletes the dependents of a definition's objects. They may be of
+/// any kind.
 const COLLECTOR_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of objects that are deleted at the same time: about as many as fit into one transaction of the store.
 const CONCURRENT_DELETIONS: usize = 128;
 
-/// Ends when the namespace `default` exists, and the namespaces of an upgraded cluster have their annotation.
+/// Returns when the namespace `default` exists, and the namespaces of an upgraded cluster have their annotation.
 pub async fn prepare(chain: Arc<WriteChain>) {
     let annotate = async {
         chain.registry.cache.wait_past_revision(0).await;
@@ -190,7 +192,7 @@ async fn delete_contents(chain: &WriteChain, kind: Kind, marked: &CachedObject) 
 
 async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<TaskOutcome, ApiError> {
     // The creation of an object fails if its namespace has changed meanwhile, so no object appears after the namespace
-    // is marked for deletion. A cache that shows the mark therefore shows all objects of the namespace.
+    // is marked for deletion. A cache that shows the deletion timestamp therefore shows all objects of the namespace.
     chain.registry.cache.wait_for_revision(marked.revision).await?;
     let deleted = delete_contents(chain, kind, marked).await;
     chain.registry.catch_up().await?;

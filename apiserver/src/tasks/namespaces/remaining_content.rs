@@ -1,6 +1,6 @@
-//! Says in the status of a deleted namespace or CustomResourceDefinition which objects keep it.
+//! Reports in the status of a terminating namespace or CRD which objects block its deletion.
 //!
-//! The types, reasons and phrases of the conditions are those of Kubernetes, because scripts look for them.
+//! The condition types, reasons and messages match Kubernetes', because scripts depend on them.
 
 use std::collections::BTreeMap;
 

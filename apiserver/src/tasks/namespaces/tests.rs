@@ -1,4 +1,5 @@
-//! Emptying a namespace or a CustomResourceDefinition must spare similar names, and a successor of the same name.
+//! Tests that emptying a namespace or CRD leaves alone those with similar names, and a recreated one with the same
+//! name.
 
 use std::sync::Arc;
 

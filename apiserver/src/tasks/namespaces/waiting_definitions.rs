@@ -1,4 +1,4 @@
-//! Gives the names of a removed CustomResourceDefinition to the definitions that wait for them.
+//! After a CRD is removed, retries the CRDs whose names conflicted with it.
 
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_write::{

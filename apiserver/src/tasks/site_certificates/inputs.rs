@@ -1,4 +1,5 @@
-//! Reads what the certificates depend on: the wishes of the routes, the settings, and the CA for sites.
+//! Reads the inputs for managing the gateway's TLS certificates: the hosts that need one, the settings, and the
+//! built-in CA that signs site certificates.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +24,7 @@ use minipod_routing::{
 /// The part of the gateway's table that matters for certificates.
 #[derive(PartialEq)]
 pub(super) struct RequiredCertificates {
-    /// See [`GatewayTable::uncertified_hosts`]. Two `Arc`s of one map are equal without a look at the hosts.
+    /// See [`GatewayTable::uncertified_hosts`]. Two `Arc`s of one map compare equal without comparing the hosts.
     pub hosts: Arc<BTreeMap<String, BTreeSet<String>>>,
     has_http: bool,
     has_https: bool,
@@ -36,7 +37,7 @@ impl RequiredCertificates {
         RequiredCertificates { hosts, has_http: table.has_http && has_nodes, has_https: table.has_https && has_nodes }
     }
 
-    /// Waits for wishes that differ from `known`. Cancel safe.
+    /// Waits for requirements that differ from `known`. Cancel safe.
     pub async fn next(tables: &mut GatewayTables, known: Option<&RequiredCertificates>) -> RequiredCertificates {
         loop {
             let required = tables.borrow_and_update().as_deref().map(RequiredCertificates::of);
@@ -62,7 +63,7 @@ pub(super) struct PlanInputs {
 }
 
 impl PlanInputs {
-    /// Returns `None` if no host needs a certificate. The error is that of making the CA.
+    /// Returns `None` if no host needs a certificate. Fails if the CA cannot be created.
     pub fn read(
         cache: &Cache,
         cluster_key: &str,

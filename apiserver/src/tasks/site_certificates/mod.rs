@@ -1,14 +1,14 @@
-//! Gives a certificate to each host of the gateway that has none, and renews it. The decisions are those of
-//! [`minipod_apiserver_certificates`].
+//! Issues and renews TLS certificates for the *sites* (host names) that the ingress gateway serves, unless users supply
+//! their own. The logic is in [`minipod_apiserver_certificates`].
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! |---|---|
-//! | `inputs.rs` | reads the wishes of the routes, the settings, and the CA |
+//! | `inputs.rs` | reads the required hosts, the settings and the CA |
 //! | `secrets.rs` | reads and writes the Secrets, and records events |
-//! | `orders.rs` | runs the attempts to get certificates by ACME, and the questions for the CA's advice |
+//! | `orders.rs` | runs ACME orders, and fetches renewal information (ARI) |
 //!
-//! Only the controllers' leader writes. Each write names the resourceVersion that it has seen, and an order begins with
-//! a write. So a leader that has frozen cannot repeat an order.
+//! Only the leader writes. Each write is conditional on the resourceVersion, and every order starts with a write, so a
+//! stalled former leader cannot duplicate an order.
 
 mod inputs;
 mod orders;
@@ -40,18 +40,18 @@ use secrets::{ManagedSecret, Secrets, Site};
 
 /// Changes within this time cause only one plan.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// While work runs or waits, the lead is confirmed this often.
+/// How often leadership is renewed while work is running or pending.
 const TICK: Duration = Duration::from_millis(500);
 /// The longest sleep. The times of certificates are those of the wall clock, which may be set meanwhile.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
-/// Pause for a host after a failed write or an attempt, in which the cache gets the last write.
+/// The delay for a host after a failed write or an order attempt, which lets the cache catch up.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Pause after a write that needs an administrator.
+/// The delay after a write failure that only an administrator can fix.
 const LONG_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// The writes of one plan. They run at the same time.
+/// The maximum number of writes in one plan. They run concurrently.
 const WRITES_AT_ONCE: usize = 32;
 
-/// Keeps the certificates. It follows nothing and writes nothing in a cluster that has never had a route.
+/// Manages the certificates. It watches nothing and writes nothing in a cluster that has never had a route.
 pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables, lead: Arc<impl LeaderElection>) {
     let cluster_key = pki.wait().await.authority.key();
     let cache = Arc::clone(&chain.registry.cache);
@@ -97,11 +97,11 @@ async fn until_own_object_changes(follower: &ChangeListener) {
 
 struct CertificateManager {
     chain: Arc<WriteChain>,
-    /// The PEM key of the CA for logins.
+    /// The PEM key of the cluster CA, which signs client certificates.
     cluster_key: String,
     secrets: Secrets,
     orders: Orders,
-    /// The hosts that rest until a time.
+    /// The hosts in back-off, each with its expiry.
     paused: HashMap<String, Instant>,
     /// The warnings that are recorded and still true.
     warned: BTreeSet<Warning>,
@@ -151,7 +151,7 @@ impl CertificateManager {
         let new_ca = inputs.as_ref().and_then(|inputs| inputs.new_ca.clone());
         let has_work = new_ca.is_some() || !plan.writes.is_empty() || !plan.orders.is_empty() || self.orders.is_busy();
         if has_work && !(may_lead && lead.confirm().await) {
-            // The first confirmation only takes the lead, and the next plan has the last leader's writes.
+            // The first call only acquires leadership. The next plan will see the previous leader's writes.
             return if lead.may_lead() { DEBOUNCE } else { TICK };
         }
         for warning in plan.warnings.into_iter().filter(|_| may_lead) {

@@ -1,5 +1,5 @@
-//! Runs the attempts to get certificates by ACME. An attempt may be ended at any moment: the Secret has its order, and
-//! the next attempt goes on with it.
+//! Runs ACME orders for the gateway's certificates. An attempt can be cancelled at any time: the order is stored in the
+//! Secret, and the next attempt resumes it.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use super::{
     secrets::{ManagedSecret, Site},
 };
 
-/// The attempts that run at the same time.
+/// The maximum number of concurrent attempts.
 const MAX_CONCURRENT_ORDERS: usize = 4;
 /// The time for a challenge to reach all gateways, which usually takes milliseconds. The first route must also start
 /// them. A CA checks only once, and counts the failures.
@@ -42,7 +42,7 @@ impl Orders {
         self.running.contains_key(host)
     }
 
-    /// Ends the attempts that these inputs do not ask for. Without inputs, it ends all.
+    /// Cancels the attempts that are no longer required, or all if there are no inputs.
     pub fn keep(&mut self, inputs: Option<&PlanInputs>, required: &RequiredCertificates) {
         self.running.retain(|host, task| {
             let is_current = inputs.zip(self.client.as_ref()).is_some_and(|(inputs, (acme, id, _))| {
@@ -82,7 +82,7 @@ impl Orders {
         }
     }
 
-    /// Waits until an attempt ends by itself, and returns its host. Cancel safe.
+    /// Waits until an attempt finishes, and returns its host. Cancel safe.
     pub async fn ended(&mut self) -> String {
         while let Some(ended) = self.tasks.join_next_with_id().await {
             let id = ended.map_or_else(|error| error.id(), |(id, ())| id);

@@ -1,4 +1,5 @@
-//! Reads and writes the Secrets with the cluster's certificates, and tells the Ingresses about them.
+//! Reads and writes the Secrets that hold automatically issued gateway certificates, and records events on the affected
+//! Ingresses.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -33,7 +34,7 @@ pub(super) struct ManagedSecret {
 }
 
 impl ManagedSecret {
-    /// Returns `None` for a Secret of somebody else. Ours has the name that follows from the host in its annotation.
+    /// Returns `None` for an unmanaged Secret. A managed one's name is derived from the host in its annotation.
     fn read(object: &Object) -> Option<ManagedSecret> {
         let Some(object::Kind::Secret(secret)) = &object.kind else { return None };
         let meta = secret.meta();
@@ -44,7 +45,7 @@ impl ManagedSecret {
     }
 }
 
-/// The Secrets whose names are like ours.
+/// The Secrets whose names match the pattern of managed ones.
 #[derive(Default)]
 pub(super) struct Secrets {
     /// By name, with the revision that was read. Reading a certificate is too slow to repeat it for each plan.
@@ -61,7 +62,7 @@ fn name_of(entry: &CachedObject) -> &str {
     entry.key.split_once('/').map_or("", |(_, name)| name)
 }
 
-/// The Secrets whose names are like ours.
+/// The Secrets whose names match the pattern of managed ones.
 pub(super) fn candidates(cache: &Cache) -> Vec<Arc<CachedObject>> {
     let mut entries = in_namespace(cache, Kind::Secret);
     entries.retain(|entry| name_of(entry).starts_with(SECRET_PREFIX));
@@ -180,7 +181,7 @@ pub(super) async fn delete(chain: &WriteChain, own: &ManagedSecret) -> Result<()
 /// Records an event about an object, if it exists. `what` has the event's type, reason and message.
 pub(super) fn record_event(chain: &WriteChain, kind: Kind, key: &str, what: (&str, &str, String)) {
     let cache = &chain.registry.cache;
-    // The route of a Gateway can stand in the place of an Ingress.
+    // The key may refer to a Gateway API route instead of an Ingress.
     let route = minipod_routing::gateway_api::Source::parse(key);
     if let Some(entry) = route.map_or_else(|| cache.get(kind, key), |it| cache.get(Kind::Custom, &it.stored_key())) {
         chain.recorder.of_object(&entry.object.peek_metadata(), what);

@@ -35,7 +35,7 @@ pub use self::policy::Timing;
 use self::policy::{Continuity, Metadata, Position, Snapshot};
 use super::data_facts::LocalFailures;
 
-/// The pause between attempts to reach the datastore at startup.
+/// The delay between attempts to reach the datastore at startup.
 const STARTUP_RETRY: Duration = Duration::from_millis(100);
 
 /// When and where the server saves snapshots.
@@ -172,7 +172,7 @@ impl Snapshotter {
         }
     }
 
-    /// Returns the pause until the next attempt.
+    /// Returns the delay until the next attempt.
     async fn save_if_needed(&self) -> Result<Duration, SnapshotError> {
         let timing = self.schedule.timing;
         let mut progress = self.progress.lock().await;

@@ -12,7 +12,7 @@ const SCHEDULED_PATTERN: &str = "0000-00-00T000000Z.db";
 
 /// Gives a new cluster the time to create its built-in objects.
 const FIRST_DELAY: Duration = Duration::from_secs(5);
-/// The longest pause after a failure.
+/// The longest delay after a failure.
 const RETRY: Duration = Duration::from_secs(60);
 /// The interval for the largest datastores, in multiples of the shortest interval.
 const LONGEST_INTERVAL: u32 = 12 * 60;
@@ -105,12 +105,12 @@ impl Timing {
         matches!(self, Timing::Automatic { .. })
     }
 
-    /// The pause after a failure.
+    /// The delay after a failure.
     pub(super) fn retry(self) -> Duration {
         self.shortest().min(RETRY)
     }
 
-    /// The pause after startup. The schedule continues from the newest snapshot, so that restarts add none.
+    /// The delay after startup. The schedule continues from the newest snapshot, so that restarts add none.
     pub(super) fn initial_delay(self, newest: Option<&Snapshot>, position: &Position, now: SystemTime) -> Duration {
         match (self, newest) {
             (Timing::Every(_), None) => Duration::ZERO,
@@ -142,7 +142,7 @@ impl Timing {
         self.shortest().saturating_mul(by_size.clamp(by_age, LONGEST_INTERVAL))
     }
 
-    /// The pause after a check that has found no change.
+    /// The delay after a check that has found no change.
     pub(super) fn idle_interval(self, newest: &Snapshot) -> Duration {
         self.shortest().max(self.interval_after(newest) / 12)
     }

@@ -32,7 +32,7 @@ pub(crate) struct AttachmentController {
     chain: Arc<WriteChain>,
     reporter: NoticeReporter<AttachmentTask>,
     deleted_nodes: Mutex<DeletedNodes>,
-    /// Creations take turns, because each one would fail the transactions of the others.
+    /// Serializes creations, whose transactions would otherwise conflict.
     turn: tokio::sync::Mutex<()>,
 }
 

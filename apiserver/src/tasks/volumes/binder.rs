@@ -1,4 +1,4 @@
-//! Binds PersistentVolumes to claims and releases them. A step does nothing if its object has changed since the plan.
+//! Binds PersistentVolumes to PVCs and releases them. A step does nothing if its object has changed since the plan.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::{
 pub(crate) struct VolumeBindingController {
     chain: Arc<WriteChain>,
     reporter: NoticeReporter<(Kind, String)>,
-    /// Claims take turns at writing volumes. Otherwise all claims of a class would choose the same free volume.
+    /// Serializes writes to volumes. Otherwise all PVCs of a class would pick the same free volume.
     turn: tokio::sync::Mutex<()>,
 }
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The pods of a deleted node are removed after 40 s. The rest is for their end and for the unmount.
+/// The pods of a deleted node are removed after 40 s. The rest is for their termination and for the unmount.
 const DETACH_DELAY: Duration = Duration::from_secs(120);
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Creates the claims of ephemeral volumes. They pass webhooks and quotas, as the claims of users do.
+//! Creates the PVCs of generic ephemeral volumes. Webhooks and quotas apply, as they do to users' PVCs.
 
 use std::sync::Arc;
 
@@ -92,7 +92,7 @@ impl Controller for EphemeralClaimController {
                     EphemeralStep::Put(claim) => {
                         write_unless_changed(registry, claim.into(), UpdateDecision::put).await.map(drop)
                     }
-                    // Only a change of the claim can end the conflict, so the task needs no retry.
+                    // Only a change of the claim can resolve the conflict, so the task needs no retry.
                     EphemeralStep::Conflict(why) => {
                         notices.push(failure(pod, &why));
                         Ok(())

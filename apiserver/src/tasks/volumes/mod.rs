@@ -1,5 +1,5 @@
-//! Performs the plans of [`minipod_controllers::volumes`]. Every API server does this, while the cluster has its
-//! built-in controllers.
+//! The PersistentVolume controllers: they execute the writes that [`minipod_controllers::volumes`] plans. Every API
+//! server runs them while the built-in controllers are enabled.
 
 mod attachments;
 mod binder;

@@ -1,4 +1,4 @@
-//! Turns the notices of plans into events.
+//! Records the volume controllers' notices as Kubernetes events, without repeating them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
