@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 /// The images that need no registry.
 const IMAGES: [&str; 2] = ["busybox.oci.tar", "toolbox.oci.tar"];
 
-/// The directory `../share/minipod/NAME`, relative to `programs`, the directory of the installed programs. If it does
+/// The directory `../share/minipod/NAME`, relative to `programs`, the directory of the installed binaries. If it does
 /// not exist, the result is `in_checkout`, which is relative to the working directory.
 fn find(programs: &Path, name: &str, in_checkout: &str) -> PathBuf {
     let installed = programs.with_file_name("share").join("minipod").join(name);

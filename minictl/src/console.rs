@@ -1,5 +1,5 @@
-//! The output of all commands. Data goes to standard output, and so do progress messages. Errors, warnings and
-//! questions go to standard error.
+//! The output of all commands. Data goes to standard output, and so do progress messages. Errors, warnings and prompts
+//! go to standard error.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -65,8 +65,8 @@ pub async fn collect_stderr<T>(work: impl Future<Output = T>) -> (T, Vec<String>
 /// Moves the cursor to the beginning of its line, and erases the line (ECMA-48, EL).
 pub const ERASE_LINE: &str = "\r\x1b[K";
 
-/// A line of progress on standard error, which each new text replaces. Only a terminal gets it. Errors are ignored,
-/// because the work goes on even if nobody reads.
+/// A progress line on standard error that is updated in place, and shown only on a terminal. Write errors are ignored,
+/// because the work must continue.
 #[derive(Default)]
 pub struct ProgressLine {
     is_shown: bool,
@@ -94,8 +94,8 @@ impl ProgressLine {
     }
 }
 
-/// Prints data on standard output. If the receiving program has closed the pipe (`| head`), the command ends without an
-/// error message.
+/// Prints data on standard output. If the receiving program has closed the pipe (`| head`), the command exits without
+/// an error message.
 pub fn print(data: &str) -> Result<(), CliError> {
     print_bytes(data.as_bytes())
 }

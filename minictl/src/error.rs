@@ -14,7 +14,7 @@ use minipod_store::remote::RemoteError;
 
 use crate::local::{self, LocalError};
 
-/// kubectl's variable with the paths of kubeconfig files.
+/// kubectl's environment variable with the paths of kubeconfig files.
 pub const KUBECTL_VARIABLE: &str = "KUBECONFIG";
 
 /// A hint with more names than this would fill the screen.
@@ -38,7 +38,7 @@ pub enum CliError {
     /// This machine could not join the cluster.
     #[error(transparent)]
     Join(#[from] minipod_client::daemon::JoinError),
-    /// A manifest is wrong.
+    /// A manifest is invalid.
     #[error("{source_name}: {problems}")]
     Manifest {
         /// The file, or `standard input`.
@@ -103,7 +103,7 @@ pub enum CliError {
     /// A repository of backups cannot be read.
     #[error(transparent)]
     Backup(#[from] minipod_backup::Error),
-    /// A command in a container ended with this code. minictl exits with the same code.
+    /// A command in a container exited with this code. minictl exits with the same code.
     #[error("the command ended with exit code {0}")]
     Exit(i32),
     /// The program that reads minictl's standard output has closed the pipe, as `| head` does.
@@ -238,7 +238,7 @@ impl CliError {
     }
 }
 
-/// The answer to a request for one object; `None` if the object does not exist.
+/// Converts a "not found" error into `None`.
 pub fn if_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match answer {
         Err(error) if error.is_not_found() => Ok(None),
@@ -251,7 +251,7 @@ fn has_not_started(message: &str) -> bool {
     ["not bound to a node yet", "has not started yet", "is not running"].iter().any(|words| message.ends_with(words))
 }
 
-/// The name of the node that does not answer, from a message of the API server.
+/// Extracts the name of an unreachable node from an API server's error message.
 fn unreachable_node(message: &str) -> Option<&str> {
     let rest = message.strip_prefix("the stream from ").unwrap_or(message).strip_prefix("node ")?;
     rest.split(' ').next().filter(|name| !name.is_empty())

@@ -1,43 +1,52 @@
-//! The command-line client `minictl`, and the cluster on one machine that `minictl demo`, `minictl up` and the tests
-//! share.
+//! `minictl`, minipod's kubectl-like command-line client. This crate also runs the single-machine clusters of `minictl
+//! demo`, `minictl up` and the end-to-end tests.
+//!
+//! To follow a command, start at `cli` and then open its file in `commands`.
 //!
 //! ```text
-//! cli          the list of all commands: parses the command line and calls the command
-//! commands     one file for each command, with its options
+//! Entry points
+//!   cli               parses the command line and dispatches to a command
+//!   commands          one module per command, with its options
 //!
-//! operations   starts and follows moves, backups and restores
-//! releases     follows the release of a Deployment
-//! resources    finds custom resources, and sends requests to Kubernetes' HTTP API
-//! targets      finds the objects that a command line names, such as `pod/web`
-//! waking       wakes a workload for a command, and waits for its pods
-//! pod_choice   chooses a pod of a workload or a Service, for words such as `deploy/web`
-//! sleepers     finds the workloads that can sleep
-//! loaded_images  reads the records of the images that belong to the cluster
-//! manifests    reads objects from files
-//! containers   chooses the container that a command uses, and connects the user to it
-//! waiting      waits until an object reaches a state
-//! services     starts and stops the daemons as systemd services of this machine
-//! members      takes a member out of the store without stopping the cluster
-//! connection   connects to the API servers: addresses, contexts and the namespace
+//! Input
+//!   args              shared option values, such as durations and output formats
+//!   manifests         reads objects from files
+//!   targets           resolves arguments such as `pod/web` to objects
+//!   pod_choice        picks a pod for arguments such as `deploy/web`
+//!   sites             Ingress host names and their URLs
 //!
-//! console      output: data on standard output, everything else on standard error
-//! built_in     the images and examples that come with minipod
-//! args         values of options, such as durations and output formats
-//! objects      objects as JSON, and their names in messages
-//! sites        host names of Ingresses, and their URLs
-//! error        why a command failed, with advice for the user
+//! Talking to the cluster
+//!   connection        server addresses, credentials, contexts and the namespace
+//!   resources         API discovery, and requests to the Kubernetes HTTP API
+//!   containers        picks a container, and connects the user's terminal to it
+//!   waiting           waits for an object to reach a state
+//!   rollouts          tracks a Deployment's rollout
+//!   operations        starts and tracks volume moves, backups and restores
+//!   sleep_workloads   finds workloads that scale to zero or freeze when idle
+//!   waking            wakes such a workload, and waits for its pods
+//!   loaded_images     looks up images uploaded with `minictl image load`
+//!   members           removes a datastore member without losing quorum
+//!   check             checks the invariants of a live cluster
 //!
-//! check        checks the invariants of a live cluster
-//! view         formats objects for the user: pure functions of objects and the time
-//! local        starts a whole cluster on this machine, and removes it
+//! Managing this machine
+//!   services          runs the daemons as systemd services
+//!   local             starts and removes single-machine clusters
+//!   built_in          locates the bundled images and examples
 //!
-//! fields            reads the fields that several kinds have in common
-//! container_states  finds the status and the state of a container
-//! files             writes files that only their owner may read
-//! output_file       checks the output files that users name
+//! Output
+//!   view              formats objects, without I/O
+//!   console           writes to standard output and standard error
+//!   error             errors, with hints for the user
+//!
+//! Utilities
+//!   objects           JSON conversion and display names
+//!   fields            fields that several kinds share
+//!   container_states  container status lookups
+//!   files             writes files that only their owner can read
+//!   output_file       validates output paths
 //! ```
 //!
-//! No module imports another one that imports it back.
+//! There are no dependency cycles between these modules.
 #![forbid(unsafe_code)]
 
 mod args;

@@ -1,4 +1,5 @@
-//! Reads the records of the images that belong to the cluster, for commands that only add a remark about them.
+//! Best-effort lookups of cluster images (uploaded with `minictl image load`), for commands that only add a note about
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use minipod_proto::{Kind, Resource};
 use crate::console::print_warning;
 use crate::view::images;
 
-/// There are none for a user who may not list them, or with an API server of an earlier release.
+/// Lists the cluster images. Empty if the user may not list them, or the API server is too old.
 pub async fn visible(client: &Client) -> Vec<ClusterImage> {
     let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await.map(|list| list.items);
     listed.unwrap_or_default().iter().filter_map(ClusterImage::read).collect()

@@ -1,4 +1,4 @@
-//! The entry point of the program `minictl`.
+//! The entry point of the `minictl` binary.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! Takes a member out of the embedded store without stopping the cluster, for `uninstall`, `join` and `node remove`.
+//! Removes a member from the embedded datastore without losing quorum, for `uninstall`, `join` and `node remove`.
 
 use minipod_client::{Client, ClientError};
 use minipod_proto::v1::StoreMember;
@@ -11,7 +11,7 @@ use crate::view::text;
 /// The default port of an API server.
 pub const SECURE_PORT: u16 = 6443;
 
-/// The fate of a member whose API server stops.
+/// What happens to a member whose API server stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberDeparture {
     /// It stays a member, and counts as failed until it returns.
@@ -20,7 +20,7 @@ pub enum MemberDeparture {
     Removed,
 }
 
-/// Whether a member answers. A member that was not asked counts as answering.
+/// Whether a member responds. One that was not queried counts as responsive.
 pub fn is_responsive(member: &StoreMember) -> bool {
     member.status.is_some() || member.problem.is_empty()
 }
@@ -36,7 +36,7 @@ pub fn other_voters<'a>(members: &'a [StoreMember], leaving: &StoreMember) -> Ve
     members.iter().filter(|member| !member.is_learner && member.id != leaving.id).collect()
 }
 
-/// Checks that the store keeps a majority without a member. The error says why it does not.
+/// Checks that the datastore keeps its quorum without a member. The error explains why not.
 pub fn check_quorum_without(
     members: &[StoreMember],
     leaving: &StoreMember,
@@ -49,7 +49,7 @@ pub fn check_quorum_without(
     let others = other_voters(members, leaving);
     let majority = |voters: usize| voters / 2 + 1;
 
-    // The present members decide a removal, and the leaving member has a vote in that.
+    // The current members vote on a removal, including the one that is leaving.
     let has_own_vote = absence == MemberDeparture::Removed && is_responsive(leaving);
     let needed = majority(if has_own_vote { others.len() } else { others.len() + 1 });
     let silent: Vec<&str> =
@@ -75,14 +75,14 @@ pub fn server_address(peer_url: &str, client: &Client) -> Option<String> {
     Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
-/// The addresses of the API servers that answer and stay, see [`server_address`].
+/// The addresses of the remaining responsive API servers, see [`server_address`].
 pub fn staying_servers(members: &[StoreMember], leaving: &StoreMember, client: &Client) -> Vec<String> {
     let staying = other_voters(members, leaving).into_iter().filter(|member| is_responsive(member));
     staying.filter_map(|member| server_address(member.peer_urls.first()?, client)).collect()
 }
 
 /// Removes a member through the first of `servers` that can do it, and returns the remaining members. The member's own
-/// API server cannot, because it ends with the removal.
+/// API server cannot, because it exits when it is removed.
 pub async fn remove(servers: &[Client], leaving: &StoreMember) -> Result<Vec<StoreMember>, CliError> {
     let mut errors = Vec::new();
     for server in servers {
@@ -90,7 +90,7 @@ pub async fn remove(servers: &[Client], leaving: &StoreMember) -> Result<Vec<Sto
             Ok(remaining) => Some(remaining),
             Err(error) => {
                 errors.push(error);
-                // The answer can get lost when the removed member was the leader.
+                // The response can get lost when the removed member was the leader.
                 server.store_status().await.ok().map(|status| status.members)
             }
         };

@@ -34,7 +34,7 @@ pub fn unreadable(error: impl std::fmt::Display) -> CliError {
     CliError::usage(format!("the object cannot be read: {error}"), "compare the versions: minictl version")
 }
 
-/// The content of an object in its type.
+/// Parses an object into its typed representation.
 pub fn content<T: KindContent>(object: &Object) -> Result<T, CliError> {
     ParsedContent::of(object).into_checked(object.meta()).map_err(unreadable)
 }

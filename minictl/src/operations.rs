@@ -1,5 +1,5 @@
-//! Starts and follows the *operations* on the data of claims: VolumeMoves, VolumeRestores, and backup plans that run
-//! once. The API server does the work, so an operation goes on when minictl ends.
+//! Starts and tracks *operations* on PVC data: VolumeMoves, VolumeRestores and one-off BackupPlans. The API server does
+//! the work, so an operation continues if minictl exits.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::view::copying::{self, Speed};
 use crate::view::text;
 use crate::{objects, targets, waiting};
 
-/// How long the API servers may be away before minictl gives up. A machine reboots within this time.
+/// How long the API servers may be unavailable before minictl gives up. A machine reboots within this time.
 const MAX_OUTAGE: Duration = Duration::from_secs(300);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The time between two lines with bytes, if standard error is no terminal.
+/// The interval between progress lines when standard error is not a terminal.
 const NON_TERMINAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The attempts to create an operation: one finds the finished object, and one may lose against another client.
 const ATTEMPTS: usize = 3;
@@ -49,7 +49,7 @@ pub async fn find_system_secret(connection: &Connection, name: &str) -> Result<O
     Ok(found.and_then(|object| Secret::try_from(object).ok()))
 }
 
-/// Deletes this very object. It is no error if the object is gone or replaced.
+/// Deletes exactly this object. Succeeds if it was already deleted or replaced.
 pub async fn delete(connection: &Connection, kind: Kind, meta: &ObjectMeta) -> Result<(), ClientError> {
     let only_this = DeleteOptions { uid: meta.uid.clone(), ..DeleteOptions::default() };
     match connection.client.delete_object(kind, &meta.namespace, &meta.name, &only_this).await {
@@ -76,7 +76,7 @@ pub async fn start(connection: &Connection, kind: Kind, object: &Object) -> Resu
     connection.client.create_object(object.clone(), false).await
 }
 
-/// The unfinished moves that take a claim along.
+/// The unfinished moves that include a PVC.
 pub async fn moves_of(connection: &Connection, namespace: &str, claim: &str) -> Result<Vec<VolumeMove>, ClientError> {
     let all = connection.client.list_objects(Kind::VolumeMove, &Query::namespace(namespace)).await?.items;
     let has_claim = |it: &VolumeMove| it.spec.claim == claim || it.status.claims.iter().any(|name| name == claim);
@@ -171,7 +171,7 @@ impl TimeLimit {
         TimeLimit { timeout, deadline: waiting::deadline(timeout) }
     }
 
-    /// The end of the limit. Without a limit, the end of a wait of the length `otherwise` that begins now.
+    /// The deadline, or `otherwise` from now if there is no timeout.
     pub fn deadline_or(self, otherwise: Duration) -> Instant {
         if self.timeout == Duration::MAX { waiting::deadline(otherwise) } else { self.deadline }
     }
@@ -180,7 +180,7 @@ impl TimeLimit {
 /// Prints the progress of one operation on standard error.
 pub struct ProgressMeter {
     name: String,
-    /// Whether each line with bytes replaces the last one.
+    /// Whether each progress line overwrites the previous one.
     overwrites: bool,
     line: ProgressLine,
     /// The last phase with its message.
@@ -218,7 +218,7 @@ impl ProgressMeter {
         }
 
         let now = Instant::now();
-        // A further pass counts from 0 again.
+        // Each copy pass counts from 0 again.
         self.origin.take_if(|(_, bytes)| *bytes > status.done_bytes);
         let (since, bytes) = *self.origin.get_or_insert((now, status.done_bytes));
         let speed = Speed { bytes: status.done_bytes - bytes, time: now - since };
@@ -233,7 +233,7 @@ impl ProgressMeter {
     }
 }
 
-/// Reads a claim whose data is a directory of a node. `word` is `NAME` or `pvc/NAME`.
+/// Reads a PVC that is backed by a node-local directory. `word` is `NAME` or `pvc/NAME`.
 pub async fn directory_claim(connection: &Connection, word: &str) -> Result<PersistentVolumeClaim, CliError> {
     let name = targets::name_of(Kind::PersistentVolumeClaim, word)?;
     let claim: PersistentVolumeClaim = connection.client.get(&connection.namespace, name).await?;

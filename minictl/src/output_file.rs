@@ -1,4 +1,4 @@
-//! Checks the output files that users name.
+//! Validates output paths, so that commands do not replace devices or pipes.
 
 use std::path::Path;
 

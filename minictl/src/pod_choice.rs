@@ -1,5 +1,5 @@
-//! Chooses the pod that `logs`, `exec`, `attach` and `port-forward` use for a word such as `deploy/web`. The order of
-//! the pods is kubectl's (`ByLogging` and `ActivePods` in its package `podutils`), but a pod that is being deleted
+//! Chooses the pod that `logs`, `exec`, `attach` and `port-forward` use for an argument such as `deploy/web`. The order
+//! of the pods is kubectl's (`ByLogging` and `ActivePods` in its package `podutils`), but a pod that is being deleted
 //! comes after those that stay. Unlike kubectl, it leaves out the pods of other workloads with the same labels.
 
 use std::cmp::Reverse;
@@ -27,13 +27,13 @@ pub const KINDS: [Kind; 8] = [
     Kind::Job,
     Kind::Service,
 ];
-/// Pause between two checks whether a pod has started.
+/// How often to check whether a pod has started.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The use of the pod, which decides the order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodPurpose {
-    /// A pod that has ended will do, and the log of a pod with many restarts tells most.
+    /// A terminated pod is acceptable, and one with many restarts has the most informative log.
     Logs,
     /// The pod must run, and should be steady.
     Connect,
@@ -100,7 +100,7 @@ pub async fn selecting(connection: &Connection, word: &str) -> Result<Object, Cl
     Ok(OneObjectArgs { object: vec![word.to_owned()] }.get(connection, &KINDS).await?.1)
 }
 
-/// The present pods of a workload or a Service.
+/// The current pods of a workload or a Service.
 pub async fn pods_of(connection: &Connection, object: &Object) -> Result<Vec<Pod>, CliError> {
     let kind = object.kind_of().unwrap_or(Kind::Custom);
     let name = objects::name(object);
@@ -109,7 +109,7 @@ pub async fn pods_of(connection: &Connection, object: &Object) -> Result<Vec<Pod
     let query = Query::namespace(&object.meta().namespace).with_labels(selector.to_string());
     let mut pods = connection.client.list::<Pod>(&query).await?.items;
     let sets = match kind {
-        // A user may lack the right to list them. The pods of all ReplicaSets count then.
+        // A user may lack permission to list them. The pods of all ReplicaSets count then.
         Kind::Deployment => connection.client.list_objects(Kind::ReplicaSet, &query).await.ok(),
         _ => None,
     };
@@ -131,7 +131,7 @@ fn is_of_another(pod: &ObjectMeta, kind: Kind, uid: &str, sets: &[&ObjectMeta]) 
     }
 }
 
-/// The place of a pod in the order. The smallest is the best, and the order of the fields is the policy.
+/// A pod's sort key; lower is better. The fields are in order of precedence.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     has_no_node: bool,

@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::objects;
 use crate::targets::SelectArgs;
 
-/// The media type of aggregated discovery, with which one answer lists the resources of all API groups.
+/// The media type of aggregated discovery, with which one response lists the resources of all API groups.
 const AGGREGATED_DISCOVERY: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 /// One version of a resource, such as `deployments` in `apps/v1`.
@@ -101,9 +101,9 @@ impl ResourceCatalog {
     }
 }
 
-/// The custom resource that the words `KIND NAME…` or `KIND/NAME…` mean, and the names. `None` if the first word names
-/// one of Kubernetes' kinds or no kind at all, if the words name different kinds, or if the request for the server's
-/// resources fails.
+/// The custom resource that the arguments `KIND NAME…` or `KIND/NAME…` mean, and the names. `None` if the first
+/// argument names one of Kubernetes' kinds or no kind at all, if the arguments name different kinds, or if the request
+/// for the server's resources fails.
 pub async fn custom(connection: &Connection, words: &[String]) -> Option<(HttpResource, Vec<String>)> {
     let (first, rest) = words.split_first()?;
     let word = first.split('/').next().filter(|word| crate::targets::parse(&[(*word).to_owned()]).is_err())?;
@@ -169,8 +169,8 @@ impl HttpResource {
         self.send(connection, "get", name, &HttpRequest::get(self.path(namespace, name, &[]))).await
     }
 
-    /// Gets the objects in `names`, with one answer for each. If `names` is empty, the only answer is the list of the
-    /// objects that `select` selects. `media_type` is the format that the server should answer in.
+    /// Gets the objects in `names`, with one response for each. If `names` is empty, the only response is the list of
+    /// the objects that `select` selects. `media_type` is the format that the server should respond in.
     pub async fn read(
         &self,
         connection: &Connection,
@@ -207,7 +207,7 @@ impl HttpResource {
     }
 }
 
-/// The object in an answer, without `managedFields`.
+/// The object in a response, without `managedFields`.
 pub fn object(json: &Json) -> Result<Object, CliError> {
     let mut json = json.clone();
     objects::remove_field(&mut json, &["metadata", "managedFields"]);

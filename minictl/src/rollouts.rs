@@ -1,4 +1,4 @@
-//! Follows the release of a Deployment, and reads what explains its failure.
+//! Tracks a Deployment's rollout, and fetches the logs that explain a failure.
 
 use minipod_api_types::rollout_sources::SourceTable;
 use minipod_proto::Kind;
@@ -9,11 +9,12 @@ use crate::connection::Connection;
 use crate::view::progress::{self, UpdateProgress};
 use crate::view::{guarded_rollout, text};
 
-/// A change of a ConfigMap or a Secret raises no generation. This tells a status from before such a change.
+/// Detects a status that predates a ConfigMap or Secret change, which does not increment the workload's generation.
 pub struct OutdatedStatus(Option<SourceTable>);
 
 impl OutdatedStatus {
-    /// Compares the sources in a workload's status with the stored ones. It skips those that the user may not read.
+    /// Compares the ConfigMap and Secret versions in a workload's status with the current ones. Skips those that the
+    /// user may not read.
     pub async fn find(connection: &Connection, workload: &Object) -> OutdatedStatus {
         if workload.kind_of() != Some(Kind::Deployment) {
             return OutdatedStatus(None);
@@ -43,7 +44,7 @@ impl OutdatedStatus {
     }
 }
 
-/// A heading and the last lines of the pod that has made a release fail, safe for a terminal. Empty if there are none,
+/// A heading and the last lines of the pod that has made a rollout fail, safe for a terminal. Empty if there are none,
 /// or if the user may not read them.
 pub async fn last_lines(connection: &Connection, deployment: &Object) -> Vec<String> {
     let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed());

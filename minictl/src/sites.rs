@@ -48,7 +48,7 @@ pub fn host(text: &str) -> Result<String, String> {
     }
 }
 
-/// Whether browsers take this name for their own machine (RFC 6761).
+/// Whether browsers resolve this name to loopback (RFC 6761).
 pub fn is_localhost(host: &str) -> bool {
     host == "localhost" || host.ends_with(".localhost")
 }
@@ -62,7 +62,7 @@ pub fn url(host: &str, path: &str, ports: Option<SitePorts>) -> String {
     }
 }
 
-/// The error of a question about the gateway. An API server of an earlier release does not know such questions.
+/// Converts the error of a gateway query, which older API servers do not support.
 pub fn call_error(error: ClientError) -> CliError {
     match error {
         ClientError::Unsupported { .. } => CliError::failed(

@@ -1,5 +1,5 @@
-//! Finds the workloads that can sleep, and the pods that they lack while they are stopped. A workload that the user may
-//! not read is left out, so that no command needs a further right because of sleep.
+//! Finds the workloads that *sleep* (scale to zero or freeze) when idle, and the pods that they would have if awake.
+//! Workloads that the user may not read are skipped, so that sleep adds no permission requirements to any command.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl SleepWorkload {
         objects::name(&self.object)
     }
 
-    /// The words that name it in a command, such as `deployment/web -n shop`.
+    /// Its command-line arguments, such as `deployment/web -n shop`.
     pub fn argument(&self) -> String {
         in_namespace(&self.name(), &self.object.meta().namespace)
     }
@@ -89,7 +89,7 @@ impl SleepWorkload {
     }
 }
 
-/// The sleepers of a namespace, or of all namespaces for an empty name.
+/// The sleep-enabled workloads in a namespace, or in all namespaces if the name is empty.
 pub async fn all(connection: &Connection, namespace: &str) -> Vec<SleepWorkload> {
     let mut found = Vec::new();
     for kind in templates::SLEEPING_KINDS {

@@ -1,4 +1,4 @@
-//! Finds the objects that the words of a command name: `pods`, `pod a b`, `pod/a node/b` or `pods,nodes`.
+//! Resolves command-line arguments to objects: `pods`, `pod a b`, `pod/a node/b` or `pods,nodes`.
 
 use clap::Args;
 use minipod_client::{ClientError, Query};
@@ -58,7 +58,7 @@ impl Target {
     }
 }
 
-/// Parses the words of a command.
+/// Parses a command's positional arguments.
 pub fn parse(words: &[String]) -> Result<Vec<Target>, CliError> {
     let hint = "such as: get pods; get pod NAME; get pod/NAME node/NAME";
     let Some(first) = words.first() else { return Err(CliError::usage("a kind is missing", hint)) };
@@ -202,7 +202,7 @@ pub async fn owned(connection: &Connection, owner: &Object, kind: Kind) -> Resul
     Ok(all)
 }
 
-/// Lists objects that are only a detail of an answer. A user who may not list them gets none, and a warning that names
+/// Lists objects that are optional for the output. A user who may not list them gets none, and a warning that names
 /// them as `what`.
 pub async fn list_if_allowed<K: Resource>(
     connection: &Connection,

@@ -19,8 +19,7 @@ use crate::error::CliError;
 use crate::view::pod_status::summary;
 use crate::view::text;
 
-/// The pause after a failed read or a broken watch. After the pause, the wait reads the object again and starts a new
-/// watch.
+/// The delay after a failed read or a broken watch, before reading and watching again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long calls may fail, after the API server has answered once, before the wait fails too.
 const MAX_OUTAGE: Duration = Duration::from_secs(30);
@@ -49,7 +48,7 @@ pub fn deadline(timeout: Duration) -> Instant {
     Instant::now() + timeout.min(MAX_WAIT)
 }
 
-/// Calls `check` with the present object and again after each change, until `check` returns a value. `check(None)`
+/// Calls `check` with the current object and again after each change, until `check` returns a value. `check(None)`
 /// means that the object does not exist.
 pub async fn until<T>(
     connection: &Connection,
@@ -168,7 +167,7 @@ pub async fn for_deletion(
 }
 
 /// Returns the pod. With a `timeout` it first waits until the container has started, or until the pod runs if
-/// `container` is empty. It does not wait for a pod that has ended.
+/// `container` is empty. It does not wait for a pod that has terminated.
 pub async fn for_start(
     connection: &Connection,
     (namespace, name): (&str, &str),
@@ -200,12 +199,12 @@ fn has_started(pod: &Pod, container: &str) -> bool {
     }
     status_of(pod, container).is_some_and(|status| {
         is_running(status) || terminated_state(status).is_some()
-        // The container has ended and waits for its next run.
+        // The container has terminated and is waiting to restart.
         || status.last_state.as_ref().is_some_and(|state| state.terminated.is_some())
     })
 }
 
-/// Waits until a pod is gone or has ended. Returns a text that says what happened, such as `it was deleted`.
+/// Waits until a pod is deleted or has terminated. Returns a message that says what happened, such as `it was deleted`.
 pub async fn for_termination(connection: &Connection, pod: &Pod) -> Result<String, CliError> {
     until(connection, Kind::Pod, (pod.namespace(), pod.name()), |object| match object.and_then(Object::as_pod) {
         None => Some("it was deleted".to_owned()),

@@ -1,5 +1,5 @@
-//! Wakes a workload for a command, and waits for its pods. A frozen pod needs none of this: its node thaws it for each
-//! stream.
+//! Wakes a sleeping (scaled-to-zero) workload for a command such as `exec`, and waits for its pods. Frozen pods need
+//! none of this: the node thaws them for each stream.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::sleep_workloads::{self, SleepWorkload};
 use crate::view::{text, why};
 use crate::{pod_choice, targets, waiting};
 
-/// The time from the ready pod until the command has opened its stream, which then counts as use.
+/// Covers the time between the pod becoming ready and the command opening its stream, which then counts as activity.
 const KEEP_AWAKE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -33,7 +33,7 @@ pub enum AwaitedPods<'a> {
     OneOf(&'a Object),
 }
 
-/// A command that needs a running pod.
+/// How a command that needs a running pod wakes its workload.
 #[derive(Debug, Clone, Copy)]
 pub struct WakeOptions {
     /// Such as `exec`. The workload's condition names it.
@@ -51,8 +51,8 @@ impl WakeOptions {
         pod_choice::name(connection, word, self.timeout).await
     }
 
-    /// Wakes the workload of `NAME` or `KIND/NAME` if it is stopped. If the word outlasts the next stop too, returns
-    /// the object that gives it its meaning.
+    /// Wakes the workload of `NAME` or `KIND/NAME` if it is stopped. If the argument will still be valid after the next
+    /// scale-down, returns the object through which it resolves.
     pub async fn wake(self, connection: &Connection, word: &str) -> Result<Option<Object>, CliError> {
         if let Ok(name) = targets::pod_name(word) {
             return self.wake_pod(connection, &connection.namespace, name).await;
@@ -103,7 +103,7 @@ impl WakeOptions {
     ) -> Result<(), CliError> {
         if sleeper.sleeping.state.is_stopping() {
             match request(connection, sleeper, KEEP_AWAKE, self.command).await {
-                // The pods still run, and the command's stream keeps them.
+                // The pods still run, and the command's stream keeps them awake.
                 Err(_) if sleeper.sleeping.state == State::FallingAsleep => return Ok(()),
                 Err(error @ (ClientError::Denied { .. } | ClientError::Unsupported { .. })) => {
                     let message = format!("{} has no pod, because it sleeps: {error}", sleeper.name());

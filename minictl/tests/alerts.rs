@@ -20,7 +20,7 @@ fn stored(fake: &Fake, name: &str) -> Option<AlarmTarget> {
     AlarmTarget::read(&fake.stored(Kind::AlarmTarget, name)?)
 }
 
-/// The Secret's data as `KEY=VALUE`, with blanks between them.
+/// The Secret's data as `KEY=VALUE`, separated by spaces.
 fn secret(fake: &Fake) -> Option<String> {
     let secret = Secret::try_from(fake.stored(Kind::Secret, "kube-system/alarm-phone")?).ok()?;
     let pairs = secret.data.iter().map(|(key, value)| format!("{key}={}", String::from_utf8_lossy(value)));

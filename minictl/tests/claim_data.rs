@@ -1,4 +1,4 @@
-//! `volume`, `backup`, and `drain` with claims. The test plays the part of the API server that does the work.
+//! Tests of `volume`, `backup`, and `drain` with PVCs. The test simulates the API server's side of each operation.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Runs the real program against a fake API server, and checks its output and exit codes.
+//! Runs the real minictl binary against a fake API server, and checks its output and exit codes.
 
 use std::io::Write;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! `minictl compose` against a fake API server. The tests play the controllers.
+//! `minictl compose` against a fake API server. The tests simulate the controllers.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;

@@ -1,12 +1,12 @@
-//! `logs` for pods that are gone, against a fake API server.
+//! Tests of `logs` for deleted pods, against a fake API server.
 
 use minipod_client::fake::Fake;
 use minipod_proto::v1::{GoneContainer, GonePod, GonePodList, KeptRun, Time};
 
 use crate::support::*;
 
-/// A pod of the CronJob `night` with the containers `init` and `app`. The run before the last one of `app` has ended
-/// with `exit_code`.
+/// A pod of the CronJob `night` with the containers `init` and `app`. The run before the last one of `app` exited with
+/// `exit_code`.
 fn gone(fake: &Fake, (name, uid): (&str, &str), hours_ago: i64, exit_code: i32) -> GonePod {
     let finished_at = Some(Time::from(minipod_clock::now()).plus_seconds(-hours_ago * 3_600));
     let run = |code| Some(KeptRun { exit_code: Some(code), has_failed: code != 0, finished_at, ..KeptRun::default() });

@@ -1,4 +1,4 @@
-//! Commands that delete or overwrite objects must spare those that only resemble their own.
+//! Tests that commands that delete or overwrite objects leave similar, unrelated objects alone.
 
 use std::io::Write as _;
 use std::os::unix::fs::FileTypeExt as _;

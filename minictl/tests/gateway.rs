@@ -1,5 +1,5 @@
-//! `expose --host`, `gateway`, and the questions about an Ingress, against a fake API server. The fake has no service
-//! Gateway, like an API server of an earlier release.
+//! Tests of `expose --host`, `gateway` and Ingress diagnostics against a fake API server. Like an older server, the
+//! fake lacks the `Gateway` gRPC service.
 
 use minipod_client::fake::Fake;
 use minipod_proto::v1::{ConfigMap, Object};

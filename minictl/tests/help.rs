@@ -1,4 +1,4 @@
-//! The help, and the completion in a shell.
+//! Tests of `--help` and shell completion.
 
 use std::process::Command;
 

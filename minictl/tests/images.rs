@@ -1,4 +1,4 @@
-//! The commands for the images that belong to the cluster.
+//! Tests of the commands for cluster images, which `minictl image load` uploads and the nodes replicate.
 
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};

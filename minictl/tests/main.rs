@@ -1,4 +1,4 @@
-//! The integration tests of minictl. They are modules of one program, because each program takes long to link.
+//! minictl's integration tests. They share one binary, because linking is slow.
 
 // Helpers.
 mod support;

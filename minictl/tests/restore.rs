@@ -1,4 +1,4 @@
-//! `backup restore` after a first failure. The test plays the part of the API server that fills the claims.
+//! Tests of `backup restore` after an earlier failure. The test simulates the API server restoring the PVCs.
 
 use std::time::{Duration, SystemTime};
 

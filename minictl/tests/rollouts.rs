@@ -1,4 +1,4 @@
-//! Reads and undoes the release of a guarded Deployment, against a fake API server.
+//! Tests of inspecting and undoing a guarded rollout (one that rolls back on failure), against a fake API server.
 
 use minipod_client::fake::Fake;
 use minipod_proto::Kind;

@@ -1,4 +1,4 @@
-//! Steers the release of a ClusterSidecar, against a fake API server.
+//! Tests of the `rollout` commands for a ClusterSidecar, against a fake API server.
 
 use minipod_client::fake::Fake;
 use minipod_proto::Kind;

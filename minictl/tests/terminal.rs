@@ -1,4 +1,4 @@
-//! Runs the real program on a real terminal. minictl must make the terminal raw while a remote program runs, and
+//! Runs the minictl binary on a real terminal. minictl must make the terminal raw while a remote program runs, and
 //! restore it afterwards in every case.
 
 use std::fs::File;
@@ -19,7 +19,7 @@ use crate::support::WAIT_TIMEOUT;
 /// A terminal on which minictl runs. Dropping it kills minictl.
 struct TerminalSession {
     keyboard: File,
-    /// Kept open, so that the test can read the terminal's modes after the end of minictl.
+    /// Kept open, so that the test can read the terminal's modes after minictl exits.
     terminal: File,
     minictl: Child,
 }

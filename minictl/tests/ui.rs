@@ -85,7 +85,7 @@ impl RunningDashboard {
         (self.port, self.key) = (port.parse().expect("a port"), key.to_owned());
     }
 
-    /// The whole answer. `headers` has commas between its lines.
+    /// The whole response. `headers` has commas between its lines.
     fn send(&self, line: &str, headers: &str) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("the page listens");
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a time limit");
@@ -202,7 +202,7 @@ async fn the_views_only_read_and_keep_text_as_text() {
     for (view, parts) in [
         ("/", &["node-a", "web-1", "https://shop.example/", ESCAPED][..]),
         (APP, &["0 of 1 replicas are ready", "web-1", "web-0", "https://shop.example/", "Image of main", ESCAPED]),
-        // The fake cannot measure. That costs only one part.
+        // The fake reports no resource usage, which affects only one section.
         (POD, &["pod default/web-1: Pending", "accepted", "said &lt;img", "could not read the use of CPU"]),
         ("/pod?namespace=default&name=web-0", &["deleted pod", "last said &lt;img"]),
         ("/app?namespace=default&kind=job&name=web", &["The cluster has no job default/web"]),
@@ -243,7 +243,7 @@ async fn a_team_sees_its_namespace_and_learns_what_is_hidden() {
         page.until_shown(&token, view, &["Not allowed"]);
     }
 
-    // This login has no rights in its context's namespace. Its empty list says nothing about the cluster.
+    // This user has no permissions in its context's namespace. Its empty list says nothing about the cluster.
     fake.put_problems(ProblemList { is_partial: true, ..ProblemList::default() });
     let page = RunningDashboard::start_with(&fake, &["ui", "-n", "other", "--server", &fake.url()], &[]);
     let flags = format!("Add --server {} to each command", fake.url());

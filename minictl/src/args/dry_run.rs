@@ -11,7 +11,7 @@ pub fn dry_run(text: &str) -> Result<bool, String> {
     }
 }
 
-/// The end of a line that reports a change.
+/// The suffix for a line that reports a change.
 pub fn dry_run_note(is_dry_run: bool) -> &'static str {
     if is_dry_run { " (dry run)" } else { "" }
 }
@@ -19,12 +19,12 @@ pub fn dry_run_note(is_dry_run: bool) -> &'static str {
 /// Whether a command is a dry run, and if so, whether it involves the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum DryRun {
-    /// Really do it.
+    /// Apply the change.
     #[value(name = "none", alias = "false")]
     Off,
     /// Only print the object, and send nothing.
     Client,
-    /// Let the server check it, and store nothing.
+    /// Validate on the server without persisting anything.
     #[value(alias = "true")]
     Server,
 }

@@ -14,7 +14,7 @@ const FORMATS: &str = "want wide, json, yaml, name, jsonpath=TEMPLATE or custom-
 pub enum Format {
     /// One of the formats without parameters.
     Simple(SimpleFormat),
-    /// A JSONPath template that puts values of the objects into a text.
+    /// A JSONPath template.
     Path(Template),
     /// A table with the user's own columns. Each column has a title and the path of its value.
     Columns(Vec<(String, Path)>),
@@ -33,7 +33,7 @@ pub enum SimpleFormat {
     Name,
 }
 
-/// How much of a scheduler's answer is printed.
+/// The output format of a scheduling explanation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ExplanationFormat {
     /// Every node.
@@ -42,14 +42,14 @@ pub enum ExplanationFormat {
     Json,
 }
 
-/// The only other form of a table that shows no objects.
+/// The `-o` value of commands whose only alternative format is a wide table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum WideFormat {
     /// More columns.
     Wide,
 }
 
-/// The only other form of a text for people.
+/// The `-o` value of commands whose only alternative format is JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum JsonFormat {
     /// JSON.

@@ -12,7 +12,7 @@ pub struct ResourceName {
     pub plural: String,
     /// The API group; empty for Kubernetes' core.
     pub group: String,
-    /// Whether rights on the resource can be granted for a single namespace.
+    /// Whether permissions on the resource can be granted for a single namespace.
     pub is_namespaced: bool,
 }
 

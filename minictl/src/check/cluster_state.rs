@@ -1,4 +1,4 @@
-//! The facts that the checker has read from the cluster. The newest answer of each source replaces its previous answer.
+//! The cluster state that `minictl check` has read. Each source's latest response replaces its previous one.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,7 +11,7 @@ use super::params::{MissingParams, ParamRequirement};
 #[derive(Debug, Default)]
 pub struct ClusterState {
     pub store: StoreSnapshot,
-    /// The objects of further kinds. They come from ordinary lists, so they can be newer than `store`.
+    /// The objects of other kinds. They come from ordinary lists, so they can be newer than `store`.
     pub objects: BTreeMap<Kind, Result<Vec<Object>, SourceError>>,
     /// The API server's list of the cluster's problems.
     pub problems: Option<Result<ProblemList, SourceError>>,
@@ -19,14 +19,14 @@ pub struct ClusterState {
     pub missing_params: Vec<(ParamRequirement, MissingParams)>,
     /// The pods and nodes that each known API server lists, by the server's address.
     pub lists: BTreeMap<String, Result<ListedRevisions, SourceError>>,
-    /// The revision at which minictl asked the store's members to hash their data, and their answer.
+    /// The revision at which minictl asked the store's members to hash their data, and their response.
     pub members: Option<(i64, Result<MembersInspection, SourceError>)>,
     /// Each node's report on its kernel and disk, by node name.
     pub kernels: BTreeMap<String, Result<NodeInspection, SourceError>>,
 }
 
 impl ClusterState {
-    /// The listed objects of a kind. There are none if the list has failed, which the report shows as a gap.
+    /// The listed objects of a kind. There are none if the list has failed, which the report shows as a coverage gap.
     pub fn objects_of(&self, kind: Kind) -> &[Object] {
         match self.objects.get(&kind) {
             Some(Ok(objects)) => objects,
@@ -56,10 +56,10 @@ pub struct StoreSnapshot {
 /// has read the store.
 pub type ListedRevisions = HashMap<(Kind, String), i64>;
 
-/// The reason why a source has not answered.
+/// Why a source could not be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceError {
     pub reason: String,
-    /// Whether the source may answer if the checker asks it again soon.
+    /// Whether a retry may succeed soon.
     pub is_transient: bool,
 }

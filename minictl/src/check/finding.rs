@@ -1,4 +1,5 @@
-//! The invariants, and the results of the rules that check them: findings and gaps.
+//! The invariants of `minictl check`, and what its rules produce: findings (possible violations) and coverage gaps
+//! (what could not be checked).
 
 use minipod_proto::Kind;
 
@@ -79,14 +80,14 @@ impl Invariant {
     }
 }
 
-/// A part of the cluster that a look (one round of reading) can read or skip. The store is not listed here, because
-/// every look reads it.
+/// A part of the cluster that a pass (one round of reading) can read or skip. The datastore is not listed, because
+/// every pass reads it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// The lists that the API servers serve from their caches.
     Lists,
-    /// The objects of the kinds in [`LISTED_KINDS`]. Every look reads them, but events and roles only until
-    /// their lists have come.
+    /// The objects of the kinds in [`LISTED_KINDS`]. Every pass reads them, but events and roles only until they have
+    /// been listed once.
     Objects,
     /// The members of the store.
     Members,
@@ -97,12 +98,12 @@ pub enum Source {
 /// The evidence that turns a finding into a violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Confirmation {
-    /// One look is enough, because all facts of the finding are from one revision.
+    /// One pass is enough, because the finding is based on a single revision.
     Once,
-    /// Two looks in a row must have the finding. For example, two processes that both looks have seen were alive at the
-    /// same time.
+    /// Two consecutive passes must have the finding. For example, two processes seen by both were alive at the same
+    /// time.
     Twice,
-    /// Every look over a long time must have the finding, because a healthy cluster is briefly in this state too.
+    /// The finding must persist for some time, because a healthy cluster passes through this state briefly.
     Lasting,
     /// As `Lasting`, with more time, because an agent corrects the state only at its next probe of the other nodes.
     Probed,
@@ -113,11 +114,11 @@ pub enum Confirmation {
 pub struct Finding {
     pub invariant: Invariant,
     pub confirmation: Confirmation,
-    /// Identifies the finding from one look to the next.
+    /// Identifies the finding across passes.
     pub id: String,
     /// A sentence that names the objects.
     pub text: String,
-    /// The sources that the next look must read again to confirm or clear the finding.
+    /// The sources that the next pass must read again to confirm or clear the finding.
     pub sources: Vec<Source>,
 }
 
@@ -138,7 +139,7 @@ impl Finding {
         nodes.into_iter().fold(self, |finding, node| finding.from(Source::Node(node.to_owned())))
     }
 
-    /// Appends details to the text but not to the id, so the details may change from one look to the next.
+    /// Appends details to the text but not to the id, so the details may change between passes.
     pub fn with_details(mut self, details: &str) -> Finding {
         self.text = format!("{}: {details}", self.text);
         self
@@ -151,16 +152,16 @@ pub struct CoverageGap {
     pub invariants: &'static [Invariant],
     pub source: Source,
     pub text: String,
-    /// Whether the source may answer if the checker asks it again soon.
+    /// Whether a retry may succeed soon.
     pub is_transient: bool,
 }
 
-/// Everything that the rules say about the facts.
+/// The results of all rules for one pass.
 #[derive(Debug, Default)]
 pub struct Evaluation {
     pub findings: Vec<Finding>,
     pub gaps: Vec<CoverageGap>,
-    /// Sentences about risks that break no invariant. The report has those of the last look.
+    /// Risks that violate no invariant. The report shows those of the last pass.
     pub warnings: Vec<String>,
     /// Sentences about things that work, but that the user may not expect.
     pub notes: Vec<String>,

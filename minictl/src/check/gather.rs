@@ -1,4 +1,4 @@
-//! Reads the facts from the cluster. It judges nothing.
+//! Reads the cluster's state for `minictl check`, without evaluating it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +14,11 @@ use super::cluster_state::{ClusterState, ListedRevisions, SourceError, StoreSnap
 use super::finding::{LISTED_KINDS, Source};
 use super::params;
 
-/// The number of nodes that minictl asks at the same time. Each request costs the API server a new TLS connection. The
+/// The number of nodes that minictl inspects concurrently. Each request costs the API server a new TLS connection. The
 /// server also limits the requests that wait for nodes to 1,024, for all users together.
 const NODES_AT_ONCE: usize = 64;
 
-/// These lists can be long and give only warnings, so one answer is enough for a whole check.
+/// These lists can be long and produce only warnings, so they are read once per check.
 const LISTED_ONCE: [Kind; 3] = [Kind::Event, Kind::Role, Kind::ClusterRole];
 
 /// Updates `facts`: reads the store, and then the sources in `only`, or all sources if `only` is `None`.

@@ -1,16 +1,17 @@
-//! Checks the invariants of a live cluster, and changes nothing. `minictl check` and the chaos tests use this module.
+//! Checks the invariants of a live cluster without changing anything. Used by `minictl check` and the chaos tests.
 //!
-//! A *look* reads the store at one revision, and then the API servers' lists, the store's members and the nodes'
-//! kernels. The cluster keeps running meanwhile, so a difference between two of these sources may only be a change in
-//! progress. Such a finding is a *suspect*, and later looks confirm or clear it.
+//! A *pass* reads the datastore at one revision, and then the API servers' lists, the datastore's members and the
+//! nodes' kernels. The cluster keeps running, so a difference between two sources may just be a change in progress.
+//! Such a finding is a *suspect*, which later passes confirm or clear.
 //!
 //! ```text
-//! gather     reads the facts; the only module with I/O
-//! suspects   decides which findings are proven, and what the next look reads
-//! judge      the rules: facts go in, findings come out
-//! report     the result, as text and as JSON
-//! facts      the result of the looks
-//! finding    the invariants, and what a rule can say about them
+//! gather         reads the cluster's state
+//! cluster_state  the data that has been read
+//! rules          pure functions from that data to findings
+//! params         finds admission policies whose parameters are missing
+//! finding        the invariants, and the results of the rules
+//! suspects       confirms findings, and decides what the next pass reads
+//! report         the result, as text and as JSON
 //! ```
 
 mod cluster_state;
@@ -29,12 +30,12 @@ use self::cluster_state::ClusterState;
 pub use self::report::Report;
 use self::suspects::FindingTracker;
 
-/// Checks the cluster. A healthy, idle cluster needs one look. With suspects the check takes about 15 s more, and at
+/// Checks the cluster. A healthy, idle cluster needs one pass. With suspects the check takes about 15 s more, and at
 /// most about 45 s more.
 ///
 /// # Errors
-/// When no API server can read the store, the user lacks a right, or the API server has version 0.1.0. It is not an
-/// error if a node or a member of the store does not answer: the report names it.
+/// When no API server can read the store, the user lacks a permission, or the API server has version 0.1.0. It is not
+/// an error if a node or a member of the store does not respond: the report names it.
 pub async fn run(client: &Client) -> Result<Report, ClientError> {
     let mut facts = ClusterState::default();
     let mut suspects = FindingTracker::default();

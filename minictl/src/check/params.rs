@@ -1,4 +1,5 @@
-//! Finds the admission policies that refuse all their writes because they cannot get their parameters.
+//! Part of `minictl check`: finds admission policies that reject every matching write because their parameters are
+//! missing.
 
 use std::collections::HashMap;
 
@@ -57,9 +58,9 @@ pub struct ParamRequirement {
 pub enum MissingParams {
     /// The cluster does not serve their kind.
     Kind,
-    /// The binding names a namespace, and the kind has none.
+    /// The binding specifies a namespace, but the kind is cluster-scoped.
     Scope,
-    /// No object fits, and the binding denies in that case.
+    /// No object matches, and the binding denies in that case.
     Object,
 }
 
@@ -112,7 +113,7 @@ pub fn requirements(facts: &ClusterState) -> Vec<ParamRequirement> {
     all
 }
 
-/// Asks the cluster for the parameters of each binding. A request without an answer shows no lack.
+/// Looks up each binding's parameters. A failed request does not count as missing parameters.
 pub async fn missing(client: &Client, needs: Vec<ParamRequirement>) -> Vec<(ParamRequirement, MissingParams)> {
     let mut all = Vec::new();
     for need in needs {

@@ -1,4 +1,4 @@
-//! The result of a check, as text and as JSON.
+//! The report of `minictl check`, as text and as JSON.
 
 use std::fmt;
 

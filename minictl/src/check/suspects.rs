@@ -1,31 +1,32 @@
-//! Decides which findings are proven violations, and whether another look is needed. The caller supplies the time.
+//! Tracks the findings of `minictl check` across passes over the cluster. Decides which *suspects* (unconfirmed
+//! findings) are real violations, and whether another pass is needed. The caller supplies the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::finding::{Confirmation, Evaluation, Finding, Invariant, Source};
 
-/// A finding with [`Confirmation::Lasting`] must last this long. A pod that was deleted by force gets 2 s to end, and the rest
-/// is a margin for a busy node. The checker also retries a source that does not answer for this long.
+/// A finding with [`Confirmation::Lasting`] must last this long. A pod that was deleted by force gets 2 s to terminate,
+/// and the rest is a margin for a busy node. The checker also retries an unresponsive source for this long.
 const CONFIRMATION_PERIOD: Duration = Duration::from_secs(15);
 /// A finding with [`Confirmation::Probed`] must last this long. Agents probe each other at least every 30 s.
 const PROBE_CONFIRMATION_PERIOD: Duration = Duration::from_secs(45);
-/// The pause after the first look. Each following pause is twice as long as the one before, up to [`MAX_BACKOFF`].
+/// The delay after the first pass. It doubles with each pass, up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 
-/// The findings of the looks so far.
+/// The findings of all passes so far.
 #[derive(Debug, Default)]
 pub struct FindingTracker {
     passes: u32,
     /// The time at which each unproven finding was first seen.
     open: BTreeMap<(Invariant, String), Duration>,
     proven: BTreeMap<(Invariant, String), String>,
-    /// The sources that the checker asks again because they have not answered.
+    /// The unresponsive sources that are being retried.
     retried: BTreeSet<Source>,
 }
 
-/// When to take the next look, and which sources it reads.
+/// When to run the next pass, and which sources it reads.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NextPass {
     pub pause: Duration,
@@ -33,8 +34,7 @@ pub struct NextPass {
 }
 
 impl FindingTracker {
-    /// Records the result of a look. `now` is the time since the first look. Returns `None` if no more looks are
-    /// needed.
+    /// Records the result of a pass. `now` is the time since the first one. Returns `None` when the check is complete.
     pub fn note(&mut self, evaluation: &Evaluation, now: Duration) -> Option<NextPass> {
         let before = std::mem::take(&mut self.open);
         let mut sources = BTreeSet::new();
@@ -68,9 +68,9 @@ impl FindingTracker {
         (!self.open.is_empty() || gaps().any(|gap| gap.is_transient)).then_some(NextPass { pause, sources })
     }
 
-    /// Whether a new finding counts. After the first look, most sources are not read again, and a busy cluster has new
+    /// Whether a new finding counts. After the first pass, most sources are not read again, and a busy cluster has new
     /// suspects at every moment. So a later finding counts only if it needs no confirmation, or if one of its sources
-    /// had not answered in the previous look.
+    /// had not responded in the previous pass.
     fn admits(&self, finding: &Finding) -> bool {
         self.passes == 0
             || finding.confirmation == Confirmation::Once
@@ -88,9 +88,9 @@ mod tests {
     use super::super::finding::CoverageGap;
     use super::*;
 
-    /// Builds the result of a look from a short notation. `1x`, `2x`, `Lx` and `Px` are findings on node x with the
-    /// proofs Once, Twice, Lasting and Probed. `?x` and `!x` say that node x has not answered, for a transient and for
-    /// a permanent reason.
+    /// Builds the result of a pass from a short notation. `1x`, `2x`, `Lx` and `Px` are findings on node x with the
+    /// confirmations Once, Twice, Lasting and Probed. `?x` and `!x` say that node x has not responded, for a transient
+    /// and for a permanent reason.
     fn evaluation(words: &str) -> Evaluation {
         let mut evaluation = Evaluation::default();
         for (sign, node) in words.split_whitespace().map(|word| word.split_at(1)) {
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn only_proven_findings_are_reported() {
-        // `|` separates the looks, which are 6 s apart. Each row has exactly the looks that the check must ask for.
+        // `|` separates the passes, which are 6 s apart. Each row has exactly the passes that the check must request.
         for (why, passes, proven) in [
             ("healthy", "", ""),
             ("one revision is proof", "1a", "a"),
@@ -133,8 +133,8 @@ mod tests {
         ] {
             let mut suspects = FindingTracker::default();
             let passes = passes.split('|').collect::<Vec<_>>();
-            for (index, look) in passes.iter().enumerate() {
-                let next = suspects.note(&evaluation(look), Duration::from_secs(6 * index as u64));
+            for (index, pass) in passes.iter().enumerate() {
+                let next = suspects.note(&evaluation(pass), Duration::from_secs(6 * index as u64));
                 assert_eq!(next.is_some(), index + 1 < passes.len(), "{why}: after look {index}");
             }
             assert_eq!(suspects.into_proven().into_iter().map(|(_, text)| text).collect::<String>(), proven, "{why}");

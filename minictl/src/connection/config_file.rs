@@ -1,4 +1,4 @@
-//! The configuration file. It has named contexts, each with a server and a namespace, and one of them is in use.
+//! minictl's configuration file. It has named contexts, each with a server and a namespace, and one of them is in use.
 
 use std::io::ErrorKind;
 use std::path::Path;

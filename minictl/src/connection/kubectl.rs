@@ -1,5 +1,5 @@
-//! kubectl's variable `KUBECONFIG`. It may name a production cluster of Kubernetes, so minictl first asks its server
-//! for the version. That question carries no certificate, no token and no user's name.
+//! Support for the `KUBECONFIG` environment variable. It may point to a production Kubernetes cluster, so minictl first
+//! checks that the server is minipod, with a version request that carries no certificate, token or user name.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

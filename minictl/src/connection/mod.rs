@@ -21,35 +21,35 @@ use crate::console::print_stderr;
 use crate::error::CliError;
 use config_file::ConfigFile;
 
-/// Time limit for the question whether the server of `KUBECONFIG` is minipod. It allows for two dead API servers.
+/// Timeout for checking whether the server of `KUBECONFIG` is minipod. It allows for two dead API servers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Options of all commands.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Connection")]
 pub struct ConnectionArgs {
-    /// Address of the API server, such as https://10.0.0.1:6443; several, separated by commas [env: MINIPOD_SERVER].
+    /// API server address, such as https://10.0.0.1:6443, or a comma-separated list [env: MINIPOD_SERVER].
     #[arg(long, global = true, value_name = "URL")]
     pub server: Option<String>,
-    /// Namespace [default: that of the context, else default].
+    /// Namespace [default: the context's namespace, or default].
     #[arg(short, long, global = true, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// Context of the configuration file. Its server is used rather than that of MINIPOD_SERVER.
+    /// Context to use from the configuration file. Its server takes precedence over MINIPOD_SERVER.
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
-    /// Kubeconfig file with the server and your login. --context then names a context of this file.
+    /// Kubeconfig file with the server and your credentials. --context then selects a context in this file.
     #[arg(long, global = true, value_name = "FILE", env = KUBECONFIG_VARIABLE, hide_env_values = true)]
     pub kubeconfig: Option<PathBuf>,
     /// Configuration file [default: ~/.config/minipod/config.yaml].
     #[arg(long, global = true, value_name = "FILE", env = "MINIPOD_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
-    /// Log in with this bearer token, instead of the login in the kubeconfig.
+    /// Authenticate with this bearer token instead of the kubeconfig's credentials.
     #[arg(long = "token", global = true, value_name = "TOKEN")]
     pub bearer_token: Option<String>,
-    /// Act as this user. A service account is system:serviceaccount:NAMESPACE:NAME.
+    /// User to impersonate. For a ServiceAccount, use system:serviceaccount:NAMESPACE:NAME.
     #[arg(long = "as", global = true, value_name = "USER")]
     pub as_user: Option<String>,
-    /// A group of the user of --as; may be given several times.
+    /// Group to impersonate, together with --as. Can be repeated.
     #[arg(long = "as-group", global = true, value_name = "GROUP")]
     pub as_groups: Vec<String>,
 }
@@ -64,7 +64,7 @@ pub struct Connection {
     /// Whether the namespace comes from `--namespace`.
     pub has_namespace_flag: bool,
     options: Options,
-    /// The context of the kubeconfig that a flag, a variable or minictl's own context names.
+    /// The kubeconfig context selected by a flag, an environment variable or minictl's own context.
     chosen: Option<ResolvedContext>,
 }
 
@@ -72,8 +72,8 @@ pub struct Connection {
 /// With `KUBECONFIG`, this function blocks while it asks whether that server is minipod.
 ///
 /// # Errors
-/// When the configuration file, the kubeconfig, the login options or the address of a server is invalid, or the context
-/// does not exist.
+/// When the configuration file, the kubeconfig, the authentication options or the address of a server is invalid, or
+/// the context does not exist.
 pub fn open(args: &ConnectionArgs) -> Result<Connection, CliError> {
     open_within(args, PROBE_TIMEOUT)
 }
@@ -121,7 +121,7 @@ fn open_or(
     })
 }
 
-/// Whether the context logs in as somebody else than an administrator.
+/// Whether the context authenticates as a user other than an administrator.
 fn has_limited_permissions(context: &ResolvedContext) -> bool {
     match &context.login.certificate {
         Some(own) => !Certificate::from_pem(&own.certificate).is_ok_and(|own| own.user.is_in(MASTERS)),
@@ -129,14 +129,14 @@ fn has_limited_permissions(context: &ResolvedContext) -> bool {
     }
 }
 
-/// The addresses with `https://`. A port without TLS never sees the login, and makes its caller an administrator.
+/// The addresses with `https://`. The plaintext port ignores credentials, and treats every caller as an administrator.
 fn with_tls(servers: &str) -> String {
     // The client reports a wrong address.
     let Ok(servers) = servers.parse::<minipod_client::Servers>() else { return servers.to_owned() };
     servers.to_string().replace("http://", "https://")
 }
 
-/// The settings of a client with the login of the command line.
+/// Client options with the credentials from the command line.
 fn options(args: &ConnectionArgs, servers: &str, context: Option<&ResolvedContext>) -> Result<Options, CliError> {
     let groups = args.as_groups.clone();
     let impersonation = match (&args.as_user, context.and_then(|context| context.impersonation.clone())) {
@@ -146,8 +146,8 @@ fn options(args: &ConnectionArgs, servers: &str, context: Option<&ResolvedContex
         (None, None) => return Err(CliError::usage("--as-group needs a user", "add --as USER")),
     };
 
-    // The client sends a token only with TLS. Without TLS, the command would run with an administrator's rights instead
-    // of the token's.
+    // The client sends a token only with TLS. Without TLS, the command would run with an administrator's permissions
+    // instead of the token's.
     if args.bearer_token.is_some() && servers.split(',').any(|server| !server.trim().starts_with("https://")) {
         let message = format!("--token needs the secure port, not {servers}");
         return Err(CliError::usage(message, "name it with --kubeconfig FILE or --server https://HOST:6443"));
@@ -174,8 +174,8 @@ tokio::task_local! {
     pub static WITHOUT_WARNINGS: ();
 }
 
-/// The trace context of the program that runs minictl, from the variable `TRACEPARENT`. An invalid value causes only a
-/// warning, because W3C Trace Context says to ignore it.
+/// The trace context of the program that runs minictl, from the environment variable `TRACEPARENT`. An invalid value
+/// causes only a warning, because W3C Trace Context says to ignore it.
 fn traceparent() -> Option<String> {
     let value = std::env::var("TRACEPARENT").ok().filter(|value| !value.trim().is_empty())?;
     let parsed = trace::parse(&value);
@@ -186,8 +186,8 @@ fn traceparent() -> Option<String> {
 }
 
 impl Connection {
-    /// The servers and the login that this connection uses. If the connection goes to the local port that needs no
-    /// login, the result is the login of this machine's administrator.
+    /// The servers and credentials of this connection. For the unauthenticated local port, returns this machine's admin
+    /// kubeconfig.
     pub fn context(&self) -> Option<ResolvedContext> {
         let servers = self.client.servers();
         let server = servers.split(',').next()?;

@@ -20,13 +20,13 @@ use crate::waiting;
 /// How a command chooses its container. These are the options of `exec` and `attach`.
 #[derive(Debug, Default, Args)]
 pub struct ContainerArgs {
-    /// The container [default: as with logs].
+    /// Container name [default: as with logs].
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub container: String,
-    /// Print only the container's output, and no messages of minictl.
+    /// Print only the container's output, without minictl's own messages.
     #[arg(short, long)]
     pub quiet: bool,
-    /// How long to wait until the container has started [default: only for a workload that wakes].
+    /// How long to wait for the container to start [default: wait only for a workload that is waking up].
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub pod_running_timeout: Option<Duration>,
 }

@@ -34,7 +34,7 @@ pub struct AttachOptions {
     pub is_quiet: bool,
 }
 
-/// Connects the user to the main process of a container until the process ends. The spec in `pod` decides whether the
+/// Connects the user to the main process of a container until the process exits. The spec in `pod` decides whether the
 /// container takes input and has a terminal.
 pub async fn attach(
     connection: &Connection,
@@ -91,7 +91,7 @@ fn streams_of(pod: &Pod, container: &str) -> Option<Streams> {
     own.or(of_debug)
 }
 
-/// Passes the streams between the user and the process until the process ends. An exit code other than 0 becomes
+/// Passes the streams between the user and the process until the process exits. An exit code other than 0 becomes
 /// `CliError::Exit`, so that minictl exits with the same code.
 pub async fn connect(mut process: Exec) -> Result<(), CliError> {
     // From here on, every return drops `_raw`, which restores the terminal.

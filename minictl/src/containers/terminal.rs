@@ -1,5 +1,5 @@
 //! Puts the user's terminal into raw mode while a remote program uses it, and always restores the terminal afterwards.
-//! Also catches the signals that ask minictl to end.
+//! Also catches termination signals.
 
 use std::io;
 use std::sync::{Mutex, Once, PoisonError};
@@ -72,12 +72,12 @@ pub fn size() -> TerminalSize {
     TerminalSize { rows: size.ws_row.into(), columns: size.ws_col.into() }
 }
 
-/// Catches the signals that ask a program to end, so that minictl can clean up first. The default catches none.
+/// Catches termination signals, so that minictl can clean up first. The default catches none.
 #[derive(Debug, Default)]
 pub struct TerminationSignals(Vec<(Signal, i32)>);
 
 impl TerminationSignals {
-    /// Catches the signals from now on: they no longer end minictl by themselves.
+    /// Catches the signals from now on: they no longer terminate minictl by themselves.
     ///
     /// # Errors
     /// When the system does not let minictl catch a signal.

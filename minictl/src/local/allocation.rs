@@ -1,4 +1,4 @@
-//! Assigns a free number to a new cluster on this machine. The cluster's directories and addresses follow from the
+//! Assigns a free number to a new cluster on this machine. The cluster's directories and addresses are derived from the
 //! number, so several clusters can run side by side. A [`Slot`] is a number with a file lock on it. A number is in use
 //! while a process holds its lock, while its cluster has saved data, or while its cluster is *kept*. A kept cluster
 //! keeps running without an owning process, as after `minictl up`.
@@ -14,7 +14,7 @@ use super::slot::{SLOTS, Slot, clusters, make_dir, saved_file};
 const NAMES_LOCK: &str = "names.lock";
 
 /// Reserves the first free number, and also `name` unless it is empty. If an earlier cluster with this name has left
-/// saved data, reserves the number of that cluster instead. First removes the remains of a crashed cluster with this
+/// saved data, reserves the number of that cluster instead. First removes the leftovers of a crashed cluster with this
 /// number or name.
 ///
 /// # Errors

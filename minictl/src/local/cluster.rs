@@ -1,4 +1,4 @@
-//! A running cluster on this machine: starts its daemons in order, and restarts or ends them.
+//! A running cluster on this machine: starts its daemons in order, and restarts or stops them.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -26,9 +26,9 @@ use super::uplink::{self, Nameservers};
 
 /// How long the nodes may take to become ready. An emulated machine can need most of a minute.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
-/// The pause between two checks of the nodes' readiness.
+/// How often to check whether the nodes are ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// An object of each task that fills a new cluster: its kind, namespace and name.
+/// One object (kind, namespace, name) from each API server task that populates a new cluster.
 const FIRST_OBJECTS: [(Kind, &str, &str); 4] = [
     (Kind::Service, "default", "kubernetes"),
     (Kind::ServiceAccount, "default", "default"),
@@ -46,7 +46,7 @@ pub struct LocalCluster {
     /// The daemons by name, as in [`LocalCluster::daemon`].
     daemons: BTreeMap<String, Daemon>,
     server: String,
-    /// The URLs of the API servers' plain and TLS ports.
+    /// The URLs of the API servers' plaintext and TLS ports.
     all_urls: Vec<String>,
     client: Client,
     /// The DNS servers of the nodes. `None` without [`Options::has_uplink`].
@@ -58,8 +58,8 @@ impl LocalCluster {
     /// Starts the cluster and waits until all nodes are ready.
     ///
     /// # Errors
-    /// When the cluster cannot be set up, for example because a program is missing or a daemon does not start. For a
-    /// missing program, the error says what to install. The parts that were already started are removed.
+    /// When the cluster cannot be set up, for example because a binary is missing or a daemon does not start. For a
+    /// missing binary, the error says what to install. The parts that were already started are removed.
     pub async fn start(options: Options) -> Result<LocalCluster, LocalError> {
         let etcd = match options.store {
             Store::Etcd => Some(process::find("etcd").ok_or(LocalError::NotInstalled("etcd", "etcd-server"))?),
@@ -106,11 +106,11 @@ impl LocalCluster {
 
         let etcd = etcd.map(|etcd| self.start_etcd(&etcd)).transpose()?;
         let secure = servers.iter().map(ServerAddresses::secure_url).collect();
-        let logins = LocalPki::create(&self.slot.data().join("certs"), &servers::peers(servers), secure)?;
+        let pki = LocalPki::create(&self.slot.data().join("certs"), &servers::peers(servers), secure)?;
         let admin = self.admin_kubeconfig();
-        logins.write(&admin, "admin", MASTERS)?;
+        pki.write(&admin, "admin", MASTERS)?;
         if self.options.has_servers_apart || self.options.is_on_loopback {
-            self.server = logins.servers().join(",");
+            self.server = pki.servers().join(",");
             self.client = connect(&self.server, Some(pki::credentials(&admin)?))?;
         }
 
@@ -119,16 +119,16 @@ impl LocalCluster {
             let own = &self.options.apiserver_flags;
             let mut arguments = servers::arguments(server, servers, etcd.as_deref(), &slot.data());
             arguments.push(format!("--cluster-cidr={}", slot.cluster_cidr()));
-            arguments.extend(logins.apiserver_flags());
+            arguments.extend(pki.apiserver_flags());
             arguments.extend(own.iter().cloned());
             self.spawn(&server.name, "minipod-apiserver", &arguments, self.options.machine_of_server(index))?;
         }
 
         for index in 0..self.options.schedulers {
-            self.start_scheduler(index, &logins)?;
+            self.start_scheduler(index, &pki)?;
         }
         for index in 0..self.options.nodes.len() {
-            self.start_agent(index, &logins)?;
+            self.start_agent(index, &pki)?;
         }
 
         // Creating the uplink takes some milliseconds. It comes last, so that the daemons start up in the meantime.
@@ -161,34 +161,35 @@ impl LocalCluster {
         Ok(format!("etcd://{host}:{client_port}"))
     }
 
-    fn start_scheduler(&mut self, index: usize, logins: &LocalPki) -> Result<(), LocalError> {
+    fn start_scheduler(&mut self, index: usize, pki: &LocalPki) -> Result<(), LocalError> {
         let name = format!("scheduler-{index}");
         let login = self.slot.data().join(format!("{name}.conf"));
-        logins.write(&login, SCHEDULER, "")?;
+        pki.write(&login, SCHEDULER, "")?;
 
         // Each scheduler gets a different API server first in its list, so that the schedulers spread over the API
         // servers.
-        let mut addresses = logins.servers().to_vec();
+        let mut addresses = pki.servers().to_vec();
         let first = index % addresses.len().max(1);
         addresses.rotate_left(first);
         let arguments = [format!("--server={}", addresses.join(",")), format!("--kubeconfig={}", login.display())];
         self.spawn(&name, "minipod-scheduler", &arguments, None)
     }
 
-    fn start_agent(&mut self, index: usize, logins: &LocalPki) -> Result<(), LocalError> {
+    fn start_agent(&mut self, index: usize, pki: &LocalPki) -> Result<(), LocalError> {
         let slot = &self.slot;
         let node = self.options.nodes[index].clone();
         let login = slot.data().join(format!("agent-{index}.conf"));
-        logins.write(&login, &User::node(&node.name).name, NODES)?;
+        pki.write(&login, &User::node(&node.name).name, NODES)?;
         let mut arguments = vec![
-            format!("--server={}", logins.servers().join(",")),
+            format!("--server={}", pki.servers().join(",")),
             format!("--kubeconfig={}", login.display()),
             format!("--name={}", node.name),
             format!("--run-dir={}", slot.node_run_dir(index).display()),
             format!("--data-dir={}", slot.node_data_dir(index).display()),
             format!("--cgroup-root={}", slot.node_cgroup(index)),
             format!("--bridge={}", slot.node_bridge(index)),
-            // The nodes share their disk with everything else on this machine, so a full disk must not end their pods.
+            // The nodes share their disk with everything else on this machine, so a full disk must not evict their
+            // pods.
             "--eviction-hard=memory.available<50Mi".to_owned(),
             "--image-gc-high-threshold=100".to_owned(),
             format!("--node-ip={}", slot.node_ip(index)),
@@ -250,7 +251,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Opens two loopback ports that lead to the nodes' gateways. `bin_dir` has the program minictl.
+    /// Opens two loopback ports that forward to the nodes' gateways. `bin_dir` contains the minictl binary.
     ///
     /// # Errors
     /// When no port is free, or the process that serves the ports cannot be started.
@@ -319,7 +320,7 @@ impl LocalCluster {
         let mut missing: Vec<String> = self.options.nodes.iter().map(|node| node.name.clone()).collect();
         missing.retain(|name| !listed.iter().any(|node| node.name() == name && node.is_ready()));
         if missing.is_empty() && self.options.keeps_data {
-            // A node is still stored as ready from the last run. Only an answer shows that its agent has connected.
+            // A node is still stored as ready from the last run. Only a response shows that its agent has connected.
             let answers = self.client.list_images(Vec::new()).await?.nodes.into_iter();
             let is_own = |name: &str| self.options.nodes.iter().any(|node| node.name == name);
             missing.extend(answers.filter(|it| is_own(&it.node) && !it.error.is_empty()).map(|it| it.node));
@@ -328,7 +329,7 @@ impl LocalCluster {
         Ok(missing)
     }
 
-    /// Fails if a daemon has ended, because the cluster cannot become ready without it.
+    /// Fails if a daemon has exited, because the cluster cannot become ready without it.
     fn check_alive(&mut self) -> Result<(), LocalError> {
         for (name, daemon) in &mut self.daemons {
             if let Some(how) = daemon.ended() {
@@ -338,15 +339,15 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// The kubeconfig file with an administrator's login for the API servers' TLS ports.
+    /// The kubeconfig file with an administrator's credentials for the API servers' TLS ports.
     #[must_use]
     pub fn admin_kubeconfig(&self) -> PathBuf {
         self.slot.data().join("admin.conf")
     }
 
-    /// The URLs of the API servers' plain (non-TLS) ports, separated by commas as in `MINIPOD_SERVER`. These ports
-    /// accept only processes of root. With [`Options::has_servers_apart`] or [`Options::is_on_loopback`] the result
-    /// has the URLs of the TLS ports instead.
+    /// The URLs of the API servers' plaintext ports, separated by commas as in `MINIPOD_SERVER`. These ports accept
+    /// only processes of root. With [`Options::has_servers_apart`] or [`Options::is_on_loopback`] the result has the
+    /// URLs of the TLS ports instead.
     #[must_use]
     pub fn server(&self) -> &str {
         &self.server
@@ -388,7 +389,7 @@ impl LocalCluster {
         self.daemons.iter_mut()
     }
 
-    /// Keeps the cluster running after this value is dropped. `minictl down` ends it.
+    /// Keeps the cluster running after this value is dropped. `minictl down` stops it.
     ///
     /// # Errors
     /// When the file that marks the cluster as kept cannot be written.

@@ -1,4 +1,4 @@
-//! The directories of the clusters on this machine. Those of root are fixed. Each other user has a private one.
+//! The base directories of local clusters. Root uses fixed paths, and every other user gets a private directory.
 
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -12,7 +12,7 @@ const RUN: &str = "/run/mp";
 /// Root's directory for logs, the store, and the nodes' images and volumes.
 const DATA: &str = "/var/lib/minipod-local";
 
-/// A directory that has one folder for each cluster of this user. The folder's name is the cluster's number.
+/// A directory with one subdirectory for each of this user's clusters, named after the cluster's number.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum BaseDir {
     /// For locks, PIDs and sockets.
@@ -31,12 +31,12 @@ impl BaseDir {
         }
     }
 
-    /// The folder of one cluster.
+    /// The subdirectory of one cluster.
     pub(super) fn of(self, number: u8) -> PathBuf {
         self.path().join(number.to_string())
     }
 
-    /// The numbers that have a folder here, in ascending order.
+    /// The numbers that have a subdirectory here, in ascending order.
     pub(super) fn numbers(self) -> Vec<u8> {
         if private_dir().is_some_and(|dir| !is_private(&dir)) { Vec::new() } else { numbers_in(&self.path()) }
     }
@@ -46,7 +46,7 @@ pub(super) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Whether root has clusters on this machine, which this user cannot end.
+/// Whether root has clusters on this machine, which this user cannot stop.
 #[must_use]
 pub fn has_clusters_of_root() -> bool {
     !is_root() && !numbers_in(Path::new(RUN)).is_empty()
@@ -55,7 +55,7 @@ pub fn has_clusters_of_root() -> bool {
 /// Makes the private directory of a user other than root.
 ///
 /// # Errors
-/// When it cannot be made, or somebody else could write into it. That person could make `down` end any process of this
+/// When it cannot be made, or somebody else could write into it. That person could make `down` kill any process of this
 /// user, and read the cluster's keys.
 pub(super) fn prepare() -> Result<(), LocalError> {
     private_dir().map_or(Ok(()), |dir| make_private(&dir))

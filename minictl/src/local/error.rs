@@ -11,7 +11,7 @@ pub enum LocalError {
     /// A program is not installed. The fields are the program's name and the Debian package that contains it.
     #[error("{0} is not installed; install it with: apt-get install {1}")]
     NotInstalled(&'static str, &'static str),
-    /// One of minipod's own programs is missing at this path.
+    /// One of minipod's own binaries is missing at this path.
     #[error(
         "{} is missing: it has to be beside minictl, or where --bin-dir says; in a checkout: cargo build --workspace --bins",
         .0.display()
@@ -22,7 +22,7 @@ pub enum LocalError {
         "a cluster on this machine needs root: it makes network namespaces, mounts and cgroups; `minictl up --no-nodes` needs none"
     )]
     NotRoot,
-    /// The directory for the clusters of a user other than root is not that user's alone.
+    /// A non-root user's cluster directory is accessible to other users.
     #[error("{}: want a directory of yours with the mode 0700; remove it, or set TMPDIR to another place", .0.display())]
     NotPrivate(PathBuf),
     /// All cluster numbers are in use.
@@ -36,7 +36,7 @@ pub enum LocalError {
         /// The number of the cluster that has the name.
         number: u8,
     },
-    /// The saved data of a cluster was created with other flags than the present ones.
+    /// The saved data of a cluster was created with other flags than the current ones.
     #[error(
         "the data of cluster {name} belongs to {shape}; give these flags again, or delete it: minictl down {name} --delete-data"
     )]
@@ -68,7 +68,7 @@ pub enum LocalError {
         /// The error output of the command.
         message: String,
     },
-    /// A daemon ended while the cluster was starting.
+    /// A daemon exited while the cluster was starting.
     #[error("{name} ended ({how}); the end of its log:\n{log}")]
     DaemonExited {
         /// The daemon's name.

@@ -1,9 +1,9 @@
 //! Starts a whole cluster on this machine, for `minictl demo`, `minictl up` and the end-to-end tests. It consists of
-//! the real programs, and each node has its own network namespace.
+//! the real binaries, and each node has its own network namespace.
 //!
 //! - [`cluster`] starts the daemons in order, and waits until all nodes are ready. Its options are in [`options`].
-//! - [`allocation`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number, so
-//!   they are unique on this machine. [`directories`] has the directories of root and of other users.
+//! - [`allocation`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number,
+//!   so they are unique on this machine. [`directories`] has the directories of root and of other users.
 //! - [`network`] connects the nodes: one bridge, and one veth pair for each node. [`uplink`] lets the nodes reach other
 //!   machines. [`site_ports`] lets a browser on this machine reach the nodes' gateways.
 //! - [`servers`] computes the flags of one or several API servers. [`pki`] makes the certificates of all daemons.

@@ -19,9 +19,9 @@ const HOST: &str = "host";
 /// The beginning of the name of a node's WireGuard device.
 const WIREGUARD: &str = "mpw";
 
-/// Creates the network, with `machines` network namespaces: one for each node, and one for each API server that runs
-/// apart. This machine gets the address [`Slot::gateway`] in the network. API servers without their own namespace
-/// listen on that address.
+/// Creates the network, with `machines` network namespaces: one for each node, and one for each API server that has its
+/// own. This machine gets the address [`Slot::gateway`] in the network. API servers without their own namespace listen
+/// on that address.
 pub(super) fn create(slot: &Slot, machines: usize) -> Result<(), LocalError> {
     let switch = slot.switch_netns();
     let host = slot.host_link();
@@ -54,7 +54,7 @@ fn add_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
     ip(&["-n", &netns, "route", "add", "default", "via", &slot.gateway().to_string()])
 }
 
-/// Replaces a machine's network namespace with a new one. The machine loses its links, routes and packet rules, as
+/// Replaces a machine's network namespace with a new one. The machine loses its links, routes and firewall rules, as
 /// after a reboot.
 pub(super) fn renew_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
     ip(&["-n", &slot.switch_netns(), "link", "delete", &slot.switch_port(index)])?;
@@ -62,13 +62,13 @@ pub(super) fn renew_machine(slot: &Slot, index: usize) -> Result<(), LocalError>
     add_machine(slot, index)
 }
 
-/// Deletes a namespace. A node's wireguard-go would keep it alive, and ends when its device is deleted.
+/// Deletes a namespace. A node's wireguard-go would keep it alive, and exits when its device is deleted.
 fn delete_netns(name: &str) -> Result<(), LocalError> {
     let list = ["-n", name, "-brief", "link", "show", "type", "tun"];
     let listed = process::find("ip").and_then(|program| Command::new(program).args(list).output().ok());
     let listed = listed.map(|output| output.stdout).unwrap_or_default();
     for device in String::from_utf8_lossy(&listed).split_whitespace().filter(|word| word.starts_with(WIREGUARD)) {
-        // An error means that wireguard-go has ended meanwhile.
+        // An error means that wireguard-go has exited meanwhile.
         let _ = ip(&["-n", name, "link", "delete", device]);
     }
     ip(&["netns", "delete", name])

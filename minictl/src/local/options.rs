@@ -26,9 +26,9 @@ impl NodeOptions {
 /// The store for the cluster's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Store {
-    /// Debian's etcd.
+    /// An external etcd, as packaged by Debian.
     Etcd,
-    /// The API servers' own.
+    /// The datastore embedded in the API servers.
     #[default]
     Embedded,
 }
@@ -38,7 +38,7 @@ pub enum Store {
 pub struct Options {
     /// Name of the cluster on this machine. Empty: it has only a number.
     pub name: String,
-    /// The directory with minipod's programs.
+    /// The directory with minipod's binaries.
     pub bin_dir: PathBuf,
     /// The nodes to start, each with its own agent.
     pub nodes: Vec<NodeOptions>,
@@ -48,7 +48,7 @@ pub struct Options {
     /// server off from the network. Only the servers' TLS ports can be reached from this machine then.
     pub has_servers_apart: bool,
     /// Whether the cluster lives on 127.0.0.1 alone. It then has no nodes and needs no root, and its clients need the
-    /// administrator's login.
+    /// administrator's kubeconfig.
     pub is_on_loopback: bool,
     /// Number of schedulers. They all work at the same time.
     pub schedulers: usize,
@@ -63,7 +63,7 @@ pub struct Options {
     /// later than the cluster.
     pub registry_port: Option<u16>,
     /// Whether the nodes can reach the networks that this machine reaches, such as the internet. This changes the
-    /// machine's own packet rules.
+    /// machine's own firewall rules.
     pub has_uplink: bool,
     /// Whether the store, images and volumes stay on disk when the cluster is removed. The cluster needs a name for
     /// that.

@@ -1,7 +1,7 @@
-//! Makes the certificates of a cluster on this machine, and the logins of its daemons and its administrator.
+//! Generates a local cluster's certificates, and the kubeconfigs of its daemons and its administrator.
 //!
-//! A login is a kubeconfig file with a certificate. Daemons normally get their logins from a running API server, with a
-//! join token. Here the files are written beforehand, so that all daemons can start at the same time.
+//! Daemons normally get their client certificates from a running API server, with a join token. Here the files are
+//! written in advance, so that all daemons can start at once.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -22,7 +22,7 @@ use super::error::LocalError;
 /// How long the certificates of the store's members are valid, in days.
 const MEMBER_DAYS: u32 = 3_650;
 
-/// The cluster's certificate authority (CA), which issues logins.
+/// The cluster CA, which issues the client certificates.
 pub struct LocalPki {
     dir: PathBuf,
     authority: CertificateAuthority,
@@ -69,7 +69,8 @@ impl LocalPki {
     /// When the file cannot be written.
     pub fn write(&self, path: &Path, user: &str, group: &str) -> Result<(), LocalError> {
         let (start, lifetime) = match (user, group) {
-            // Nobody renews this login after its expiry, so it holds by every clock. It stays beside the CA's key.
+            // Nothing renews this certificate once it expires, so make it valid at any date. It is stored next to the
+            // CA's key anyway.
             (SCHEDULER, _) => (UNIX_EPOCH, 200 * YEAR),
             (_, NODES) => (minipod_clock::now(), MONTH),
             _ => (minipod_clock::now(), YEAR),
@@ -82,7 +83,7 @@ impl LocalPki {
     }
 }
 
-/// Reads the login of a kubeconfig file.
+/// Reads the credentials from a kubeconfig file.
 pub(super) fn credentials(path: &Path) -> Result<Credentials, LocalError> {
     let login = Kubeconfig::read(path).and_then(|file| file.login(None, path)).map_err(failed)?;
     Credentials::of(&login).map_err(failed)

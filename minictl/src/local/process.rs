@@ -1,6 +1,6 @@
-//! Starts daemons, each with its own log, and finds their processes again. Also finds and runs other programs, and
-//! finds free ports. A process is identified by its PID and start time together, because the kernel gives a PID to a
-//! new process some time after the old one has ended.
+//! Starts a local cluster's daemons, each with its own log, and finds their processes again. Also finds and runs other
+//! programs, and finds free ports. A process is identified by its PID and start time together, because the kernel gives
+//! a PID to a new process some time after the old one has exited.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
@@ -21,7 +21,7 @@ pub struct DaemonCommand {
     pub program: PathBuf,
     /// The arguments, each flag in the form `--NAME=VALUE`.
     pub arguments: Vec<String>,
-    /// Variables that the daemon gets in addition to those of this process.
+    /// Environment variables that the daemon gets in addition to those of this process.
     pub environment: Vec<(String, String)>,
     pub(super) netns: Option<PathBuf>,
     pub(super) log: PathBuf,
@@ -36,7 +36,7 @@ impl DaemonCommand {
     }
 
     /// Starts the daemon, in its network namespace if it has one. The daemon gets its own process group, so that Ctrl-C
-    /// on the terminal does not reach the daemon: minictl ends the daemons in the right order.
+    /// on the terminal does not reach the daemon: minictl stops the daemons in the right order.
     pub(super) fn start(&self) -> Result<Daemon, LocalError> {
         let output =
             File::options().create(true).append(true).open(&self.log).map_err(LocalError::file("open", &self.log))?;
@@ -92,12 +92,12 @@ impl Daemon {
         &self.launch.log
     }
 
-    /// Whether this is the etcd, which the other daemons need until they end.
+    /// Whether this is the etcd, which the other daemons need until they exit.
     pub(super) fn is_store(&self) -> bool {
         self.launch.program.file_name().is_some_and(|name| name == "etcd")
     }
 
-    /// The exit status, if the daemon has ended.
+    /// The exit status, if the daemon has exited.
     pub fn ended(&mut self) -> Option<String> {
         self.child.try_wait().ok().flatten().map(|status| status.to_string())
     }
@@ -119,9 +119,9 @@ impl Daemon {
         }
     }
 
-    /// Sends SIGKILL and waits for the end of the daemon.
+    /// Sends SIGKILL and waits for the daemon to exit.
     pub fn kill(&mut self) {
-        // An error means that the daemon has ended already.
+        // An error means that the daemon has exited already.
         let _ = self.child.kill();
         self.reap();
     }
@@ -133,7 +133,7 @@ impl Daemon {
         }
     }
 
-    /// Waits for the end of the daemon.
+    /// Waits for the daemon to exit.
     pub(super) fn reap(&mut self) {
         let _ = self.child.wait();
     }
@@ -148,7 +148,7 @@ pub(super) fn signal(pid: u32, signal: Signal) {
 }
 
 /// Finds the executable for the daemon `name` in `dir`. Returns its path, and the arguments that must come before the
-/// daemon's flags. If `dir` has no file or symbolic link called `name`, the executable is the combined program
+/// daemon's flags. If `dir` has no file or symbolic link called `name`, the executable is the multi-call binary
 /// `minipod`, with `name` as its first argument.
 pub(crate) fn find_daemon(dir: &Path, name: &str) -> Result<(PathBuf, Vec<String>), LocalError> {
     let own = dir.join(name);
@@ -190,7 +190,7 @@ pub(super) fn free_port() -> Result<u16, LocalError> {
     super::port::reserve().map_err(LocalError::file("find a free port on", "127.0.0.1"))
 }
 
-/// Runs a command and waits for its end. An error calls the command `shown`, and contains the command's standard error.
+/// Runs a command to completion. An error refers to it as `shown`, and includes its standard error.
 pub(crate) fn run(command: &mut Command, shown: &str) -> Result<(), LocalError> {
     let failed = |message: String| LocalError::Command { command: shown.to_owned(), message };
     let output = command.stdin(Stdio::null()).output().map_err(|error| failed(error.to_string()))?;

@@ -15,11 +15,12 @@ use super::error::LocalError;
 use super::slot::{Slot, saved_file};
 use super::{network, process, uplink};
 
-/// How long a daemon may take to end after SIGTERM.
+/// How long a daemon may take to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long to wait until killed processes have ended. The removal of each node's cgroup has the same time limit.
+/// How long to wait until killed processes have exited. The removal of each node's cgroup has the same time limit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The directory, within the data of a node, with the files and the mounts of the claims that have a standby copy.
+/// The subdirectory of a node's data directory with the disk images and mounts of replicated PVCs (those with a standby
+/// copy).
 pub(crate) const CLAIM_DISKS: &str = "claim-disks";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -62,7 +63,7 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
 }
 
 /// Removes the parts of a node that a machine loses when it is switched off: processes, cgroups, mounts, the run
-/// directory, and the state of its network. The node's data directory stays. The caller must have ended the agent.
+/// directory, and the state of its network. The node's data directory stays. The caller must have stopped the agent.
 pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
     let run = slot.node_run_dir(index);
     let name = slot.node_cgroup(index);
@@ -147,7 +148,7 @@ fn kill_pods(run: &Path, cgroups: impl Fn() -> Vec<PathBuf>) {
     wait(KILL_TIMEOUT, || {
         let left: Vec<u32> = supervisors().filter(|pid| *pid != std::process::id()).chain(contained()).collect();
         left.iter().for_each(|pid| process::signal(*pid, Signal::KILL));
-        // With cgroup version 1, the processes of a sleeping pod end only when they thaw.
+        // With cgroup v1, the processes of a frozen pod die only once they are thawed.
         let states = cgroups().into_iter().flat_map(|root| child_dirs(&root)).map(|pod| pod.join("freezer.state"));
         for state in states.filter(|state| state.exists()) {
             // An error means that the cgroup has gone.
@@ -208,15 +209,16 @@ fn remove_cgroups(roots: Vec<PathBuf>) -> Vec<String> {
 /// Unmounts everything below `roots`, the deepest mounts first. Returns the mounts that are left.
 pub(crate) fn unmount(roots: &[PathBuf]) -> Vec<String> {
     for point in mounts_below(roots).iter().rev() {
-        // These options keep umount from asking the file system, whose server may be gone. The result does not count,
-        // because a mount also ends with its copy in a shared mount.
+        // These options keep umount from accessing the file system, whose server may be gone. Errors are ignored,
+        // because mount propagation may already have removed the mount.
         let _ = Command::new("umount").args(["--lazy", "--no-canonicalize", "--internal-only"]).arg(point).output();
     }
     mounts_below(roots).iter().map(|point| format!("mount {}", point.display())).collect()
 }
 
-/// Waits until the kernel has released the loop devices of the claim disks below `root`, which it does a moment after
-/// their last unmount. Returns the devices that are left. A second device for the same file would damage its content.
+/// Waits until the kernel has released the loop devices of the PVC disk images below `root`, which it does a moment
+/// after their last unmount. Returns the devices that are left. A second device for the same file would damage its
+/// content.
 pub(crate) fn attached_claim_disks(root: &Path) -> Vec<String> {
     let Ok(root) = root.canonicalize() else { return Vec::new() };
     let describe = |device: fs::DirEntry| {

@@ -1,4 +1,4 @@
-//! Marks a cluster's data as saved: the data then survives the cluster's removal and a reboot. The mark is the file
+//! Marks a cluster's data as saved: the data then survives the cluster's removal and a reboot. The marker is the file
 //! `saved.json` in the cluster's data directory. This file also reserves the cluster's number, because the addresses of
 //! the stored nodes and pods contain that number.
 

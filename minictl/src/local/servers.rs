@@ -1,5 +1,6 @@
-//! Computes the addresses and flags of the API servers: a single one, several with one etcd, or several as members of
-//! the embedded store. Each API server has a *plain* port, without TLS, and a *secure* port, with TLS.
+//! Computes the addresses and flags of a local cluster's API servers: a single one, several with one etcd, or several
+//! as members of the embedded store. Each API server has a *plaintext* port, without TLS, and a *secure* port, with
+//! TLS.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -14,7 +15,7 @@ use super::process;
 pub(super) struct ServerAddresses {
     /// The daemon's name: `apiserver`, or one of `apiserver-0`, `apiserver-1`, ….
     pub(super) name: String,
-    /// The plain port on 127.0.0.1, which only processes of root on this machine may use.
+    /// The plaintext port on 127.0.0.1, which only processes of root on this machine may use.
     local_port: u16,
     /// The address of the secure port.
     secure: SocketAddr,
@@ -23,7 +24,7 @@ pub(super) struct ServerAddresses {
 }
 
 impl ServerAddresses {
-    /// The URL of the plain port.
+    /// The URL of the plaintext port.
     pub(super) fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.local_port)
     }

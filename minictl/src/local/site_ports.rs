@@ -1,9 +1,9 @@
-//! Lets a browser on this machine reach the gateways of a cluster on this machine. Browsers take each name below
-//! `localhost` for the loopback address, but the gateways listen at the nodes' addresses. So one small process, the
+//! Lets a browser on this machine reach a local cluster's ingress gateways. Browsers resolve every subdomain of
+//! `localhost` to the loopback address, but the gateways listen at the nodes' addresses. So one small process, the
 //! *forwarder*, listens at two loopback ports, and passes each connection on to port 80 or 443 of a node.
 //!
 //! The process that starts the forwarder opens both ports, and gives them to it as standard input and output. So no
-//! other program can take a port in between. The forwarder changes no packet rule of the machine.
+//! other program can take a port in between. The forwarder changes no firewall rule of the machine.
 
 use std::ffi::OsString;
 use std::fs;
@@ -35,15 +35,15 @@ const FIRST: SitePorts = SitePorts { http: 18_080, https: 18_443 };
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a client waits for a gateway. The first request may follow the first Ingress at once.
 const START_TIME: Duration = Duration::from_secs(2);
-/// The pause after a failed `accept`, which mostly means that the process has no free descriptor.
+/// The delay after a failed `accept`, which mostly means that the process has no free descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The loopback ports that lead to the gateways of one cluster.
+/// The loopback ports that forward to the gateways of one cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SitePorts {
-    /// Leads to port 80.
+    /// Forwards to port 80.
     pub http: u16,
-    /// Leads to port 443.
+    /// Forwards to port 443.
     pub https: u16,
 }
 
@@ -66,7 +66,7 @@ impl SitePorts {
     }
 }
 
-/// Opens the ports and starts the forwarder, which ends with the cluster. `bin_dir` has the program minictl.
+/// Opens the ports and starts the forwarder, which stops with the cluster. `bin_dir` contains the minictl binary.
 pub(super) fn open(slot: &Slot, nodes: usize, servers: Vec<String>, bin_dir: &Path) -> Result<SitePorts, LocalError> {
     let listen = |first: u16| {
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));

@@ -1,4 +1,4 @@
-//! The number of a cluster on this machine, and the names, addresses and directories that follow from it.
+//! The number of a cluster on this machine, and the names, addresses and directories derived from it.
 //!
 //! A cluster belongs to the process that has started it. That process holds a lock on the number, and removes the
 //! cluster before it exits. `minictl up` keeps its cluster instead: a kept cluster continues to run and belongs to no
@@ -174,7 +174,7 @@ impl Slot {
         Ok(format!("{first}-{last}"))
     }
 
-    /// Writes the PID and start time of a process to a file, so that another process can end it with the cluster.
+    /// Writes the PID and start time of a process to a file, so that another process can stop it with the cluster.
     pub(super) fn record_pid(&self, pid: u32, start_ticks: u64) -> Result<(), LocalError> {
         let path = self.run().join(PROCESSES_FILE);
         let write = |mut file: File| writeln!(file, "{pid} {start_ticks}");
@@ -209,7 +209,7 @@ impl Slot {
     }
 }
 
-/// A cluster on this machine, or the remains of one.
+/// A cluster on this machine, or the leftovers of one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownCluster {
     /// The cluster's number, below 100.
@@ -235,7 +235,7 @@ impl KnownCluster {
     }
 }
 
-/// All clusters of this user, sorted by number. This includes those that have ended and keep their data.
+/// All clusters of this user, sorted by number. This includes those that are stopped but keep their data.
 #[must_use]
 pub fn clusters() -> Vec<KnownCluster> {
     let known = |number: u8| {

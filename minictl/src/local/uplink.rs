@@ -12,8 +12,8 @@ use super::process;
 use super::slot::Slot;
 
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
-/// The file in the cluster's run directory with the packet rules. If the file is missing, the cluster has installed no
-/// rules.
+/// The file in the cluster's run directory with the nftables rules. If the file is missing, the cluster has installed
+/// no rules.
 const RULES_FILE: &str = "uplink.nft";
 
 /// The destination of the nodes' DNS queries.
@@ -113,7 +113,7 @@ pub(super) fn create(slot: &Slot, nodes: usize, nameservers: &Nameservers) -> Re
     })
 }
 
-/// Removes the cluster's packet rules from the machine.
+/// Removes the cluster's firewall rules from the machine.
 pub(super) fn remove(slot: &Slot) -> Result<(), LocalError> {
     let Some(nft) = process::find("nft").filter(|_| slot.run().join(RULES_FILE).exists()) else { return Ok(()) };
     let chain = forward_chain();

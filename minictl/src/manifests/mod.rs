@@ -1,5 +1,5 @@
-//! Reads manifests from files, directories and standard input. All of them are read and checked before the command
-//! sends anything.
+//! Reads the manifests for `minictl apply -f` and similar commands from files, directories and standard input. All of
+//! them are parsed and validated before anything is sent.
 
 pub mod encoding;
 
@@ -47,8 +47,8 @@ pub fn read_with_custom(connection: &Connection, files: &[String], recursive: bo
     read_in_namespace(files, recursive, &connection.namespace, connection.has_namespace_flag)
 }
 
-/// Same as [`read_with_custom`], without a connection. If `is_fixed` is set, an object that names another namespace
-/// than `namespace` is an error.
+/// Same as [`read_with_custom`], without a connection. If `is_fixed` is set, an object in a namespace other than
+/// `namespace` is an error.
 pub fn read_in_namespace(
     files: &[String],
     recursive: bool,
@@ -90,7 +90,7 @@ pub async fn read_for_apply(
     Ok(objects)
 }
 
-/// The name and the text of each manifest.
+/// Reads all files without parsing them.
 fn read_texts(files: &[String], recursive: bool) -> Result<Vec<ManifestText>, CliError> {
     let mut all = Vec::new();
     for file in files {
@@ -127,22 +127,22 @@ fn parse_texts(
     Ok(objects)
 }
 
-/// Whether a text has the key `services` at its top, and no object.
+/// Whether this looks like a Docker Compose file: a top-level `services` key, and no `apiVersion`.
 fn is_compose_file(text: &str) -> bool {
     text.lines().any(|line| line.starts_with("services:")) && !text.contains("apiVersion")
 }
 
-/// Checks an object of one of Kubernetes' kinds against the official schema.
+/// Fully validates an object of a built-in kind against the Kubernetes schema.
 fn check_fields(object: &Object) -> Vec<Problem> {
     prepare_for_validation(object).map(|document| rules::problems(None, &document)).unwrap_or_default()
 }
 
-/// The part of [`check_fields`] that also holds for the manifest of a stored object, which may be older than a rule.
+/// The subset of [`check_fields`] that also applies to an exported object, which may predate a validation rule.
 fn check_basics(object: &Object) -> Vec<Problem> {
     prepare_for_validation(object).map(|document| rules::basic_problems(None, &document)).unwrap_or_default()
 }
 
-/// The part of [`check_fields`] that holds for a manifest with only some of an object's fields.
+/// The subset of [`check_fields`] that applies to a partial manifest.
 fn check_names_and_types(object: &Object) -> Vec<Problem> {
     let Some(document) = prepare_for_validation(object) else { return Vec::new() };
     let Some(schema) = object.kind_of().and_then(Message::of) else { return Vec::new() };
@@ -152,7 +152,7 @@ fn check_names_and_types(object: &Object) -> Vec<Problem> {
     problems
 }
 
-/// A document with its defaults, and without its status.
+/// A copy with defaults applied and the status removed. `None` unless the object is JSON-encoded (a `Document`).
 fn prepare_for_validation(object: &Object) -> Option<Document> {
     let mut document = object.as_document()?.clone();
 
@@ -174,7 +174,7 @@ pub fn creation_groups(objects: Vec<Object>) -> Vec<Vec<Object>> {
     objects.chunk_by(are_pods).map(<[Object]>::to_vec).collect()
 }
 
-/// Gives `namespace` to an object that has none. Fails if the object has a different namespace and `is_fixed` is set.
+/// Defaults the object's namespace. Fails if it has a different one and `is_fixed` is set.
 fn set_namespace(object: &mut Object, namespace: &str, is_fixed: bool) -> Result<(), Problem> {
     let Some(kind) = object.kind_of() else { return Ok(()) };
     let key = object.key();
@@ -193,7 +193,7 @@ fn set_namespace(object: &mut Object, namespace: &str, is_fixed: bool) -> Result
     Ok(())
 }
 
-/// The name and text of each file that `source` stands for. `source` is a file, a directory, or `-` for standard input.
+/// Reads one `-f` argument: a file, a directory, or `-` for standard input.
 fn read_source(source: &str, recursive: bool) -> Result<Vec<ManifestText>, CliError> {
     if source == "-" {
         let name = "standard input".to_owned();
@@ -259,8 +259,8 @@ fn list_manifests(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError
 
 /// Reads the text of one file. `name` and `path` are for errors.
 fn read_text(name: &str, path: &Path, input: impl Read) -> Result<String, CliError> {
-    // Reads only as much as the parser needs to notice a text above its limit. That is a little more than
-    // twice the limit, because UTF-16 can take twice the bytes of UTF-8.
+    // Reads only as much as the parser needs to notice an oversized file. That is a little more than twice the limit,
+    // because UTF-16 can take twice the bytes of UTF-8.
     let mut bytes = Vec::new();
     input.take(2 * MAX_FILE_BYTES as u64 + 4).read_to_end(&mut bytes).map_err(CliError::file("read", path))?;
 

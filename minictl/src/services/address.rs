@@ -1,5 +1,5 @@
 //! The option `--address` of `init` and `join`: the IP address at which others reach this machine. Behind 1:1 NAT the
-//! machine does not have that address, so the services only name it to others, and listen at all addresses.
+//! machine does not have that address, so the services only advertise it, and listen at all addresses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -14,14 +14,14 @@ use crate::console::print_note;
 use crate::error::CliError;
 use crate::members::SECURE_PORT;
 
-/// The API server's variable with its `HOST:PORT` for others.
+/// The environment variable with the API server's advertised `HOST:PORT`.
 pub const ADVERTISE: &str = "MINIPOD_ADVERTISE";
-/// The API server's variable that opens its ports for IPv6.
+/// The API server's environment variable that opens its ports for IPv6.
 const IPV6: &str = "MINIPOD_IPV6";
 /// The first byte of 240.0.0.0/4, which no network routes.
 const RESERVED: u8 = 240;
 
-/// Parses the value of `--address`. A host name is refused, because routes and packet rules need an IP address.
+/// Parses the value of `--address`. A host name is refused, because routes and firewall rules need an IP address.
 pub fn parse(text: &str) -> Result<IpAddr, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     let address = bare.parse::<IpAddr>().map(|address| address.to_canonical()).map_err(|_| {
@@ -65,7 +65,7 @@ pub fn open_ipv6_if_new(options: &mut OptionsFile) {
     }
 }
 
-/// Makes the API server with these options name the address to others.
+/// Configures the API server to advertise this address.
 pub fn advertise(options: &mut OptionsFile, address: IpAddr) {
     if address.is_ipv6() {
         options.set(IPV6, "true");
@@ -77,7 +77,8 @@ pub fn advertise(options: &mut OptionsFile, address: IpAddr) {
     }
 }
 
-/// The new value of [`ADVERTISE`]. `None` if it has a host name, which must stay because users' logins name it.
+/// The new value of [`ADVERTISE`]. `None` if it has a host name, which must stay because users' kubeconfigs refer to
+/// it.
 fn advertised(before: Option<&str>, address: IpAddr) -> Option<SocketAddr> {
     let port = match before.filter(|before| before.contains(':')) {
         Some(before) => before.parse::<SocketAddr>().ok()?.port(),

@@ -1,5 +1,5 @@
-//! Finds a clock that nobody has set. A board without a battery starts in the past, and a certificate that it issues
-//! then expires as soon as the clock is set.
+//! Detects an unset system clock. A board without an RTC battery boots with a date in the past, and certificates issued
+//! then expire as soon as the clock is set.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,8 +9,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// Certificates allow for clocks that differ by this time.
 const ALLOWED_LAG: Duration = Duration::from_secs(2 * 86_400);
 
-/// Fails if the clock shows a time long before this program was built. Packages and archives keep that time as the
-/// date of the program's file.
+/// Fails if the clock shows a time long before this binary was built. Packages and archives keep that time as the
+/// file's modification time.
 pub fn require_set() -> Result<(), CliError> {
     match std::env::current_exe().and_then(|program| program.metadata()?.modified()) {
         Ok(built) => check(minipod_clock::now(), built),

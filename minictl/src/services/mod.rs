@@ -81,8 +81,9 @@ impl Service {
         mark.missing().map_or(Ok(()), |data| Err(CliError::failed(DataMarker::problem(&data), mark.remedy())))
     }
 
-    /// Starts the service now and at each boot. A running service restarts, so that it reads its options again.
-    /// It gives up data that is missing, so a command that could begin a cluster calls [`Service::require_data`] first.
+    /// Starts the service now and at each boot. A running service restarts, so that it reads its options again. This
+    /// accepts the loss of any missing data, so a command that could create a cluster calls [`Service::require_data`]
+    /// first.
     pub fn start(self) -> Result<(), CliError> {
         let mark = self.data_mark();
         if let Some(data) = mark.missing() {

@@ -1,5 +1,5 @@
-//! Remembers that `init` has begun a new cluster, and has not yet turned its encryption on. Without this file, the next
-//! `init` after a failure could not tell that cluster from an older one, which must stay as it is.
+//! A marker file recording that `minictl init` has created a cluster but not yet enabled network encryption. Without
+//! it, a rerun after a failure could not tell that cluster from an existing one, which must stay unchanged.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -12,7 +12,7 @@ fn path() -> PathBuf {
     Path::new(DIR).join("new-cluster")
 }
 
-/// Call it before the API server makes its store.
+/// Call this before the API server initializes its datastore.
 pub fn begin() -> Result<(), CliError> {
     fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
     fs::write(path(), "`minictl init` has not finished.\n").map_err(CliError::file("write", path()))

@@ -1,5 +1,5 @@
-//! The files with the options of the services, such as `/etc/minipod/apiserver.env`. Each line sets a variable, in the
-//! format of systemd's `EnvironmentFile`.
+//! The files with the options of the services, such as `/etc/minipod/apiserver.env`. Each line sets an environment
+//! variable, in the format of systemd's `EnvironmentFile`.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

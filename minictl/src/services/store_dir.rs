@@ -13,9 +13,10 @@ use crate::console::print_stderr;
 use crate::error::CliError;
 use crate::files::write_private;
 
-/// The directory with the cluster's keys and the logins.
+/// The directory with the cluster's keys and kubeconfigs.
 const KEYS: &str = "pki";
-/// The rest of a store. The log comes first: a server refuses to start without it, instead of working with a part.
+/// The datastore's files. The WAL comes first: without it a server refuses to start, rather than running on partial
+/// data.
 const STORE: [&str; 6] = ["wal", "snap", "member.json", "others.json", "stands-for", "wants-vote"];
 
 /// The data directory.
@@ -38,13 +39,13 @@ impl StoreDir {
         StoreDir(options.get("MINIPOD_DATA_DIR").map_or_else(|| Path::new(DATA_DIR).join("store"), PathBuf::from))
     }
 
-    /// The file with the administrator's login, which the API server writes.
+    /// The admin kubeconfig, which the API server writes.
     pub fn admin_kubeconfig(&self) -> PathBuf {
         self.0.join(KEYS).join("admin.conf")
     }
 
-    /// The file for a login that a join token of an API server gives. The machine's id lies beside it, with which the
-    /// server has used the token.
+    /// The kubeconfig obtained with an API server's join token. The machine id that was used with the token is stored
+    /// next to it.
     pub fn join_kubeconfig(&self) -> PathBuf {
         self.0.join(KEYS).join("join.conf")
     }
@@ -89,7 +90,7 @@ impl StoreDir {
     }
 
     /// Moves the store into a new directory within this one, which may be a mount point. `with_keys` moves the keys and
-    /// the logins too. Tells the user where they are. The server must be stopped.
+    /// the kubeconfigs too. Tells the user where they are. The server must be stopped.
     pub fn set_aside(&self, with_keys: bool) -> Result<(), CliError> {
         let names = STORE.into_iter().chain(with_keys.then_some(KEYS));
         let names: Vec<&str> = names.filter(|name| self.0.join(name).exists()).collect();

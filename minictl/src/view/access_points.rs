@@ -1,4 +1,4 @@
-//! Says how a user reaches a service of a compose file.
+//! Describes the addresses at which users reach the services of a Compose project.
 
 use minipod_api_types::Service;
 use minipod_compose::AccessPoint;

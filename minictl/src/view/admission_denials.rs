@@ -1,5 +1,5 @@
-//! Finds the workloads whose controller an admission policy or a webhook refuses. Only events can tell that, because
-//! the same policy may also refuse each write of the status.
+//! Finds workloads whose controller's writes are denied by an admission policy or webhook. Only events reveal this,
+//! because the same policy may deny status updates too.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use minipod_proto::v1::Event;
 
 use super::columns;
 
-/// A controller repeats a refused write, so an older event is about a refusal that has ended.
+/// Controllers retry denied writes, so an older event means that the denial has stopped.
 const RECENT_MS: i64 = 5 * 60 * 1000;
 
 /// A sentence for each object whose newest event is a recent refusal.

@@ -1,4 +1,4 @@
-//! The tables and sentences of `minictl backup`.
+//! The tables and messages of `minictl backup`.
 
 pub use minipod_proto::data_kinds::scope_option;
 use minipod_proto::data_kinds::{BackupDestination, PlanSpec};
@@ -66,7 +66,7 @@ pub fn counted(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// The command that lets a suspended plan go on.
+/// The command that resumes a suspended BackupPlan.
 pub fn resume_command(plan: &ObjectMeta) -> String {
     format!("minictl backup resume {} {}", plan.name, scope_option(&plan.namespace))
 }
@@ -120,7 +120,7 @@ pub fn verified(found: &VerifiedBackups) -> String {
 
 /// A destination with the sizes of the repositories that the user may see.
 pub struct DestinationRow<'a> {
-    /// For a team it has only its name.
+    /// Only the name is set for users with namespace-level access.
     pub destination: &'a BackupDestination,
     /// `None` if the destination cannot be read.
     pub usage: Option<Vec<destination_usage::Repository>>,
@@ -163,7 +163,7 @@ pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Ta
     table
 }
 
-/// The destinations as the team of a namespace sees them.
+/// The destinations as a user with namespace-level access sees them.
 pub fn shares(rows: &[DestinationRow<'_>], namespace: &str) -> Table {
     let mut table = Table::new(&["NAME", "NAMESPACE", "USED", "LIMIT"]);
     for row in rows {

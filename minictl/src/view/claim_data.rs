@@ -1,4 +1,5 @@
-//! Texts about the data of claims: its place, its size, its copies, and the ways out when its node is lost.
+//! Describes a PVC's data: its location, size and copies, and how to recover it when its node is lost. A *standby copy*
+//! is a replica on a second node, and a *spare* is any other retained copy.
 
 use minipod_proto::claim_data::{Role, Spare, Standby};
 use minipod_proto::v1::{PersistentVolumeClaim, Pod, Time, measured_claims::Claim as Measured};
@@ -92,7 +93,7 @@ fn role(role: Role) -> &'static str {
     }
 }
 
-/// The place of a spare copy and the remedy, if the copy is from a change that a restored store does not know.
+/// The location of a spare copy and what to do about it, if it is newer than the restored datastore.
 pub fn newer_data(claim: &PersistentVolumeClaim, spare: &Spare) -> Option<String> {
     claim.data().is_newer(spare).then(|| {
         format!(
@@ -190,7 +191,7 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
     lines
 }
 
-/// The commands that give a claim its data back without its node.
+/// The commands that recover a PVC's data without its node.
 fn recovery_commands(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<String> {
     let data = claim.data();
     let node = claim.node().unwrap_or_default();
@@ -237,7 +238,7 @@ fn recovery_commands(claim: &PersistentVolumeClaim, state: NodeState, now: Time)
     lines
 }
 
-/// The names of the pods that use a claim. The stand-ins of a stopped workload have the workload's name.
+/// The names of the pods that use a PVC. The placeholder pods of a sleeping workload appear under the workload's name.
 pub fn users(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
     let users = pods.iter().filter(|pod| claims::all_of_pod(pod).contains(claim.name()));
     let name = |pod: &Pod| match templates::workload_of(pod) {

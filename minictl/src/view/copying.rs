@@ -1,10 +1,10 @@
-//! The progress of a move, a backup or a restore as text.
+//! Formats the progress of a volume move, backup or restore.
 
 use std::time::Duration;
 
 use super::{age, text};
 
-/// A shorter measurement of the speed gives a time left that jumps.
+/// With a shorter sample, the estimated time remaining would be erratic.
 const MIN_MEASUREMENT: Duration = Duration::from_secs(1);
 
 /// The bytes that were copied within some time.

@@ -1,11 +1,11 @@
-//! The table and the notes of `minictl logs` about pods that are gone.
+//! The output of `minictl logs` about deleted pods (`GonePod`), whose logs the nodes retain for a while.
 
 use minipod_proto::v1::{GonePod, GonePodList, Time};
 
 use super::age;
 use super::table::Table;
 
-/// So many characters of a uid tell the pods of one name apart.
+/// The length of the uid prefix that distinguishes pods with the same name.
 const UID_CHARS: usize = 8;
 /// A warning names at most this many nodes.
 const NAMED_NODES: usize = 5;
@@ -38,7 +38,7 @@ pub fn table(pods: &[GonePod], now: Time) -> Table {
     table
 }
 
-/// When, where and how a pod has ended.
+/// When, where and how a pod terminated.
 pub fn termination(pod: &GonePod, now: Time) -> String {
     let GonePod { name, node, message, .. } = pod;
     let ago = ended(pod, now);
@@ -58,7 +58,7 @@ pub fn flags_for_failure(pod: &GonePod, container: &str, previous: bool) -> Opti
     Some(format!("-c {}{}", failed.name, if previous { " -p" } else { "" }))
 }
 
-/// The nodes that did not answer a search, with the first one's reason.
+/// The nodes that did not respond to a search, with the first one's reason.
 pub fn unreachable_nodes(list: &GonePodList) -> Option<String> {
     let (first, reason) = list.silent_nodes.first_key_value()?;
     let names: Vec<&str> = list.silent_nodes.keys().take(NAMED_NODES).map(String::as_str).collect();
@@ -101,7 +101,7 @@ pub fn no_results(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str
     }
 }
 
-/// Why the nodes may keep nothing.
+/// Why the nodes may have retained no logs.
 fn limits(list: &GonePodList) -> String {
     let usual = "a healthy pod without any output leaves no logs; a node keeps the others for a day by default, and \
                  only while its disk has room";

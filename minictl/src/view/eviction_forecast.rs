@@ -1,12 +1,12 @@
 //! Predicts for `minictl why` whether and when a pod will be evicted or moved to another node. That can happen if its
-//! node has a NoExecute taint, shuts down, or no longer answers the API servers.
+//! node has a NoExecute taint, shuts down, or is unreachable.
 
 use minipod_proto::node_loss::{self, MOVE_AFTER_GRACE, Stays};
 use minipod_proto::v1::{Node, Pod, Taint, Time};
 use minipod_proto::{Kind, Resource, claims};
 
 /// The prediction as lines of text; empty if nothing will happen. `all` has all nodes of the cluster, because pods move
-/// only while at least half of the nodes answer. `all` is empty if the caller does not know the nodes.
+/// only while at least half of the nodes are reachable. `all` is empty if the caller does not know the nodes.
 pub fn forecast(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
     let eviction = node_loss::eviction(pod, node)
         .map(|(taint, due)| format!("the taint {}:NoExecute of its node ends the pod {}", taint.key, when(due, now)));
@@ -15,7 +15,7 @@ pub fn forecast(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
     eviction.into_iter().chain(loss).map(|line| line + "\n").collect()
 }
 
-/// Whether the pod has its lease only because its claims have standby copies that fail over.
+/// Whether the pod is movable only because its PVCs fail over to replicas on another node (standby copies).
 pub fn waits_for_promotion(pod: &Pod) -> bool {
     let has_shared_claims = pod.spec().additions.as_ref().is_some_and(|additions| additions.shared_claims);
     node_loss::is_movable(pod) && !claims::of_pod(pod).is_empty() && !has_shared_claims

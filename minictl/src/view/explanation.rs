@@ -1,4 +1,5 @@
-//! Formats answers of a scheduler as text and as JSON: why a pod fits on no node, and on which nodes pods would run.
+//! Formats the scheduler's explanations as text and as JSON: why a pod fits on no node, and on which nodes pods would
+//! run.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,9 +14,9 @@ use super::table::Table;
 const MAX_LISTED_NODES: usize = 8;
 /// Maximum number of nodes that are named as examples of a group.
 const MAX_EXAMPLES: usize = 3;
-/// Maximum number of pods that the text names when it says which pods would have to end so that the pod fits.
+/// The maximum number of pods listed as having to be evicted for the pod to fit.
 const MAX_LISTED_PODS: usize = 4;
-/// Maximum number of nodes for which the text says which pods would have to end.
+/// The maximum number of nodes for which such evictions are listed.
 const MAX_REMEDIES: usize = 3;
 
 /// Explains on which nodes a pod fits, and why it does not fit on the other nodes. With `wide`, each node gets its own
@@ -99,8 +100,8 @@ fn missing(node: &NodeVerdict) -> i128 {
     node.shortfalls.iter().map(share).max().unwrap_or(0)
 }
 
-/// Adds the nodes on which the pod would fit after the end of other pods. Nodes on which the scheduler may end these
-/// pods itself come first, then those with the fewest pods to end.
+/// Adds the nodes where the pod would fit if other pods were evicted. Nodes where the scheduler can preempt them come
+/// first, then those with the fewest victims.
 fn list_remedies(out: &mut String, explanation: &Explanation) {
     let with_remedy = explanation.nodes.iter().filter_map(|node| Some((node, node.remedy.as_ref()?)));
     let mut remedies: Vec<(&NodeVerdict, &Remedy)> =

@@ -1,11 +1,11 @@
-//! Formats the steps of a request's way through the gateway, and the entries of an access log.
+//! Formats a request's path through the ingress gateway, and access log entries.
 
 use minipod_proto::v1::{MicroTime, route_explanation::Step};
 use minipod_routing::control::AccessLogEntry;
 
 use super::text;
 
-/// One line for each step, and a last line that names the first wrong step.
+/// One line for each step, and a last line that names the first failing step.
 pub fn steps(steps: &[Step]) -> String {
     let mut lines = String::new();
     for step in steps {

@@ -1,4 +1,5 @@
-//! Describes the release of a guarded Deployment.
+//! Describes a guarded rollout: a Deployment update that observes each new pod and rolls back on failure. Its *sources*
+//! are the ConfigMaps and Secrets that are versioned with the pod template.
 
 use minipod_api_types::rollout_sources::{self, SourceName, SourceTable};
 use minipod_api_types::{Deployment, DeploymentCondition};
@@ -11,7 +12,7 @@ fn condition(deployment: &Object, kind: &str) -> Option<DeploymentCondition> {
     Deployment::of(deployment).status.conditions.into_iter().find(|condition| condition.r#type == kind)
 }
 
-/// The resourceVersions of the ConfigMaps and Secrets that the controller has seen. A missing one has an empty text.
+/// The resourceVersions of the ConfigMaps and Secrets that the controller has seen. A missing one has an empty string.
 pub fn seen_sources(deployment: &Object) -> SourceTable {
     let settled = condition(deployment, rollout_sources::CONDITION);
     settled.map(|settled| SourceTable::parse(&settled.message)).unwrap_or_default()
@@ -26,18 +27,18 @@ pub fn has_seen(deployment: &Object, source: &Object) -> bool {
     seen_sources(deployment).0.get(&name).is_none_or(|seen| number(seen) >= number(&source.meta().resource_version))
 }
 
-/// Whether the controller waits for further changes. The rest of the status is then about the earlier release.
+/// Whether the controller waits for further changes. The rest of the status is then about the previous rollout.
 pub fn awaits_changes(deployment: &Object) -> bool {
     condition(deployment, rollout_sources::CONDITION).is_some_and(|settled| settled.status == "False")
 }
 
-/// Why the release has failed, where the pods are now, and what to do. `None` unless it has failed.
+/// Why the rollout has failed, where the pods are now, and what to do. `None` unless it has failed.
 pub fn failure(deployment: &Object) -> Option<String> {
     let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed())?;
     Some(condition(deployment, releases::CONDITION).map_or(verdict.cause, |released| released.message))
 }
 
-/// Whether a guarded Deployment has no verdict on its present revision yet.
+/// Whether the guarded rollout of the current revision has neither succeeded nor failed yet.
 pub fn is_undecided(deployment: &ObjectMeta) -> bool {
     releases::is_guarded(deployment)
         && ReleaseVerdict::of(deployment).is_none_or(|verdict| verdict.phase == ReleasePhase::Watching)

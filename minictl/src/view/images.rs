@@ -1,4 +1,5 @@
-//! The copies of the images that belong to the cluster, and what follows from them for pods and nodes.
+//! Describes the replicas of cluster images (uploaded with `minictl image load`), and how missing ones affect pods and
+//! nodes.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use super::table::Table;
 use super::text::size;
 use crate::container_states::waiting_state;
 
-/// The reasons of a container whose node has tried in vain to get the image.
+/// The waiting reasons that indicate a failed image pull.
 const FAILED_PULL: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull"];
 
 /// Twelve hexadecimal digits are enough to tell images apart.
@@ -59,7 +60,7 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
     let name = &image.spec.image;
     let reason = &image.false_condition(AVAILABLE)?.message;
 
-    // The removal of the name would also end a current version that is whole.
+    // Removing the image by name would also delete an intact current version.
     let lost = image.status.versions.iter().find(|version| version.nodes.is_empty()).map(|version| &version.id);
     let removal = lost.map(|id| format!(". To give it up: minictl image rm {id}")).unwrap_or_default();
     let reason = reason.trim_end_matches("; load the image again, or restore a backup");

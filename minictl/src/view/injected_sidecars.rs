@@ -1,5 +1,5 @@
-//! The helpers of a pod, for `describe` and `why`. During a release a pod has several versions of a helper, and the
-//! container's status shows only one of them.
+//! Describes a pod's injected sidecars (`PodHelper`) for `describe` and `why`. During a rollout a pod has several
+//! versions of a sidecar, but the container status shows only one.
 
 use minipod_proto::Resource;
 use minipod_proto::container_id::run_of;
@@ -8,7 +8,7 @@ use minipod_proto::v1::{ContainerStatus, Pod, PodHelper};
 
 use super::sidecar::in_namespace;
 
-/// The version that a container's status describes. `None` if the container is no helper.
+/// The version that a container's status describes. `None` if the container is not an injected sidecar.
 pub fn shown_version<'a>(pod: &'a Pod, status: &ContainerStatus) -> Option<&'a PodHelper> {
     let spec = pod.spec();
     run_of(pod, status).and_then(|(run_name, _)| spec.helper_run_as(run_name)).or_else(|| spec.helper(&status.name))
@@ -24,7 +24,7 @@ pub fn title(helper: &PodHelper) -> String {
     format!("helper {} ({})", helper.name(), origin(helper))
 }
 
-/// The command that explains the release of a helper.
+/// The command that explains a sidecar's rollout.
 pub fn why_command(pod: &Pod, helper: &PodHelper) -> String {
     let namespace = if helper.source.starts_with("Sidecar/") { pod.namespace() } else { "" };
     format!("minictl why {}", in_namespace(&helper.source.to_ascii_lowercase(), namespace))
@@ -56,7 +56,7 @@ pub fn incoming(pod: &Pod) -> impl Iterator<Item = &PodHelper> {
     })
 }
 
-/// The part that a version has in a hand-over. `None` if it is the only version of its helper, and stays.
+/// A version's role while one version replaces another. `None` if it is the only version and is not being removed.
 pub fn handover(pod: &Pod, helper: &PodHelper) -> Option<String> {
     let other = |role| pod.spec().helper_from(&helper.source, role);
     Some(match (helper.role(), other(Role::Current)) {
@@ -75,7 +75,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::view::{describe, why};
 
-    /// A running pod whose helper `proxy` has revision 1. The node cannot pull the image of revision 2.
+    /// A running pod whose injected sidecar `proxy` has revision 1. The node cannot pull the image of revision 2.
     pub fn pod_in_handover() -> Pod {
         let running = |name: &str| {
             let id = format!("minipod://u/{name}/0");

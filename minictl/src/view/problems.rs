@@ -1,4 +1,4 @@
-//! The list of problems, as a text for people and as data for programs.
+//! Formats the output of `minictl problems`, in human-readable and machine-readable form.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const INDENT: &str = "  ";
 
 /// The object of a problem, such as `deployment shop/web`.
 pub fn subject(problem: &Problem) -> String {
-    // A team gets the problem of a node with the namespace of its pods, which is not that of the node.
+    // For a namespace's users, a node problem carries the namespace of the affected pods.
     let namespace = if problem.affected_pods.is_empty() { problem.namespace.as_str() } else { "" };
     let slash = if namespace.is_empty() { "" } else { "/" };
     let subject = format!("{} {namespace}{slash}{}", problem.object_kind.to_lowercase(), problem.name);
@@ -26,7 +26,7 @@ pub fn is_all_clear(list: &ProblemList) -> bool {
 
 /// The list for a terminal. `namespace` is that of the request, or empty.
 pub fn render(list: &ProblemList, namespace: &str) -> String {
-    // The doubts come first, because `--watch` cuts the text at the end of the screen.
+    // The caveats come first, because `--watch` cuts the text at the end of the screen.
     let doubts = list.doubts.iter().map(|doubt| wrap(&format!("This list may be old or incomplete: {doubt}."), ""));
     let now = list.now.unwrap_or_default();
     let mut blocks: Vec<String> = doubts.chain(list.problems.iter().map(|problem| block(problem, now))).collect();
@@ -53,7 +53,7 @@ fn block(problem: &Problem, now: Time) -> String {
     format!("{title}{}{INDENT}$ {}\n", wrap(&problem.cause, INDENT), text::line(&problem.command))
 }
 
-/// Breaks a text between its words, and makes control characters visible. A word is never broken.
+/// Word-wraps a string, and escapes control characters. Words are never split.
 fn wrap(sentence: &str, indent: &str) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in text::line(sentence).split_whitespace() {

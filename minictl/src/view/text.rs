@@ -45,15 +45,15 @@ fn is_dangerous(c: char) -> bool {
 const MAX_PARAMETERS: usize = 32;
 
 /// Filters a log for a terminal. Colours (SGR, `ESC [ … m`), line breaks, tabs and carriage returns pass, and all other
-/// control characters become visible. The log may arrive in pieces of any size. Invalid UTF-8 passes unchanged.
+/// control characters become visible. The log may arrive in chunks of any size. Invalid UTF-8 passes unchanged.
 #[derive(Debug, Default)]
 pub struct LogFilter {
-    /// The beginning of a sequence that the next piece may complete.
+    /// The beginning of a sequence that the next chunk may complete.
     pending: Vec<u8>,
 }
 
 impl LogFilter {
-    /// Filters the next piece.
+    /// Filters the next chunk.
     pub fn push(&mut self, piece: &[u8]) -> Vec<u8> {
         let mut input = std::mem::take(&mut self.pending);
         input.extend_from_slice(piece);

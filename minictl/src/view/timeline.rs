@@ -31,8 +31,8 @@ impl Row {
     }
 }
 
-/// The stages of a pod in their order, including the stages that have not begun yet. For a pod that has ended, those
-/// are left out.
+/// The stages of a pod in their order, including the stages that have not begun yet. For a pod that has terminated,
+/// those are left out.
 pub fn rows(pod: &Pod, recorded: &Timeline) -> Vec<Row> {
     let accepted = pod.meta().creation_timestamp;
     let mut committed = Row::done("committed", accepted, recorded.committed);
@@ -44,7 +44,7 @@ pub fn rows(pod: &Pod, recorded: &Timeline) -> Vec<Row> {
     for (kind, container) in node_stages(pod) {
         let row = match recorded.stages.iter().find(|stage| stage.kind() == kind && stage.container == container) {
             Some(stage) => recorded_row(stage),
-            // This version of a helper came after the pod's creation, so it is no part of the pod's start.
+            // This sidecar version was injected after the pod's creation, so it is not part of the startup.
             None if pod.spec().helper(container).is_some_and(|helper| helper.run_name != container) => continue,
             None if !recorded.stages.is_empty() => Row::default(),
             None => row_of_status(pod, kind, container),
@@ -227,7 +227,7 @@ pub fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
     format!("{heading}\n{}", table.render(true))
 }
 
-/// The stages for the page. A running stage lasts until `now`.
+/// The stages for the dashboard. A running stage lasts until `now`.
 pub fn stages(pod: &Pod, rows: Vec<Row>, now: Time) -> Vec<StartStage> {
     let accepted = pod.meta().creation_timestamp;
     let stages = rows.into_iter().map(|row| StartStage {

@@ -12,9 +12,9 @@ use super::table::Table;
 pub enum Order {
     /// By name.
     Name,
-    /// By the use of CPU.
+    /// By CPU usage.
     Cpu,
-    /// By the use of memory.
+    /// By memory usage.
     Memory,
 }
 

@@ -14,8 +14,8 @@ use crate::container_states::waiting_state;
 /// Maximum number of events that are shown, the newest first.
 const EVENTS: usize = 10;
 
-/// Explains the state of a pod. `reasons` is the scheduler's present answer if the pod has no node, and otherwise the
-/// text of [`node_problems`]. If the scheduler has not answered, the explanation uses the last message that the
+/// Explains the state of a pod. `reasons` is the scheduler's current explanation if the pod has no node, and otherwise
+/// the text of [`node_problems`]. If the scheduler has not responded, the explanation uses the last message that the
 /// scheduler wrote into the pod's status.
 pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> String {
     let mut out = String::new();
@@ -67,7 +67,7 @@ pub fn first_problem(pod: &Pod) -> Option<String> {
     let reason = of_container.or(of_pod).unwrap_or_else(|| [summary(pod).status, status.message.clone()].join(" "));
     match pod.phase() {
         Phase::Succeeded => None,
-        // The signal of a deletion makes most programs fail.
+        // Most programs exit with an error on the termination signal.
         _ if pod.is_terminating() => Some("is ending".to_owned()),
         Phase::Failed => Some(format!("has failed: {reason}")),
         _ if pod.condition_true("Ready") => None,
@@ -107,7 +107,7 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
         && !node.is_ready()
         && !minipod_proto::node_loss::is_shut_down(node)
     {
-        // A node that was not ready before it became silent keeps its reason.
+        // A node that was not ready before it became unreachable keeps its reason.
         line(&mut out, 1, "that is what it said last: it is silent now");
     }
 
@@ -270,7 +270,7 @@ fn conditions(out: &mut String, pod: &Pod, now: Time) {
     }
 }
 
-/// Adds a resize that waits for room, or that the node has not completed.
+/// Adds a resize that waits for capacity, or that the node has not completed.
 fn unfinished_resize(out: &mut String, pod: &Pod, now: Time) {
     for (kind, state) in [(resize::PENDING, "pending"), (resize::IN_PROGRESS, "in progress")] {
         if let Some(condition) = pod.condition(kind).filter(|condition| condition.status == "True") {

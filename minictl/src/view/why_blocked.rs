@@ -1,5 +1,5 @@
-//! `minictl why` for an object that waits for a user: a deletion that does not end, writes that a controller holds
-//! back, and a StatefulSet whose update stands still.
+//! `minictl why` for objects that need the user's intervention: a stuck deletion, throttled controller writes, and a
+//! stalled StatefulSet update.
 
 use minipod_api_types::{PodManagementPolicy, StatefulSet, StatusCondition, UpdateStrategyType, inactive};
 use minipod_proto::v1::{Event, Object, PersistentVolumeClaim, Pod, object};
@@ -79,8 +79,8 @@ pub fn add_to(lines: &mut Vec<String>, object: &Object, pods: &[Pod], events: &[
     lines.splice(end..end, more);
 }
 
-/// The warning about held writes, unless the controller has succeeded since. Events have whole seconds, so the warning
-/// may be as old as the event of the last attempt.
+/// The warning about throttled writes, unless the controller has succeeded since. Events have whole seconds, so the
+/// warning may be as old as the event of the last attempt.
 fn held_back(events: &[Event]) -> Option<&str> {
     let seen = |event: &Event| columns::last_seen(event).map(|time| time.seconds);
     let warning = events.iter().filter(|event| event.reason == HELD_BACK).max_by_key(|event| seen(event))?;

@@ -1,4 +1,4 @@
-//! The lines of `minictl why` about the unfinished moves, restores and backups of a claim.
+//! The lines of `minictl why` about the unfinished moves, restores and backups of a PVC.
 
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupPlan, Phase, VolumeMove, VolumeRestore};

@@ -1,12 +1,12 @@
-//! Texts about the places of pods and their data, for `minictl why` and `minictl check`: lost volume claims, and
-//! replicas that all run on one node.
+//! Messages about the placement of pods and their data, for `minictl why` and `minictl check`: lost PVCs, and replicas
+//! that all run on one node.
 
 use minipod_proto::claims::{self, Directory};
 use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource, scheduling};
 
-/// Explains the lost claims of a pod, with the two ways out. Empty if no claim is lost. `all` has claims of the pod's
-/// namespace.
+/// Explains the lost claims of a pod, with the two recovery options. Empty if no claim is lost. `all` has claims of the
+/// pod's namespace.
 pub fn lost_claims(pod: &Pod, all: &[PersistentVolumeClaim]) -> String {
     let own = claims::all_of_pod(pod);
     let lost = all.iter().filter(|claim| claim.is_lost() && claim.node().is_some() && own.contains(claim.name()));
@@ -45,7 +45,7 @@ pub fn directory(claim: &PersistentVolumeClaim) -> String {
     }
 }
 
-/// The node of these replicas, if there are several, all on one node. Pods that have ended or are ending do not count.
+/// The node of these replicas, if there are several, all on one node. Terminated and terminating pods do not count.
 /// `None` also for pods that share a volume claim, because they must be together.
 pub fn only_node<'a>(pods: &[&'a Pod]) -> Option<&'a str> {
     let live = live(pods);

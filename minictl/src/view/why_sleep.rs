@@ -1,4 +1,4 @@
-//! `minictl why` for a workload that can sleep, for its Services and for its pods.
+//! `minictl why` for a workload that sleeps (scales to zero or freezes) when idle, and for its Services and pods.
 
 use minipod_columns::sleep::in_brief;
 use minipod_proto::sleep::{CannotWake, DeniedWake, Depth, FAILED, Hold, Obstacle, POD_CONDITION, Sleeping, State};
@@ -42,7 +42,7 @@ fn state(sleeping: &Sleeping, now: Time) -> String {
     }
 }
 
-/// Says which clients keep some pods awake. `answers` has each pod's name with the answer of its node.
+/// Says which clients keep some pods awake. `answers` has each pod's name with its node's usage report.
 pub fn of_use(answers: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for (pod, answer) in answers {
@@ -87,7 +87,7 @@ fn span(ms: u64) -> String {
     age::human((ms / 1_000).try_into().unwrap_or(i64::MAX))
 }
 
-/// The line for a pod that rests, or has rested.
+/// The line for a pod that is or was idle.
 pub fn of_pod(pod: &Pod, now: Time) -> Option<String> {
     let condition = pod.condition(POD_CONDITION)?;
     let age = age::since(condition.last_transition_time, now);
@@ -101,7 +101,7 @@ pub fn of_pod(pod: &Pod, now: Time) -> Option<String> {
     }
 }
 
-/// The reason for which the node of a pod cannot let it rest.
+/// Why the node cannot put the pod to sleep.
 pub fn failure(pod: &Pod) -> Option<String> {
     let condition = pod.condition(POD_CONDITION).filter(|it| it.reason == FAILED)?;
     Some(format!("the node {} cannot let pods sleep: {}", pod.node_name()?, condition.message))

@@ -20,7 +20,7 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
     let subject = format!("{} {}", kind.name().to_ascii_lowercase(), object.key());
     let mut lines = vec![format!("{subject}: {}", state(kind, object, pods))];
 
-    // The pods of a wake are no update.
+    // Pods that start because the workload is waking up are not a rollout.
     let sleep = Sleeping::of(&object.to_json()["status"]).map(|sleeping| sleeping.state);
     let wakes = sleep.is_some_and(|state| state.is_down() || state == State::Woken);
     if matches!(kind, Kind::Deployment | Kind::StatefulSet | Kind::DaemonSet) && !wakes {

@@ -1,4 +1,4 @@
-//! Runs the real program beside a fake API server.
+//! Test helpers that run the real minictl binary against a fake API server.
 
 // Each test program uses only some of these functions. The compiler would warn about the others.
 #![allow(dead_code)]

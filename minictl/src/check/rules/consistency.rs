@@ -1,5 +1,5 @@
-//! Compares the copies of the data: the members of the store with each other, and the API servers' caches with the
-//! store. Also reports damaged objects, members that do not answer, and alarms of members.
+//! A rule of `minictl check`: compares the datastore's members with each other, and the API servers' caches with the
+//! datastore. Also reports corrupt objects, unresponsive members, and their etcd alarms.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::check::finding::Confirmation::{Lasting, Once, Twice};
 use crate::check::finding::Invariant::{Bounded, Converged, Durable};
 use crate::check::finding::{CoverageGap, Evaluation, Finding, Source};
 
-pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
+pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
     for (kind, key, why) in &facts.store.damaged {
         out.findings.push(Finding::new(Durable, Once, format!("the stored {kind} {key} cannot be decoded: {why}")));
     }
@@ -40,7 +40,7 @@ fn gap(source: Source, text: String, is_transient: bool) -> CoverageGap {
 }
 
 /// Compares an API server's list with the store. The list was made after the store was read, so it may have newer
-/// revisions and new objects. It may also lack an object that was deleted in between. The next look clears that
+/// revisions and new objects. It may also lack an object that was deleted in between. The next pass clears that
 /// finding, because the store then lacks the object too.
 fn check_list(store: &StoreSnapshot, server: &str, listed: &ListedRevisions, out: &mut Vec<Finding>) {
     let nodes = store.nodes.values().map(|node| ((Kind::Node, node.key()), node.revision()));

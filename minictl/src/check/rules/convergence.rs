@@ -1,5 +1,5 @@
-//! Finds work that the cluster should have done by now, and nodes that are silent, not ready or under pressure. A pod
-//! that fits on no node, keeps failing or has finished is not a finding.
+//! A rule of `minictl check`: finds work that the cluster should have done by now, and nodes that are unreachable, not
+//! ready or under pressure. A pod that fits on no node, keeps failing or has finished is not a finding.
 
 use minipod_proto::helpers::Role;
 use minipod_proto::node_loss::is_marked_silent;
@@ -12,7 +12,7 @@ use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Bounded, Converged};
 use crate::view::injected_sidecars::origin;
 
-pub(super) fn judge(store: &StoreSnapshot, out: &mut Vec<Finding>) {
+pub(super) fn evaluate(store: &StoreSnapshot, out: &mut Vec<Finding>) {
     for node in store.nodes.values() {
         check_node(node, out);
     }
@@ -27,7 +27,7 @@ pub(super) fn judge(store: &StoreSnapshot, out: &mut Vec<Finding>) {
 fn check_node(node: &Node, out: &mut Vec<Finding>) {
     let name = node.name();
     if is_marked_silent(node) {
-        // Two looks are enough, because the API server has already waited for the node's grace period.
+        // Two passes are enough, because the API server has already waited for the node's grace period.
         out.push(Finding::new(Converged, Twice, format!("node {name} is silent")));
         return;
     }
@@ -48,7 +48,7 @@ fn problem_of(pod: &Pod, store: &StoreSnapshot) -> Option<String> {
     let meta = pod.meta();
     if let Some(deadline) = meta.deletion_timestamp {
         // Only the owner of a finalizer can remove it, so an object with a finalizer may stay. But the node must still
-        // end the pod's containers.
+        // stop the pod's containers.
         let is_held = !meta.finalizers.is_empty() && (pod.is_terminal() || pod.node_name().is_none());
         let is_late = !is_held && deadline.unix_ms() < store.now_ms;
         return is_late.then(|| format!("is not gone, although the grace period of its deletion ended at {deadline}"));
@@ -76,7 +76,7 @@ fn problem_of(pod: &Pod, store: &StoreSnapshot) -> Option<String> {
     }
 }
 
-/// A predecessor may run for any time, because it serves until the next version works.
+/// A sidecar's previous version may run indefinitely, because it serves until the new one works.
 fn sidecar_problem(pod: &Pod, helper: &PodHelper, now_ms: i64) -> Option<String> {
     let title = || format!("container {} ({})", helper.name(), origin(helper));
     if pod.status().of_helper(helper).is_none() {

@@ -1,4 +1,5 @@
-//! Finds things that exist twice in the cluster: instances of a pod or a helper, addresses, and ranges of addresses.
+//! A rule of `minictl check`: finds duplicate instances of pods and injected sidecars, and duplicate IP addresses and
+//! CIDRs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use crate::container_states::{is_running, statuses};
 /// A pod or node that holds something that should be unique: the node's name, and a description for messages.
 type Holder<'a> = (&'a str, String);
 
-pub(super) fn judge(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+pub(super) fn evaluate(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     instances(facts, pods, out);
     injected_sidecars(facts, pods, out);
     addresses(facts, pods, out);
@@ -56,7 +57,8 @@ fn instances(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     }
 }
 
-/// Finds helpers that run beside their predecessor without `Overlap`. The ledger has room for only one of the two.
+/// Finds injected sidecars that run alongside their previous version without `Overlap`. Resources are reserved for only
+/// one.
 fn injected_sidecars(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     for (node, remains) in all_pod_resources(facts) {
         let Some(pod) = pods.get(remains.uid.as_str()) else { continue };

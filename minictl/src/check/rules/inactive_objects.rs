@@ -1,4 +1,5 @@
-//! Finds the objects that an earlier version has stored without effect.
+//! A rule of `minictl check`: warns about inactive legacy objects. An earlier version stored them without acting on
+//! them, and they take effect only when a client writes them again.
 
 use minipod_api_types::inactive::InactiveFeature;
 use minipod_identity::rbac::{ClusterRole, policy::impersonation};
@@ -7,7 +8,7 @@ use minipod_proto::{Kind, names, releases, v1::Object};
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{Evaluation, LISTED_KINDS};
 
-pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
+pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
     for &(kind, _) in LISTED_KINDS {
         out.warnings.extend(facts.objects_of(kind).iter().filter_map(|object| warning(kind, object)));
     }
@@ -63,7 +64,7 @@ mod tests {
         for &kind in kinds {
             facts.objects.insert(kind, Ok(objects(kind).into_iter().map(Into::into).collect()));
         }
-        judge(&facts, &mut out);
+        evaluate(&facts, &mut out);
         out.warnings
     }
 
@@ -178,7 +179,7 @@ mod tests {
             let mut facts = ClusterState::default();
             facts.objects.insert(kind, Ok(vec![stored, written]));
             let mut out = Evaluation::default();
-            judge(&facts, &mut out);
+            evaluate(&facts, &mut out);
             assert_eq!(out.warnings.len(), count, "{fields}: {:?}", out.warnings);
         }
     }

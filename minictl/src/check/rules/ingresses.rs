@@ -1,4 +1,4 @@
-//! Finds the Ingresses with annotations that an earlier version has stored without effect.
+//! A rule of `minictl check`: finds the Ingresses with annotations that an earlier version has stored without effect.
 
 use minipod_apiserver_ingress::ingress::{self, Ingress};
 use minipod_apiserver_ingress::note::AWAITS_WRITE;
@@ -7,7 +7,7 @@ use minipod_proto::Kind;
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::Evaluation;
 
-pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
+pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
     let classes = ingress::classes(facts.objects_of(Kind::IngressClass));
     for object in facts.objects_of(Kind::Ingress).iter().filter(|it| classes.serves(ingress::class(it).as_deref())) {
         let name = &object.meta().name;

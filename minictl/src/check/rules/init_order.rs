@@ -1,5 +1,5 @@
-//! Checks the order of init containers, in the pods' statuses and in the kernel. A sidecar may restart at any time, so
-//! only its first run has to follow the order.
+//! A rule of `minictl check`: verifies the order of init containers, in the pods' statuses and in the kernel. A sidecar
+//! may restart at any time, so only its first run has to follow the order.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, ContainerStatus, Pod, PodRemains};
@@ -10,7 +10,7 @@ use crate::check::finding::Invariant::InitOrder;
 use crate::check::finding::{Confirmation, Finding};
 use crate::container_states::{is_running, status_of, terminated_state};
 
-pub(super) fn judge(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+pub(super) fn evaluate(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     for pod in facts.store.pods.iter().filter(|pod| !pod.spec().init_containers.is_empty()) {
         let finding = |problem| Finding::new(InitOrder, Confirmation::Twice, format!("pod {}: {problem}", pod.key()));
         out.extend(pairs(pod).filter_map(|(earlier, later)| in_status(pod, earlier, later)).map(finding));
@@ -35,7 +35,8 @@ fn pairs(pod: &Pod) -> impl Iterator<Item = (&Container, &Container)> {
     all.filter(move |(earlier, later)| is_ordered(pod, earlier) && is_ordered(pod, later))
 }
 
-/// Whether a container has a place in the order. A helper has one only if the app has waited for this very version.
+/// Whether the start order applies to a container. It applies to an injected sidecar only if the app waited for this
+/// exact version.
 fn is_ordered(pod: &Pod, container: &Container) -> bool {
     let mut versions = pod.spec().helpers.iter().filter(|helper| helper.name() == container.name);
     versions.all(|helper| {
@@ -49,7 +50,7 @@ fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String
     let first = status_of(pod, &earlier.name)?;
     let second = status_of(pod, &later.name)?;
 
-    // In a new sandbox the init containers run again, so the status of an ended container may be from the previous
+    // In a new sandbox the init containers run again, so the status of a terminated container may be from the previous
     // sandbox. The two statuses are known to be from the same sandbox if neither container has restarted, or if the
     // later container runs now.
     let are_first_runs = first.restart_count == 0 && second.restart_count == 0;
@@ -68,8 +69,8 @@ fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String
             .finished_at
             .is_some_and(|finished| started_ms < finished.unix_ms())
             .then(|| format!("container {next} started before the init container {name} had ended")),
-        // The later container may have ended in the previous sandbox, while the init container has yet to finish in the
-        // new one.
+        // The later container may have terminated in the previous sandbox, while the init container has yet to finish
+        // in the new one.
         None if !is_running(second) => None,
         _ => Some(format!("container {next} has started, although the init container {name} has not succeeded")),
     }

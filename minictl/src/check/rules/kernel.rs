@@ -1,5 +1,5 @@
-//! Compares what each node's kernel and disk have with the pods in the store. Also checks the agents' use of memory and
-//! file descriptors.
+//! A rule of `minictl check`: compares the processes, mounts and files on each node (`PodRemains`) with the pods in the
+//! datastore. Also checks the agents' memory and file descriptor usage.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -23,7 +23,7 @@ const DESCRIPTORS_PER_POD: u64 = 16;
 const MEMORY_BYTES: u64 = 1 << 30;
 const MEMORY_BYTES_PER_POD: u64 = 1 << 20;
 
-pub(super) fn judge(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+pub(super) fn evaluate(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let mut on_nodes = HashMap::new();
     for (node, remains) in all_pod_resources(facts) {
         on_nodes.insert((node, remains.uid.as_str()), remains);
@@ -44,12 +44,12 @@ pub(super) fn judge(facts: &ClusterState, pods: &ByUid<'_>, out: &mut Vec<Findin
 }
 
 /// A finding with the leftovers (processes, mounts, directories, …) of a pod that is deleted, is not bound to this node
-/// or has ended. `None` if there are no leftovers.
+/// or has terminated. `None` if there are no leftovers.
 fn orphans(node: &str, remains: &PodRemains, pod: Option<&Pod>) -> Option<Finding> {
     let mut things = runtime_resources(remains);
     let is_here = pod.filter(|pod| pod.node_name() == Some(node));
     let why = match (pod, is_here) {
-        // A pod that has ended may keep its run directory and its logs.
+        // A pod that has terminated may keep its run directory and its logs.
         (_, Some(pod)) if pod.is_terminal() && !statuses(pod).any(is_running) => "has ended",
         (_, Some(_)) => return None,
         (Some(_), None) => "is not bound to this node",
@@ -82,7 +82,7 @@ fn runtime_resources(remains: &PodRemains) -> Vec<String> {
     things
 }
 
-/// Compares the status of a pod that has not ended with its node's kernel.
+/// Compares the status of a pod that has not terminated with its node's kernel.
 fn check_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>) {
     let mut found = |invariant, problem: String| {
         let text = format!("pod {} (uid {}) on node {node}: {problem}", pod.key(), pod.uid());
@@ -139,7 +139,7 @@ fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
 
     let mut runs = BTreeMap::new();
     for status in statuses(pod) {
-        // Each version of a helper has its own name on the node, and counts its runs from 0.
+        // Each version of an injected sidecar has its own name on the node, and counts its runs from 0.
         let is_helper = pod.spec().helpers.iter().any(|helper| helper.name() == status.name);
         let run = if is_helper { run_of(pod, status) } else { Some((status.name.as_str(), status.restart_count)) };
         runs.extend(run.map(|run| (run, state(is_running(status), terminated_state(status).is_some()))));
@@ -153,7 +153,7 @@ fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
     runs
 }
 
-/// Whether the pod's spec has a container, or a version of a helper, with this name on the node.
+/// Whether the pod's spec has a container, or a version of an injected sidecar, with this name on the node.
 fn may_run(pod: &Pod, name: &str) -> bool {
     let spec = pod.spec();
     let is_own = spec.container(name).is_some() && spec.helper(name).is_none();

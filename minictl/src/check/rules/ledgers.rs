@@ -1,5 +1,6 @@
-//! Compares each node's ledger with the requests and host ports of the node's pods. All facts are from one revision, so
-//! one look proves a finding. This module adds up the requests itself, without the API server's code for ledgers.
+//! A rule of `minictl check`: compares each node's resource ledger (the stored record of its capacity and usage) with
+//! its pods' requests and host ports. All data is from one revision, so one pass confirms a finding. The sums are
+//! computed independently of the API server's ledger code.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ type Amounts = BTreeMap<String, i64>;
 /// A host port: its number, protocol and address, and the uid of its pod.
 type Port<'a> = (i32, &'a str, &'a str, &'a str);
 
-pub(super) fn judge(store: &StoreSnapshot, out: &mut Vec<Finding>) {
+pub(super) fn evaluate(store: &StoreSnapshot, out: &mut Vec<Finding>) {
     let names = store.nodes.keys().chain(store.ledgers.keys());
     let mut pods_of: BTreeMap<&str, Vec<&Pod>> = names.map(|name| (name.as_str(), Vec::new())).collect();
     for pod in store.pods.iter().filter(|pod| !pod.is_terminal()) {

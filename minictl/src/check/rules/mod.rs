@@ -1,4 +1,5 @@
-//! The rules. They are pure functions from facts to findings, and their time grows with the number of pods and nodes.
+//! The rules of `minictl check`: pure functions from the cluster's state to findings. Their running time grows with the
+//! number of pods and nodes.
 
 mod consistency;
 mod convergence;
@@ -45,21 +46,21 @@ pub fn evaluate(facts: &ClusterState) -> Evaluation {
     let mut out = Evaluation::default();
     let pods: ByUid<'_> = facts.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
 
-    // The text shows only the first warnings, so the faults come before the advice.
-    problems::judge(facts, &mut out);
-    consistency::judge(facts, &mut out);
-    settings::judge(&facts.store, &mut out);
-    network::judge(&facts.store, &mut out);
-    ledgers::judge(&facts.store, &mut out.findings);
-    services::judge(facts, &mut out);
-    convergence::judge(&facts.store, &mut out.findings);
-    init_order::judge(facts, &pods, &mut out.findings);
-    inactive_objects::judge(facts, &mut out);
-    ingresses::judge(facts, &mut out);
-    protection::judge(facts, &mut out);
-    kernel::judge(facts, &pods, &mut out.findings);
-    duplicates::judge(facts, &pods, &mut out.findings);
-    placement::judge(facts, &mut out);
+    // The text report shows only the first warnings, so failures come before advice.
+    problems::evaluate(facts, &mut out);
+    consistency::evaluate(facts, &mut out);
+    settings::evaluate(&facts.store, &mut out);
+    network::evaluate(&facts.store, &mut out);
+    ledgers::evaluate(&facts.store, &mut out.findings);
+    services::evaluate(facts, &mut out);
+    convergence::evaluate(&facts.store, &mut out.findings);
+    init_order::evaluate(facts, &pods, &mut out.findings);
+    inactive_objects::evaluate(facts, &mut out);
+    ingresses::evaluate(facts, &mut out);
+    protection::evaluate(facts, &mut out);
+    kernel::evaluate(facts, &pods, &mut out.findings);
+    duplicates::evaluate(facts, &pods, &mut out.findings);
+    placement::evaluate(facts, &mut out);
     out.warnings.extend(facts.missing_params.iter().map(|(need, lack)| need.warning(*lack)));
 
     let events = facts.objects_of(Kind::Event).iter().filter_map(|listed| match &listed.kind {

@@ -1,4 +1,4 @@
-//! Names the paths between nodes that are broken, or not direct and encrypted.
+//! A rule of `minictl check`: reports network paths between nodes that are broken, relayed or unencrypted.
 
 use crate::check::cluster_state::StoreSnapshot;
 use crate::check::finding::Confirmation::Probed;
@@ -6,7 +6,7 @@ use crate::check::finding::Invariant::Network;
 use crate::check::finding::{Evaluation, Finding};
 use crate::view::network::{NetworkFinding, NetworkReports, Severity};
 
-pub(super) fn judge(store: &StoreSnapshot, out: &mut Evaluation) {
+pub(super) fn evaluate(store: &StoreSnapshot, out: &mut Evaluation) {
     for NetworkFinding { weight, id, text } in NetworkReports::new(store.nodes.values()).remarks() {
         match weight {
             Severity::Fault => out.findings.push(Finding { id, ..Finding::new(Network, Probed, text) }),
@@ -26,7 +26,7 @@ mod tests {
     fn evaluated(cluster: &str) -> Evaluation {
         let nodes = nodes(cluster).into_iter().map(|node| (node.name().to_owned(), node)).collect();
         let mut out = Evaluation::default();
-        judge(&StoreSnapshot { nodes, ..StoreSnapshot::default() }, &mut out);
+        evaluate(&StoreSnapshot { nodes, ..StoreSnapshot::default() }, &mut out);
         out
     }
 

@@ -1,4 +1,4 @@
-//! Finds lost volume claims, and warns of workloads whose replicas all run on one node.
+//! A rule of `minictl check`: finds lost PVCs, and warns about workloads whose replicas all run on one node.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{Confirmation, Evaluation, Finding, Invariant};
 use crate::view::why_placement;
 
-pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
+pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
     for claim in facts.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
         if let Some(node) = claim.node().filter(|_| claim.is_lost()) {
             let text = format!("{}; minictl why POD says what to do", claims::lost(&claim.key(), node));
@@ -78,7 +78,7 @@ mod tests {
         facts.objects.insert(Kind::PersistentVolumeClaim, Ok(vec![bound.into(), lost.into()]));
 
         let mut out = Evaluation::default();
-        judge(&facts, &mut out);
+        evaluate(&facts, &mut out);
         let [finding] = &out.findings[..] else { panic!("{:?}", out.findings) };
         assert!(finding.invariant == Invariant::Volumes && finding.text.contains("\"data\" is Lost"), "{finding:?}");
 

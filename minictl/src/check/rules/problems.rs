@@ -1,11 +1,11 @@
-//! Shows the API server's list of problems as warnings. It is the list of `minictl problems` and of the alarms.
-//! A user runs `check` right after a change, so the faults that are too young for that list are warnings too.
+//! A rule of `minictl check`: turns the list behind `minictl problems` and alerts into warnings. Users run `check`
+//! right after a change, so failures that are too recent for that list are included.
 
 use crate::check::cluster_state::ClusterState;
 use crate::check::finding::{CoverageGap, Evaluation, Source};
 use crate::view::problems::subject;
 
-pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
+pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
     match &facts.problems {
         Some(Ok(list)) => {
             let (critical, other): (Vec<_>, Vec<_>) =
@@ -47,7 +47,7 @@ mod tests {
 
     fn evaluated(problems: Result<ProblemList, SourceError>) -> Evaluation {
         let mut out = Evaluation::default();
-        judge(&ClusterState { problems: Some(problems), ..ClusterState::default() }, &mut out);
+        evaluate(&ClusterState { problems: Some(problems), ..ClusterState::default() }, &mut out);
         assert!(out.findings.is_empty(), "a problem must not change the exit code");
         out
     }

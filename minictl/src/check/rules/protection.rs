@@ -1,4 +1,5 @@
-//! Advises on data that is less safe than it may seem. The API server finds the faults, such as a failed backup.
+//! A rule of `minictl check`: warns about data that backups protect less well than it may seem. Actual failures, such
+//! as a failed backup, are detected by the API server.
 
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan, PLAN_KINDS};
 use minipod_proto::v1::{Object, PersistentVolumeClaim as Claim, Time};
@@ -11,7 +12,7 @@ use crate::view::backups::resume_command;
 /// The clocks of healthy machines differ by less.
 const CLOCK_TOLERANCE_SECONDS: i64 = 600;
 
-pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
+pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
     let destinations =
         Vec::from_iter(facts.objects_of(Kind::BackupDestination).iter().filter_map(BackupDestination::read));
     let mut schedules = Vec::new();
@@ -103,7 +104,7 @@ mod tests {
         }
 
         let mut out = Evaluation::default();
-        judge(&facts, &mut out);
+        evaluate(&facts, &mut out);
         let found = out.warnings.join("\n");
         assert!(out.findings.is_empty());
         assert!(found.contains(want) && found.is_empty() == want.is_empty(), "want {want:?}: {found}");

@@ -1,5 +1,5 @@
-//! Finds Services that do not get the ports that they ask for. The controller of Services has written that into their
-//! condition `PortConflict`. Also finds Services whose address is outside of all ranges.
+//! A rule of `minictl check`: finds Services with a `PortConflict` condition, or with a cluster IP outside all Service
+//! CIDRs.
 
 use std::net::Ipv4Addr;
 
@@ -10,7 +10,7 @@ use minipod_proto::cidr::{self, Ipv4Net};
 use super::super::cluster_state::ClusterState;
 use super::super::finding::{Confirmation, Evaluation, Finding, Invariant};
 
-pub(super) fn judge(facts: &ClusterState, out: &mut Evaluation) {
+pub(super) fn evaluate(facts: &ClusterState, out: &mut Evaluation) {
     let ranges = ranges(facts);
     for object in facts.objects_of(Kind::Service) {
         let service = Service::of(object);
@@ -75,7 +75,7 @@ mod tests {
         let mut facts = ClusterState::default();
         facts.objects.insert(Kind::Service, Ok(services));
         let mut out = Evaluation::default();
-        judge(&facts, &mut out);
+        evaluate(&facts, &mut out);
         assert_eq!(out.findings.iter().map(|it| it.text.as_str()).collect::<Vec<_>>(), ["service n/lost: why"]);
         assert_eq!(out.warnings, ["service n/some: why"]);
     }
@@ -101,7 +101,7 @@ mod tests {
             }
 
             let mut out = Evaluation::default();
-            judge(&facts, &mut out);
+            evaluate(&facts, &mut out);
             assert_eq!(out.warnings.len(), count, "{address}: {:?}", out.warnings);
         }
     }

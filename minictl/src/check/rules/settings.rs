@@ -1,5 +1,5 @@
-//! Compares the flags of the API servers with the cluster's settings and with each other. Also finds nodes whose pods
-//! are cut off: by addresses outside of the cluster's range, or by the network.
+//! A rule of `minictl check`: compares the API servers' flags with the cluster settings and with each other. Also finds
+//! nodes whose pods are unreachable, because of a network failure or addresses outside the cluster CIDR.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::check::finding::Confirmation::{Probed, Twice};
 use crate::check::finding::Invariant::{Network, Settings};
 use crate::check::finding::{Evaluation, Finding};
 
-pub(super) fn judge(store: &StoreSnapshot, out: &mut Evaluation) {
+pub(super) fn evaluate(store: &StoreSnapshot, out: &mut Evaluation) {
     check_servers(store, out);
     check_pod_cidrs(store, out);
     check_reachability(store, out);
@@ -83,7 +83,7 @@ fn check_pod_cidrs(store: &StoreSnapshot, out: &mut Evaluation) {
 }
 
 fn check_reachability(store: &StoreSnapshot, out: &mut Evaluation) {
-    // No node reaches a machine that is off. The rule for silent nodes names that cause.
+    // A powered-off machine would explain this, and the rule for unreachable nodes already reports it.
     if store.nodes.values().any(is_marked_silent) {
         return;
     }
@@ -116,7 +116,7 @@ mod tests {
     /// All results, a line for each. A finding begins with its invariant's letter, and a warning with `w`.
     fn said(store: &StoreSnapshot) -> Vec<String> {
         let mut out = Evaluation::default();
-        judge(store, &mut out);
+        evaluate(store, &mut out);
         let findings = out.findings.iter().map(|finding| format!("{} {}", finding.invariant.words().0, finding.text));
         findings.chain(out.warnings.iter().map(|warning| format!("w {warning}"))).collect()
     }

@@ -199,7 +199,7 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
     page.end(events, now)
 }
 
-/// Adds the versions of helpers that come or go.
+/// Adds the injected sidecar versions that are starting or being replaced.
 fn handovers(page: &mut Page, pod: &Pod) {
     let mut lines = Vec::new();
     for helper in &pod.spec().helpers {
@@ -211,7 +211,8 @@ fn handovers(page: &mut Page, pod: &Pod) {
     page.list("Hand-over", &lines, |page, line| page.line(line));
 }
 
-/// Adds an init container. Of a helper it adds the version that the status describes, so that the fields agree.
+/// Adds an init container. For an injected sidecar it adds the version that the status describes, so that the fields
+/// agree.
 fn init_container(page: &mut Page, pod: &Pod, container: &Container, now: Time) {
     let status = pod.status().init_container_statuses.iter().find(|status| status.name == container.name);
     let helper =
@@ -309,7 +310,7 @@ fn resources_line(resources: &Resources) -> String {
     if words.is_empty() { "<none>".to_owned() } else { words.join(", ") }
 }
 
-/// Describes a node with its pods and its events. `survey` has the other ends of its paths.
+/// Describes a node with its pods and events. `reports` has the network status of its peers.
 pub fn node(node: &Node, reports: &NetworkReports<'_>, pods: &[Pod], events: &[Event], now: Time) -> String {
     let mut page = Page::begin(node.meta(), now);
     page.field("Status", &columns::node_status(node));
@@ -339,7 +340,7 @@ pub fn node(node: &Node, reports: &NetworkReports<'_>, pods: &[Pod], events: &[E
     page.end(events, now)
 }
 
-/// Adds a table with the node's resources, and the requests of the pods on it that have not ended.
+/// Adds a table with the node's resources, and the requests of the pods on it that have not terminated.
 fn node_resources(page: &mut Page, node: &Node, pods: &[Pod]) {
     let mut used = Resources::default();
     let living: Vec<&Pod> = pods.iter().filter(|pod| !pod.is_terminal()).collect();

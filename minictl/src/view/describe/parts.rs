@@ -2,7 +2,7 @@
 
 use minipod_proto::v1::{ContainerPort, EnvFromSource, EnvVar, IntOrString, Probe, Toleration, Volume};
 
-/// The value of an environment variable, or the place from which the node takes it.
+/// The value of an environment variable, or its source.
 pub fn environment(variable: &EnvVar) -> String {
     let Some(source) = &variable.value_from else { return variable.value.clone() };
     if let Some(field) = &source.field_ref {

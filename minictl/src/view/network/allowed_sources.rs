@@ -42,7 +42,7 @@ pub fn lines(stage: EncryptionStage, allowed: &AllowedSources, nodes: &[Node]) -
     lines.iter().map(|line| text::line(line).to_string() + "\n").collect()
 }
 
-/// The line for a node that encrypts and has no broken path, and yet cannot deliver some packets of pods.
+/// The line for a node that has encryption and no broken path, but still cannot deliver some pod traffic.
 fn routing_fault(node: &Node) -> Option<String> {
     let has_broken_path = node.network()?.paths.iter().any(|path| path.state() == State::Broken);
     if has_broken_path || node.network_problem().is_some() || is_absent(node) {

@@ -5,10 +5,10 @@ use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node, NodeAddress, NodeNetwork, NodePath, Time};
 use minipod_proto::{Resource, features};
 
-/// Nodes are separated by `;`. Each has its name, its stage, `old` or `unreported`, and any of these words:
+/// Nodes are separated by `;`. Each has its name, its encryption stage, `old` or `unreported`, and any of these words:
 ///
 /// - `nat`, `relay`, `ipv6`, `absent`, `unready`, `cut-off`, `no-wireguard`, `port=N`, `more=N`, `key=TEXT`
-/// - a path to node b: `!b` (broken), `?b` (undecided), `b@hub` (relayed), `b<1200` (narrow)
+/// - a path to node b: `!b` (broken), `?b` (undecided), `b@hub` (relayed), `b<1200` (reduced MTU)
 pub fn nodes(notation: &str) -> Vec<Node> {
     notation.split(';').filter(|words| !words.trim().is_empty()).map(node).collect()
 }

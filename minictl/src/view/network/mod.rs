@@ -1,9 +1,10 @@
-//! Turns the nodes' reports on the network between them into sentences with the likely cause and the remedy.
+//! Turns the nodes' reports about the node-to-node network into messages with the likely cause and fix. The *stage* is
+//! how far WireGuard encryption is enabled: Off, Prepared, Sending or On.
 //!
 //! ```text
-//! boundary who may connect to cluster IPs
-//! paths    the paths between pairs of nodes that are not direct, or do not work
-//! status   the page of `network status`, and the line of `describe node`
+//! allowed_sources  who may connect to cluster IPs
+//! paths            relayed and broken paths between nodes
+//! status           the output of `network status`, and the line in `describe node`
 //! ```
 
 pub mod allowed_sources;
@@ -52,10 +53,10 @@ impl NetworkFinding {
     }
 }
 
-/// The reports of a cluster's nodes. The default knows no node, as for a login that may not list the nodes.
+/// The reports of a cluster's nodes. The default knows no node, as for a user who may not list the nodes.
 #[derive(Debug, Default)]
 pub struct NetworkReports<'a> {
-    /// The nodes that are in contact. The last report of any other node is no evidence, and nor is a path to it.
+    /// The reachable nodes. Reports from other nodes, and paths to them, are ignored.
     present: BTreeMap<&'a str, &'a Node>,
     /// The number of all nodes.
     count: usize,
@@ -79,7 +80,7 @@ impl<'a> NetworkReports<'a> {
         reports
     }
 
-    /// The names of the present nodes that pass a test.
+    /// The names of the reachable nodes that match a predicate.
     pub fn names(&self, test: impl Fn(&Node) -> bool) -> Vec<&'a str> {
         self.present.iter().filter(|(_, node)| test(node)).map(|(name, _)| *name).collect()
     }
@@ -115,7 +116,7 @@ impl<'a> NetworkReports<'a> {
         let mut groups: BTreeMap<(Severity, &str), Vec<&str>> = BTreeMap::new();
         for (name, node) in &self.present {
             if let Some(problem) = node.network_problem() {
-                // A node stays ready as long as the cluster sends plain packets.
+                // A node stays ready as long as the cluster sends unencrypted packets.
                 let weight = if node.is_ready() { Severity::Risk } else { Severity::Fault };
                 groups.entry((weight, problem)).or_default().push(name);
             }
@@ -129,7 +130,7 @@ impl<'a> NetworkReports<'a> {
         remarks
     }
 
-    /// Judges the cluster's stage by the nodes that follow it. So it needs no right besides that to read nodes.
+    /// Infers the cluster's stage from the nodes' reports, so that permission to read nodes is enough.
     fn stage(&self) -> Option<NetworkFinding> {
         let in_stage = |stage| self.names(|node| node.network_problem().is_none() && node.encryption_stage() == stage);
         let between = [in_stage(EncryptionStage::Prepared), in_stage(EncryptionStage::Sending)].concat();
@@ -174,13 +175,13 @@ pub fn is_behind_nat(node: &Node) -> bool {
     node.network().is_some_and(|network| network.is_behind_nat)
 }
 
-/// Whether the node's own address is one of IPv6, to which a plain network has no route.
+/// Whether the node's address is IPv6, which the unencrypted network cannot route to.
 pub fn has_ipv6_address(node: &Node) -> bool {
     node.address("InternalIP").is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
 }
 
-/// Whether a plain node may be out of reach by its address, and has not proven the opposite. Nodes behind one NAT do
-/// reach each other.
+/// Whether an unencrypted node's address suggests that it is unreachable, and nothing shows otherwise. Nodes behind the
+/// same NAT do reach each other.
 pub fn needs_encryption(node: &Node) -> bool {
     let reaches_all = node.condition(NETWORK_UNAVAILABLE).is_some_and(|condition| condition.status == "False");
     let is_plain = !node.encryption_stage().sends_encrypted() && node.network_problem().is_none();
@@ -202,7 +203,7 @@ pub fn listed(names: &[&str]) -> String {
     }
 }
 
-/// The first remarks, and a last one that counts the others.
+/// The first findings, followed by a count of the rest.
 pub fn shortened(mut remarks: Vec<NetworkFinding>) -> Vec<NetworkFinding> {
     if let Some(first_hidden) = remarks.get(MAX_LINES) {
         let text = format!("and {} more; `minictl check -o json` shows all", remarks.len() - MAX_LINES);

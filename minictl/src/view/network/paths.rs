@@ -18,7 +18,7 @@ pub(super) enum PathAnomaly<'a> {
     Undecided,
     /// With the name of the relay.
     Relayed(&'a str),
-    /// With the size of the largest packet, in bytes.
+    /// A reduced path MTU, in bytes.
     Narrow(i32),
 }
 
@@ -47,7 +47,7 @@ enum Cause {
 }
 
 impl NetworkReports<'_> {
-    /// All paths that are not direct, do not work or are narrow.
+    /// All paths that are indirect, broken, or have a reduced MTU.
     pub(super) fn unusual_paths(&self) -> Vec<NetworkFinding> {
         self.paths_with(|_| true)
     }
@@ -72,8 +72,8 @@ impl NetworkReports<'_> {
         remarks
     }
 
-    /// The other end and the shape of each path in a node's report that is evidence. A path of a node without a working
-    /// device is none, and the condition NetworkUnavailable explains broken paths of a plain network.
+    /// The peer and the anomaly of each meaningful path in a node's report. Skips nodes without a working device, and
+    /// broken paths in an unencrypted network, which the NetworkUnavailable condition explains.
     pub(super) fn shapes<'n>(&self, node: &'n Node) -> Vec<(&'n str, PathAnomaly<'n>)> {
         let mut shapes = Vec::new();
         for path in node.network().into_iter().flat_map(|network| &network.paths) {
@@ -116,7 +116,7 @@ impl NetworkReports<'_> {
         by_node.into_iter().flat_map(|(name, paths)| self.sentences(self.present[name], paths)).collect()
     }
 
-    /// A sentence for each group of a node's paths that have the same shape and the same cause.
+    /// A sentence for each group of a node's paths that have the same anomaly and the same cause.
     fn sentences(&self, node: &Node, paths: Vec<(&str, PathAnomaly<'_>)>) -> Vec<NetworkFinding> {
         let mut groups: BTreeMap<(PathAnomaly<'_>, Option<Cause>), Vec<&str>> = BTreeMap::new();
         for (other, shape) in paths {

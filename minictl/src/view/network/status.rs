@@ -1,4 +1,4 @@
-//! The page of `minictl network status`, and the line about the network in `minictl describe node`.
+//! The output of `minictl network status`, and the line about the network in `minictl describe node`.
 
 use minipod_proto::Resource;
 use minipod_proto::encryption::{is_absent, is_relay, network_word};
@@ -8,7 +8,7 @@ use super::paths::PathAnomaly;
 use super::{NetworkReports, Severity, is_behind_nat, shortened};
 use crate::view::{table::Table, text};
 
-/// The cluster's stage, a row for each node, and the remarks.
+/// The cluster's encryption stage, a row for each node, and the findings.
 pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
     let meaning = match stage {
         EncryptionStage::Unspecified => "the table has the stage of each node",

@@ -1,4 +1,4 @@
-//! The sentences for clusters in the notation of [`super::fixture`].
+//! Tests of the network diagnostics for clusters in the notation of [`super::fixture`].
 
 use super::fixture::nodes;
 use super::*;

@@ -1,4 +1,5 @@
-//! The release of a Sidecar or a ClusterSidecar: its progress, its history, and the reasons why it stands still.
+//! Describes the rollout of a Sidecar or ClusterSidecar (objects that inject a container into pods): its progress, its
+//! history, and why it is stalled.
 
 mod reasons;
 #[cfg(test)]
@@ -14,7 +15,7 @@ use super::age;
 use super::progress::UpdateProgress;
 use super::table::Table;
 
-/// The words that name the object in a command, such as `sidecar/logs -n shop`.
+/// The arguments that name the object in a command, such as `sidecar/logs -n shop`.
 pub fn argument(sidecar: &Sidecar) -> String {
     in_namespace(&sidecar.source().to_ascii_lowercase(), &sidecar.metadata.namespace)
 }
@@ -33,12 +34,12 @@ pub fn labels(selector: Option<&v1::LabelSelector>) -> Option<String> {
     (!selector.is_everything()).then(|| selector.to_string())
 }
 
-/// Whether the status describes the present spec.
+/// Whether the status describes the current spec.
 fn is_observed(sidecar: &Sidecar) -> bool {
     sidecar.status.observed_generation >= sidecar.metadata.generation
 }
 
-/// The state of the newest release.
+/// The state of the newest rollout.
 pub fn progress(sidecar: &Sidecar) -> UpdateProgress {
     let Status { phase, message, ready_pods, .. } = &sidecar.status;
     let delay = first_blocked_pod(&sidecar.status).map(|text| format!("; {text}")).unwrap_or_default();
@@ -73,7 +74,8 @@ pub fn counts(status: &Status) -> String {
     text
 }
 
-/// A note for a complete release that has reached no pod, has left pods out, has unready helpers, or lacks proof.
+/// A note for a complete rollout that reached no pod, left pods out, has unready sidecars, or is not yet known to be
+/// stable.
 pub fn shortfall(sidecar: &Sidecar) -> Option<String> {
     let Status { selected_pods, updated_pods, ready_pods, revision, stable_revision, .. } = sidecar.status;
     let fact = match selected_pods {
@@ -91,7 +93,7 @@ pub fn shortfall(sidecar: &Sidecar) -> Option<String> {
     Some(format!("{fact}; see: minictl why {}", argument(sidecar)))
 }
 
-/// The revision to which `rollout undo` goes back if the user names none: the last earlier one that pods have proved.
+/// The default target of `rollout undo`: the latest earlier revision that has run successfully in pods.
 pub fn undo_target(status: &Status) -> Option<&Revision> {
     let is_proved = |revision: &&Revision| revision.released && revision.number != status.revision;
     status

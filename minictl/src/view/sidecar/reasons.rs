@@ -1,4 +1,4 @@
-//! The controller's reasons for which a pod lacks a revision. All other reasons come from the nodes.
+//! The sidecar controller's reasons why a pod does not run a revision. All other reasons come from the nodes.
 
 use Effect::{LeftOut, Skipped, Waits};
 

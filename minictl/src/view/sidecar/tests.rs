@@ -1,4 +1,4 @@
-//! A Sidecar in the middle of a release, and one change of it for each text.
+//! Tests of the output about sidecar rollouts. Each case makes one change to a Sidecar in mid-rollout.
 
 use minipod_proto::sidecars::{Attach, PodProblem};
 use serde_json::json;

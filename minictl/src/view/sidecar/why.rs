@@ -1,4 +1,5 @@
-//! `minictl why` for a Sidecar: the state of its release, the pods that lack the helper, and the user's next step.
+//! `minictl why` for a Sidecar: the state of its rollout, the pods that lack the injected container, and the user's
+//! next step.
 
 use std::collections::BTreeMap;
 

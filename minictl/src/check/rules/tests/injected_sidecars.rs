@@ -1,4 +1,4 @@
-//! The rules for a pod with a helper.
+//! Tests of the `minictl check` rules for pods with an injected sidecar (`PodHelper`).
 
 use minipod_proto::features;
 use minipod_proto::helpers::{self, Role};
@@ -47,7 +47,7 @@ impl ClusterState {
         self
     }
 
-    /// Pod p was created with the helper h, which started at this second. The app started at second 4.
+    /// Pod p was created with the injected sidecar h, which started at this second. The app started at second 4.
     fn sidecar_since(&mut self, second: i64) -> &mut ClusterState {
         self.a().status_mut().declared_features.push(features::HELPERS.into());
         self.start(version(1, "h"));
@@ -72,7 +72,7 @@ impl ClusterState {
         self.cpu(700)
     }
 
-    /// The helper must end within 30 s from this second. The present is second 100.
+    /// The sidecar must terminate within 30 s of this second. The current time is second 100.
     fn leaving_since(&mut self, second: i64) {
         helpers::edit(self.sidecar_since(0).p(), |all| all[0].set_role(Role::Leaving));
         self.version(0).since = Some(at(second));
@@ -92,7 +92,7 @@ fn normal_rollout_states_are_not_findings() {
         // Earlier versions have crashed.
         (|f| f.released().init(0).restart_count = 3, &[]),
         (|f| f.leaving_since(90), &[]),
-        // An old agent runs a helper as a plain sidecar.
+        // An old agent runs an injected sidecar like an ordinary one.
         (
             |f| {
                 f.sidecar_since(0).p().status_mut().helpers.clear();

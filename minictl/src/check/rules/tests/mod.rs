@@ -1,4 +1,4 @@
-//! A healthy cluster, and one change of it for each rule.
+//! Tests of the `minictl check` rules. Each case makes one change to a healthy cluster.
 
 mod injected_sidecars;
 
@@ -49,7 +49,7 @@ fn node(name: &str, range: &str) -> (String, Node) {
     (name.to_owned(), node)
 }
 
-/// A running pod with an init container, a sidecar and an app, and what its node has of it.
+/// A running pod with an init container, a sidecar and an app, and its resources on the node.
 fn pod(name: &str, node: &str, address: &str) -> (Pod, PodRemains) {
     let mut pod: Pod = object(json!({
         "metadata": {"name": name, "namespace": "ns", "uid": format!("uid-{name}"), "resourceVersion": "9"},
@@ -151,7 +151,7 @@ impl ClusterState {
         self.a().status_mut().set_condition(kind, status, "", "why", at(0));
     }
 
-    /// Pod p takes nothing of node a, and the node has nothing of it.
+    /// Removes pod p's allocation and all of its resources from node a.
     fn free_p(&mut self) {
         self.ledger().used.clear();
         self.kernel("a").pods.clear();
