@@ -146,11 +146,11 @@ mod tests {
         let data = watch::Sender::default();
         let scheduler = watch::Sender::default();
         let cache = Cache::new(Limits::default(), &Registry::default());
-        let patience = TimeScale::USUAL;
+        let time_scale = TimeScale::USUAL;
         let data = data.subscribe();
         let sessions = Sessions::new(Identity::new(String::new(), String::new()), cache.clone(), &Registry::default());
         let sources =
-            ProblemSources { cache, sessions, data, scheduler: scheduler.subscribe(), patience, restarted_ms: None };
+            ProblemSources { cache, sessions, data, scheduler: scheduler.subscribe(), time_scale, restarted_ms: None };
         let finder = ProblemFinder::new(sources);
         tokio::spawn(Arc::clone(&finder).run());
         tokio::task::yield_now().await;

@@ -101,7 +101,7 @@ pub struct ProblemSources {
     pub sessions: Arc<Sessions>,
     pub data: watch::Receiver<Arc<DataFacts>>,
     pub scheduler: watch::Receiver<SchedulerLink>,
-    pub patience: TimeScale,
+    pub time_scale: TimeScale,
     /// See [`ProblemSources::restart_ms`].
     pub restarted_ms: Option<i64>,
 }
@@ -189,7 +189,7 @@ impl ProblemScanner {
         // The revision goes back if the store is restored from a snapshot.
         let (mut tracker, noted_until) = match earlier {
             Some(earlier) if (1..=revision).contains(&earlier.noted_until) => (earlier.tracker, earlier.noted_until),
-            _ => (ProblemTracker::new(sources.patience), 0),
+            _ => (ProblemTracker::new(sources.time_scale), 0),
         };
 
         tracker.forget_missing(|kind, key| cache.get(kind, key).is_some_and(|entry| may_be_suspect(&entry)));

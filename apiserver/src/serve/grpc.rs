@@ -120,7 +120,7 @@ pub fn services(
     let scheduling = SchedulingApi { chain: chain() };
     let explaining = ExplainingApi::new(chain(), components.scheduler_link.clone());
     let pod_access = PodAccessApi(PodStreams::new(chain(), tunnels()));
-    let images = ImagesApi { registry: registry(), tunnels: tunnels(), replicas: components.image_keepers.clone() };
+    let images = ImagesApi { registry: registry(), tunnels: tunnels(), replicas: components.image_replicas.clone() };
     let stores = StoresApi { registry: registry(), members: components.members.clone() };
     let gateway = GatewayApi { chain: chain(), tunnels: tunnels(), tables: components.gateway.subscribe() };
     let inspections = InspectionsApi { registry: registry(), members: components.members.clone(), tunnels: tunnels() };
@@ -137,7 +137,7 @@ pub fn services(
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
-    let cluster_images = ClusterImagesApi { replicas: components.image_keepers.clone(), chain: chain() };
+    let cluster_images = ClusterImagesApi { replicas: components.image_replicas.clone(), chain: chain() };
     services.add_service(ClusterImagesServer::new(cluster_images.clone()));
     services.add_service(ImageBlobsServer::new(cluster_images));
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
@@ -159,7 +159,7 @@ pub fn services(
     services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(InspectionsServer::new(inspections));
-    services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&components.keeper))));
+    services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&components.key_manager))));
     let own = components.sessions.identity().clone();
     let identities = Arc::new(IdentitiesApi {
         chain: chain(),

@@ -148,9 +148,9 @@ struct Components {
     members: Members,
     metrics: Arc<Metrics>,
     pki: PkiSlot,
-    keeper: Arc<KeyManager>,
+    key_manager: Arc<KeyManager>,
     snapshots: Option<Arc<Snapshotter>>,
-    image_keepers: ImageReplicas,
+    image_replicas: ImageReplicas,
     claim_data: Arc<claim_data::Cluster>,
 }
 
@@ -231,7 +231,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
 
     let access = AccessControl::new(Arc::clone(&cache), slot.clone(), provider);
     let storage = store.storage.with_keys(slot.keys.clone());
-    let keeper = Arc::new(KeyManager {
+    let key_manager = Arc::new(KeyManager {
         storage: storage.clone(),
         cache: Arc::clone(&cache),
         members: store.members.clone(),
@@ -245,7 +245,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
 
     // Load the keys for Secrets before the cache first reads the store, so that the cache can decrypt Secrets. If
     // loading fails, the task `pki` tries again and logs the reason.
-    let _ = keeper.load();
+    let _ = key_manager.load();
 
     let mut registry = Registry::new(storage, cache, &metrics);
     registry.settings = SettingsSlot::new(config.settings.values);
@@ -264,8 +264,8 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         extensions: Arc::new(extensions),
     });
 
-    let image_keepers = ImageReplicas::new(&registry, &tunnels);
-    let claim_data = claim_data::Cluster::new(&chain, &image_keepers, &sessions, &keeper, config.node_grace);
+    let image_replicas = ImageReplicas::new(&registry, &tunnels);
+    let claim_data = claim_data::Cluster::new(&chain, &image_replicas, &sessions, &key_manager, config.node_grace);
     let (begun_sessions, new_sessions) = mpsc::channel(NEW_SESSION_QUEUE_SIZE);
 
     let data_facts = watch::Sender::default();
@@ -276,13 +276,16 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         sessions: Arc::clone(&sessions),
         data: data_facts.subscribe(),
         scheduler: scheduler_link.subscribe(),
-        patience: config.problem_time_scale,
+        time_scale: config.problem_time_scale,
     });
     register_metric(&metrics, Arc::clone(&problems));
 
     let replica = store.embedded.as_ref().map(|store| store.replica().clone());
     let components = Components {
-        snapshots: config.snapshots.clone().map(|schedule| Snapshotter::new(schedule, Arc::clone(&keeper), replica)),
+        snapshots: config
+            .snapshots
+            .clone()
+            .map(|schedule| Snapshotter::new(schedule, Arc::clone(&key_manager), replica)),
         scheduler_link,
         problems,
         data_facts,
@@ -298,8 +301,8 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
         members: store.members,
         metrics,
         pki: slot,
-        keeper,
-        image_keepers,
+        key_manager,
+        image_replicas,
         claim_data,
     };
 
@@ -354,7 +357,7 @@ impl Components {
             shutdown,
         );
 
-        let upkeep = ImageReconciler::new(self.image_keepers.clone(), self.chain.recorder.clone(), config.node_grace);
+        let upkeep = ImageReconciler::new(self.image_replicas.clone(), self.chain.recorder.clone(), config.node_grace);
         let cache = Arc::clone(&self.registry.cache);
         let leader = Arc::clone(&controllers.leader);
         self.start_controller(ImageController { upkeep, cache, leader }, shutdown);
@@ -415,19 +418,22 @@ impl Components {
     /// Starts the tasks that get the cluster's keys and this server's certificate.
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
-        let keeper = Arc::clone(&self.keeper);
+        let key_manager = Arc::clone(&self.key_manager);
         let settings = self.registry.settings.clone();
         let hosts = config.hosts(settings.clone());
         let failures = Arc::clone(&self.own_failures);
-        tasks::spawn(tasks::pki::run(keeper, settings, hosts, self.addresses.subscribe(), url, failures), shutdown);
+        tasks::spawn(
+            tasks::pki::run(key_manager, settings, hosts, self.addresses.subscribe(), url, failures),
+            shutdown,
+        );
         if config.secure.is_some() {
             tasks::spawn(
-                tasks::admin_kubeconfig::run(Arc::clone(&self.keeper), self.sessions.watch_servers()),
+                tasks::admin_kubeconfig::run(Arc::clone(&self.key_manager), self.sessions.watch_servers()),
                 shutdown,
             );
         }
 
-        tasks::spawn(tasks::pki::follow_keys(Arc::clone(&self.keeper), self.snapshots.clone()), shutdown);
+        tasks::spawn(tasks::pki::follow_keys(Arc::clone(&self.key_manager), self.snapshots.clone()), shutdown);
     }
 
     fn data_facts_task(&self, config: &Config) -> DataFactsTask {

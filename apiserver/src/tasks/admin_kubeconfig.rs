@@ -10,16 +10,16 @@ use tokio::sync::watch;
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 
 /// Runs for ever. `running` changes when an API server comes or goes.
-pub async fn run(keeper: Arc<KeyManager>, mut running: watch::Receiver<Vec<String>>) {
-    let pki = keeper.slot.wait().await;
+pub async fn run(key_manager: Arc<KeyManager>, mut running: watch::Receiver<Vec<String>>) {
+    let pki = key_manager.slot.wait().await;
     loop {
         // Use the datastore's records rather than `running`. A partitioned server sees no other server running, which
         // is exactly when its administrator needs their addresses.
-        if keeper.cache.unhealthy_reason().is_none() {
-            let secure = keeper.cache.replicas().into_values().map(|seen| seen.secure);
+        if key_manager.cache.unhealthy_reason().is_none() {
+            let secure = key_manager.cache.replicas().into_values().map(|seen| seen.secure);
             let addresses: BTreeSet<String> = secure.filter(|address| !address.is_empty()).collect();
             let servers: Vec<String> = addresses.iter().map(|address| format!("https://{address}")).collect();
-            if let Err(error) = kubeconfigs::set_servers(&pki.authority, &keeper.directory(), &servers) {
+            if let Err(error) = kubeconfigs::set_servers(&pki.authority, &key_manager.directory(), &servers) {
                 tracing::warn!(%error, "the administrator's kubeconfig does not name all API servers");
             }
         }

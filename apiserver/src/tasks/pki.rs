@@ -24,7 +24,7 @@ const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
 /// returns the server's current names and addresses. `moving` may add a virtual IP. `url` is the server's address for
 /// users; `None` without a TLS port.
 pub async fn run(
-    keeper: Arc<KeyManager>,
+    key_manager: Arc<KeyManager>,
     settings: SettingsSlot,
     own_hosts: impl Fn() -> Vec<String> + Send + Sync,
     mut moving: VirtualIpLists,
@@ -41,19 +41,19 @@ pub async fn run(
     let mut services = settings.until(|_| true).await.services;
     let mut certified_hosts = hosts();
     let mut issued = minipod_clock::now();
-    let get = || async { Ok::<_, ApiError>(Pki::new(keeper.agree().await?, certified_hosts.clone())?) };
+    let get = || async { Ok::<_, ApiError>(Pki::new(key_manager.agree().await?, certified_hosts.clone())?) };
     let pki = retry("the secure port and the tokens of pods wait for the cluster's CA", get).await;
     let renew_logins = |pki: &Pki| {
         let error =
-            kubeconfigs::renew(&pki.authority, &keeper.directory(), url.as_ref()?, minipod_clock::now()).err()?;
+            kubeconfigs::renew(&pki.authority, &key_manager.directory(), url.as_ref()?, minipod_clock::now()).err()?;
         tracing::warn!(%error, "the kubeconfig files of the administrator and the scheduler are not written");
         Some(format!("the API server cannot renew admin.conf and scheduler.conf: {error}"))
     };
 
     let mut checked = issued;
     failures.note_renewal(renew_logins(&pki));
-    keeper.slot.set(pki);
-    let pki = keeper.slot.wait().await;
+    key_manager.slot.set(pki);
+    let pki = key_manager.slot.wait().await;
     loop {
         // All arms are cancel safe.
         tokio::select! {
@@ -93,11 +93,13 @@ fn is_due(issued: SystemTime, now: SystemTime) -> bool {
 }
 
 /// Fetches the keys for Secrets that this server lacks, and takes part in rotations.
-pub async fn follow_keys(keeper: Arc<KeyManager>, snapshots: Option<Arc<Snapshotter>>) {
+pub async fn follow_keys(key_manager: Arc<KeyManager>, snapshots: Option<Arc<Snapshotter>>) {
     loop {
-        keeper.cache.encryption_changed().await;
-        retry("this server is behind with the encryption of Secrets", || keeper.follow(purge(snapshots.as_deref())))
-            .await;
+        key_manager.cache.encryption_changed().await;
+        retry("this server is behind with the encryption of Secrets", || {
+            key_manager.follow(purge(snapshots.as_deref()))
+        })
+        .await;
     }
 }
 

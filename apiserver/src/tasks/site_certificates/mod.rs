@@ -61,7 +61,7 @@ pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables
     }
 
     let follower = cache.follow(|kind, _| matches!(kind, Kind::Secret | Kind::ConfigMap | Kind::Ingress));
-    let mut keeper = CertificateManager {
+    let mut manager = CertificateManager {
         chain,
         cluster_key,
         secrets: Secrets::default(),
@@ -71,12 +71,12 @@ pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables
     };
 
     loop {
-        let sleep = Box::pin(keeper.work(&required, &*lead)).await;
+        let sleep = Box::pin(manager.work(&required, &*lead)).await;
         // All arms are cancel safe.
         tokio::select! {
             new = RequiredCertificates::next(&mut tables, Some(&required)) => required = new,
             () = until_own_object_changes(&follower) => {}
-            host = keeper.orders.ended() => keeper.pause(host, RETRY_DELAY),
+            host = manager.orders.ended() => manager.pause(host, RETRY_DELAY),
             () = tokio::time::sleep(sleep) => {}
         }
         tokio::time::sleep(DEBOUNCE).await;

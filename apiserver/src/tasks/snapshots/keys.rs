@@ -23,9 +23,9 @@ pub(super) struct KeyFile {
 }
 
 impl KeyFile {
-    pub fn export(keeper: &KeyManager, timing: Timing) -> Result<Self, ApiError> {
-        let all = keeper.export()?;
-        let Some(given) = keeper.settings.given.as_ref().filter(|_| timing.is_automatic()) else {
+    pub fn export(key_manager: &KeyManager, timing: Timing) -> Result<Self, ApiError> {
+        let all = key_manager.export()?;
+        let Some(given) = key_manager.settings.given.as_ref().filter(|_| timing.is_automatic()) else {
             return Ok(KeyFile { suffix: ALL_KEYS, text: cluster_keys::backup(&all) });
         };
 

@@ -75,7 +75,7 @@ enum SnapshotError {
 /// Takes the snapshots of one API server.
 pub struct Snapshotter {
     schedule: Schedule,
-    keeper: Arc<KeyManager>,
+    key_manager: Arc<KeyManager>,
     /// The embedded datastore; `None` with an etcd.
     replica: Option<Replica>,
     /// The lock also lets only one task work in the directory.
@@ -99,15 +99,15 @@ struct Inventory {
 
 impl Snapshotter {
     /// `replica` is the embedded datastore, if the server has one.
-    pub fn new(schedule: Schedule, keeper: Arc<KeyManager>, replica: Option<Replica>) -> Arc<Self> {
-        Arc::new(Self { schedule, keeper, replica, progress: Mutex::default() })
+    pub fn new(schedule: Schedule, key_manager: Arc<KeyManager>, replica: Option<Replica>) -> Arc<Self> {
+        Arc::new(Self { schedule, key_manager, replica, progress: Mutex::default() })
     }
 
     /// Saves snapshots until the server stops. Start it before the tasks that write to the datastore.
     pub async fn run(self: Arc<Self>, recorder: Recorder, failures: Arc<LocalFailures>) {
         let timing = self.schedule.timing;
         let mut pause = self.initial_delay().await;
-        self.keeper.slot.wait().await;
+        self.key_manager.slot.wait().await;
 
         loop {
             tokio::time::sleep(pause).await;
@@ -140,9 +140,9 @@ impl Snapshotter {
 
     async fn replace_outdated(&self) -> Result<(), SnapshotError> {
         let mut progress = self.progress.lock().await;
-        let cluster = self.keeper.storage.cluster().await?.unwrap_or_default();
-        let (encryption, _) = self.keeper.storage.encryption().await?;
-        let keys = self.keeper.slot.keys.borrow().clone();
+        let cluster = self.key_manager.storage.cluster().await?.unwrap_or_default();
+        let (encryption, _) = self.key_manager.storage.encryption().await?;
+        let keys = self.key_manager.slot.keys.borrow().clone();
 
         let mut outdated = self.in_dir(SnapshotDir::list).await?;
         outdated.retain(|old| policy::is_purged(old, &cluster, encryption.purge_revision, |id| keys.get(id).is_some()));
@@ -193,10 +193,10 @@ impl Snapshotter {
     /// Fails if new snapshots would displace better ones.
     async fn take_inventory(&self, progress: &mut Progress) -> Result<Inventory, SnapshotError> {
         // This read fails on a member that is cut off from the others, and whose data may be outdated.
-        let revision = self.keeper.storage.revision().await?;
+        let revision = self.key_manager.storage.revision().await?;
         let earliest = Position {
             revision: revision.min(*progress.unchecked_revision.get_or_insert(revision)),
-            cluster: self.keeper.storage.cluster().await?.unwrap_or_default(),
+            cluster: self.key_manager.storage.cluster().await?.unwrap_or_default(),
             raft_cluster: self.replica.as_ref().map_or(0, |replica| replica.identity().cluster_id),
         };
 
@@ -223,19 +223,19 @@ impl Snapshotter {
             return Ok(digest.clone());
         }
 
-        let digest = content::digest(&self.keeper.storage).await?;
+        let digest = content::digest(&self.key_manager.storage).await?;
         progress.scanned = Some((revision, digest.clone()));
         Ok(digest)
     }
 
     async fn save(&self, inventory: Inventory, content: String) -> Result<Snapshot, SnapshotError> {
         // Without the keys, the download would be in vain.
-        KeyFile::export(&self.keeper, self.schedule.timing)?;
-        let (encryption, _) = self.keeper.storage.encryption().await?;
+        KeyFile::export(&self.key_manager, self.schedule.timing)?;
+        let (encryption, _) = self.key_manager.storage.encryption().await?;
         let download = self.download().await?;
 
         // The keys are read after the content, so that they include a key that was made meanwhile.
-        let keys = KeyFile::export(&self.keeper, self.schedule.timing)?;
+        let keys = KeyFile::export(&self.key_manager, self.schedule.timing)?;
         spawn_blocking(move || download.finish("the store")).await??;
 
         let Schedule { timing, keep, .. } = self.schedule;
@@ -261,7 +261,7 @@ impl Snapshotter {
         let draft = self.in_dir(SnapshotDir::prepare_draft).await?;
         let mut download = spawn_blocking(move || SnapshotDownload::create(&draft)).await??;
         let space = self.in_dir(SnapshotDir::space).await?;
-        let mut chunks = self.keeper.members.snapshot().await?;
+        let mut chunks = self.key_manager.members.snapshot().await?;
 
         while let Some(chunk) = chunks.message().await.map_err(Box::new)? {
             // The first chunk gives the size of the whole file, before anything is written.
@@ -287,7 +287,7 @@ impl Snapshotter {
     }
 
     fn describe(&self, error: &SnapshotError) -> String {
-        let server = &self.keeper.identity.address;
+        let server = &self.key_manager.identity.address;
         let dir = self.schedule.dir.display();
 
         format!("the API server at {server} cannot save a snapshot in {dir}: {}", with_causes(error))
