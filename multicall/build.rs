@@ -29,7 +29,7 @@ pub fn main() {
     }
 }
 
-/// Puts the functions of a quiet cluster side by side; see docs/design/code-order.md.
+/// Groups the functions that an idle cluster runs; see docs/design/code-order.md.
 fn order_code() {
     let script = Path::new(&variable("CARGO_MANIFEST_DIR")).join("code-order.ld");
     // The package of `cargo install` has no script: the patterns match only after link-time optimisation.

@@ -1,5 +1,5 @@
-//! Fuzzes the patterns of the paths that a backup leaves out. No match may panic or take long, and a pattern without a
-//! slash at its start names a path at any depth.
+//! Fuzzes a backup's exclude patterns. Matching must not panic or take long, and a pattern without a leading slash must
+//! match at any depth.
 #![no_main]
 
 #[path = "../../libs/backup/src/save/exclude.rs"]

@@ -1,5 +1,5 @@
-//! Fuzzes the parser of a CronJob's schedule. No text may make the parser or the search panic, and the times must lie
-//! on the right sides of the present.
+//! Fuzzes the CronJob schedule parser. Neither parsing nor searching may panic, and the previous and next run must fall
+//! before and after the current time.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,5 @@
-//! Fuzzes the normal form of a path, and the choice of its route. The normal form must be stable, and no path of an
-//! open route may become one of the guarded route for a lenient backend.
+//! Fuzzes the gateway's path normalization and routing. Normalization must be idempotent, and a lenient backend must
+//! never interpret a path of an open route as one of the access-restricted route.
 #![no_main]
 
 use std::sync::LazyLock;

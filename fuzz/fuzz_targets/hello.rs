@@ -1,5 +1,5 @@
-//! Fuzzes the parser of the hellos between agents. No packet may make it panic, and a relay that passes a hello on must
-//! not change its meaning.
+//! Fuzzes the parser of the hello packets with which node agents probe encrypted paths. No packet may make it panic,
+//! and a relay that forwards one must not change its meaning.
 #![no_main]
 
 // The parser is private, and its crate would bring the libraries for netlink along.

@@ -2,8 +2,8 @@
 //! nothing of a refused one.
 //!
 //! An input has five texts, separated by NUL bytes: the config, a user, `/etc/passwd`, `/etc/group` and an index. The
-//! target reads each architecture of the index, as a keeper does. Inputs are texts, so people can read and write the
-//! seed files.
+//! target reads each architecture of the index, as a node that holds a cluster image's replica does. Inputs are texts,
+//! so people can read and write the seed files.
 #![no_main]
 
 mod common;
@@ -32,7 +32,7 @@ fn tar(files: &[(&str, &[u8])]) -> Vec<u8> {
     archive.into_inner().expect("in memory")
 }
 
-/// Lets a keeper describe an archive for all its architectures.
+/// Describes an archive for all its architectures, as a replica holder does.
 fn describe(archive: &[u8]) {
     let node = common::Node::new();
     let keeper = ClusterImageStore::open(node.store.clone(), "keeper".into()).expect("a store");

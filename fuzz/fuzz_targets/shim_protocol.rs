@@ -1,4 +1,4 @@
-//! Fuzzes the protocol between the node's agent and podshim, the supervisor of a pod: frames that arrive in pieces, and
+//! Fuzzes the protocol between the node's agent and podshim, the supervisor of a pod: frames that arrive in chunks, and
 //! the messages in them.
 #![no_main]
 

@@ -1,5 +1,5 @@
-//! Fuzzes the annotations with the traffic that is no use of a workload. No text may make their parser panic, and an
-//! accepted range must have its own address.
+//! Fuzzes the annotations that list traffic to ignore when deciding whether a workload is idle. The parser must not
+//! panic, and an accepted CIDR must contain its own address.
 #![no_main]
 
 use std::net::IpAddr;

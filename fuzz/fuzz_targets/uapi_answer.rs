@@ -1,5 +1,5 @@
-//! Fuzzes the parser of the answers of wireguard-go. No text may make it panic, each range must be valid, and an answer
-//! that was cut must not pass for another one.
+//! Fuzzes the parser of wireguard-go's UAPI responses. It must not panic, each CIDR must be valid, and a truncated
+//! response must not parse as a different one.
 #![no_main]
 
 // The parser is private, and its crate would bring the libraries for netlink along.

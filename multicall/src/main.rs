@@ -1,6 +1,6 @@
-//! The program `minipod`: all daemons and minictl in one executable. The name by which it is called selects the part to
-//! run, for example through a symbolic link `minipod-apiserver`. If it is called as `minipod`, the first argument
-//! selects the part: `minipod apiserver`.
+//! The multicall binary `minipod`: all daemons and minictl in one executable. The name by which it is called selects
+//! the component to run, for example through a symbolic link `minipod-apiserver`. If it is called as `minipod`, the
+//! first argument selects the component: `minipod apiserver`.
 #![forbid(unsafe_code)]
 
 use std::ffi::{CString, OsString};

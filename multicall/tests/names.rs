@@ -1,4 +1,4 @@
-//! The program is each of its parts, by its name or by its first argument.
+//! Tests that the multicall binary selects a component by its own name or by its first argument.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -29,7 +29,8 @@ fn the_name_or_the_first_argument_chooses_the_part() {
 
 #[test]
 fn traces_name_the_part() {
-    // The collector is this socket, which nobody serves. The scheduler ends at once: its login is no kubeconfig.
+    // The collector is this socket, which nobody serves. The scheduler exits at once, because its kubeconfig is
+    // invalid.
     let collector = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = format!("http://{}", collector.local_addr().expect("an address"));
     let login = tempfile::NamedTempFile::new().expect("a file");

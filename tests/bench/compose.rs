@@ -1,5 +1,5 @@
-//! The benchmark `compose`: `up` of three services and the release of one, with minictl and with Docker Compose in
-//! turns. Both get the same file and the same image, and both wait until all services are healthy.
+//! The `compose` benchmark: starts three services and updates one, alternating between minictl and Docker Compose. Both
+//! get the same file and image, and both wait until all services are healthy.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -16,10 +16,10 @@ use super::{millis, one_node, percentile, print_measurement};
 
 /// The first round is a warm-up, and is not measured.
 const ROUNDS: usize = 11;
-/// The pause between two requests to `web`. It limits the precision of the figures.
+/// The interval between requests to `web`, which limits the precision of the results.
 const REQUEST_PAUSE: Duration = Duration::from_millis(5);
-/// The pause before the release, for minipod and for Docker. minipod watches a first start for 5 s after `up` has
-/// ended. An earlier release would wait for that watch.
+/// The delay before the update, for both tools. minipod observes a first start for 5 s after `up` returns, and an
+/// earlier update would wait for that.
 const IDLE_PERIOD: Duration = Duration::from_secs(6);
 
 const FILE: &str = r#"x-server: &server
@@ -53,7 +53,7 @@ pub struct Flags {
 
 /// One of the two programs, and its times in milliseconds.
 struct Side {
-    /// The beginning of its figures' keys.
+    /// The prefix of its result keys.
     prefix: &'static str,
     /// The words before the options of Compose.
     program: Vec<String>,

@@ -16,9 +16,9 @@ use super::{millis, print_measurement};
 
 const NODES: usize = 5_000;
 const PODS: usize = 11_000;
-/// Number of requests that are on their way at the same time.
+/// Number of concurrent requests.
 const AT_ONCE: usize = 128;
-/// The time in which a control plane comes to rest after its start.
+/// How long a control plane needs to become idle after startup.
 const SETTLE: Duration = Duration::from_secs(15);
 /// Number of connections with watches, and of watches on each.
 const WATCH_CONNECTIONS: usize = 10;

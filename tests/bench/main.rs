@@ -58,11 +58,11 @@ const TICKS_PER_S: f64 = 100.0;
 /// The benchmarks.
 #[derive(Debug, Parser)]
 enum Bench {
-    /// From a create to Running, beside podman.
+    /// Latency from pod creation to Running, compared with podman.
     Podstart,
-    /// Memory and CPU time of daemons and resting pods, beside podman.
+    /// Memory and CPU time of daemons and idle pods, compared with podman.
     Footprint,
-    /// A thousand pods on one node: how fast they come and go, and what they cost at rest.
+    /// A thousand pods on one node: startup and deletion rates, and idle cost.
     Density {
         /// How many pods; the node's bridge has 1,023 ports.
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -71,19 +71,19 @@ enum Bench {
         #[arg(long, default_value = "both", value_parser = ["without", "with", "both"])]
         volumes: String,
     },
-    /// A new version of a Sidecar for all pods of one node, beside new pods.
+    /// A Sidecar rollout to all pods of one node, compared with recreating the pods.
     SidecarRelease {
         /// How many pods.
         #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..=1000))]
         pods: u16,
     },
-    /// Programs run in a container, the throughput of its log, and the metrics of 250 pods.
+    /// Exec latency, log throughput, and scraping the metrics of 250 pods.
     Access,
     /// Only the metrics of `access`.
     Scrape,
-    /// From a create to the node's watch, with hollow nodes.
+    /// Latency from pod creation until the node receives the pod, with simulated nodes.
     ScheduleE2e(Flags),
-    /// One API server with thousands of simulated nodes: at rest, under a stream of changes, and after a kill.
+    /// One API server with thousands of simulated nodes: idle, under a stream of changes, and after a kill.
     Apiserver {
         /// How many nodes. Each gets 20 pods, and reports one change a second in the stream.
         #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u16).range(1..=15_000))]
@@ -92,41 +92,42 @@ enum Bench {
         #[arg(long, default_value = ".")]
         dir: PathBuf,
     },
-    /// Pods through Kubernetes' HTTP API, beside a real control plane of Kubernetes.
+    /// Pods through Kubernetes' HTTP API, compared with a real control plane of Kubernetes.
     KubernetesApi,
-    /// One machine at rest and while it starts pods, beside a whole Kubernetes with kubelet and containerd.
+    /// One machine while idle and while it starts pods, compared with a whole Kubernetes with kubelet and containerd.
     WholeCluster(whole_cluster::Flags),
-    /// The part of `whole-cluster` that runs in the private machine of a side.
+    /// The part of `whole-cluster` that runs inside the isolated machine of minipod or Kubernetes.
     #[command(hide = true)]
     WholeClusterSide {
         side: whole_cluster::Side,
         #[command(flatten)]
         load: whole_cluster::Load,
     },
-    /// A Deployment beside kube-controller-manager, the change of a Service, and DNS.
+    /// A Deployment compared with kube-controller-manager, the change of a Service, and DNS.
     Workloads,
     /// The part of `workloads` that runs in a node's network.
     #[command(hide = true)]
     Dns { server: std::net::Ipv4Addr },
     /// The API server's CPU time for one change, among some objects and among ten times as many.
     OneChange(one_change::Flags),
-    /// The list of problems among 5,000 pods, and the cost of an alarm target at rest.
+    /// Listing problems among 5,000 pods, and the idle cost of an alert target.
     Problems,
     /// The cost of TLS, of roles and of the token in each pod.
     Login,
-    /// The wake of a frozen and of a stopped app, and the memory of stopped apps.
+    /// Wake-up latency of a frozen and a stopped app, and the memory cost of stopped apps.
     Sleep,
-    /// Throughput and round trip between the pods of two nodes: plain, by the tunnel, encrypted, and by `wg`.
+    /// Pod-to-pod throughput and latency across two nodes: routed, over VXLAN, encrypted, and over manually configured
+    /// WireGuard.
     Network,
     /// From `minictl up` to the first running pod.
     Up,
-    /// `compose up` of three services and the release of one, beside Docker Compose.
+    /// `compose up` of three services and an update of one, compared with Docker Compose.
     Compose(compose::Flags),
-    /// The time to get over the loss of the store's leader, of an API server and of a node.
+    /// Recovery time after losing the datastore leader, an API server or a node.
     Failover(failover::Flags),
-    /// The gateway beside nginx, haproxy and traefik.
+    /// The gateway compared with nginx, haproxy and traefik.
     Gateway(gateway::Flags),
-    /// Moves and backups beside rsync and restic, and the costs of a standby copy.
+    /// Moves and backups compared with rsync and restic, and the costs of a standby copy.
     Volumes(volumes::Flags),
 }
 
@@ -540,11 +541,11 @@ async fn densities(pods: usize, volumes: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Measures one kind of pod in a cluster of its own. With volumes, the keys of the figures begin with `volumes_`.
+/// Measures one kind of pod in a cluster of its own. With volumes, the result keys begin with `volumes_`.
 async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
     let prefix = if has_volumes { "volumes_" } else { "" };
     let make_pod = if has_volumes { pod_with_volumes } else { dense_pod };
-    let measurement = |key: &str, value: f64| print_measurement(&format!("{prefix}{key}"), value);
+    let measurement = |key: &str, value: f64| print_prefixed(&format!("{prefix}{key}"), value);
     let mut cluster = dense_node().await;
     if has_volumes {
         for index in 0..pods {
@@ -588,24 +589,21 @@ async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
     let (created, seen) = tokio::join!(create, until_all_run);
     let created = created?;
     let start_s = seen?;
-    print_measurement("start_s", start_s);
-    print_measurement("pods_per_s", pods as f64 / start_s);
+    print_prefixed("start_s", start_s);
+    print_prefixed("pods_per_s", pods as f64 / start_s);
 
     tokio::time::sleep(Duration::from_secs(5)).await;
     let uids: Vec<String> = created.iter().map(|pod| pod.uid().to_owned()).collect();
-    print_measurement("per_pod_pss_kb", supervisors_kb() / pods as f64);
+    print_prefixed("per_pod_pss_kb", supervisors_kb() / pods as f64);
     let agent = cluster.local.daemon("node").ok_or("the agent runs")?.pid();
     let ticks = || kernel::cpu_ticks(agent).unwrap_or(0);
     let before = ticks();
     tokio::time::sleep(IDLE_PERIOD).await;
-    print_measurement(
-        "agent_idle_cpu_pct",
-        (ticks() - before) as f64 / TICKS_PER_S / IDLE_PERIOD.as_secs_f64() * 100.0,
-    );
+    print_prefixed("agent_idle_cpu_pct", (ticks() - before) as f64 / TICKS_PER_S / IDLE_PERIOD.as_secs_f64() * 100.0);
     // The agent releases the memory that it needed for the starts only at its next periodic measurement of the machine.
     // So the benchmark reads the agent's memory after the idle time.
-    print_measurement("agent_rss_mb", kernel::rss_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
-    print_measurement("agent_anonymous_mb", kernel::anonymous_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
+    print_prefixed("agent_rss_mb", kernel::rss_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
+    print_prefixed("agent_anonymous_mb", kernel::anonymous_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
 
     let began = Instant::now();
     let with_grace = DeleteOptions { grace_seconds: None, ..DeleteOptions::default() };
@@ -628,7 +626,7 @@ async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    print_measurement("delete_s", began.elapsed().as_secs_f64());
+    print_prefixed("delete_s", began.elapsed().as_secs_f64());
     nothing_is_left(&uids).await?;
     cluster.local.stop().map_err(|error| error.to_string())
 }

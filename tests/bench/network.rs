@@ -1,5 +1,5 @@
-//! The benchmark `network`: the throughput and the round trip of TCP between the pods of two nodes. It measures plain
-//! routes, the tunnel, encryption, and WireGuard that is set up by hand, in turns.
+//! The benchmark `network`: the throughput and the round trip of TCP between the pods of two nodes. It measures direct
+//! routes, VXLAN, encryption, and WireGuard that is set up by hand, alternately.
 
 use std::error::Error;
 use std::fs::File;

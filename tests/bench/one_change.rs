@@ -27,7 +27,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 /// The name of the object that changes.
 const CHANGED: &str = "object-0";
-/// Number of creates that are on their way at the same time.
+/// Number of concurrent create requests.
 const AT_ONCE: usize = 32;
 /// The API server is quiet when it uses less than this share of a core.
 const QUIET_CORES: f64 = 0.02;
@@ -35,7 +35,7 @@ const QUIET_CORES: f64 = 0.02;
 const AFTER_CHANGE: Duration = Duration::from_millis(250);
 /// How long the API server must be quiet before and after a series of changes.
 const AROUND_SERIES: Duration = Duration::from_secs(1);
-/// The time over which the CPU time at rest is measured.
+/// The period over which idle CPU time is measured.
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
 const QUIET_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -120,7 +120,7 @@ async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
 }
 
 impl Case {
-    /// The beginning of the keys of the figures.
+    /// The prefix of the result keys.
     fn key(self) -> String {
         format!("{self:?}").to_lowercase()
     }

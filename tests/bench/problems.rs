@@ -1,4 +1,5 @@
-//! The benchmark `problems`: the time for the list of problems, and the cost of an alarm target at rest.
+//! The `problems` benchmark: how long it takes to list the cluster's problems (lasting failures that the API server
+//! diagnoses), and the idle cost of an alert target.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -21,20 +22,20 @@ const TARGETS: &str = "/apis/minipod.dev/v1/alarmtargets";
 const PODS: usize = 5_000;
 const CRASHING: usize = 1_000;
 const PODS_ON_A_NODE: usize = 100;
-/// Number of writes that are on their way at the same time.
+/// Number of concurrent writes.
 const AT_ONCE: usize = 32;
 /// Number of lists whose median is reported.
 const LISTS: usize = 50;
-/// The time over which the API server is measured at rest.
+/// The period over which the idle API server is measured.
 const IDLE_PERIOD: Duration = Duration::from_secs(20);
-/// The time for which the API server must be quiet before a measurement. It is longer than its pause between two looks.
+/// The time for which the API server must be quiet before a measurement. It is longer than its evaluation interval.
 const QUIET: Duration = Duration::from_secs(3);
 /// The nodes are only objects, so they must not count as lost. The rules wait for seconds instead of minutes.
 const FLAGS: [&str; 2] = ["--node-grace=1h", "--problem-haste=120"];
 
 /// Measures an empty cluster, and then a full one.
 pub async fn run() -> Result<(), String> {
-    // A healthy cluster sends no alarm, so nobody has to answer here.
+    // A healthy cluster sends no alert, so nothing has to respond here.
     let receiver = TcpListener::bind("127.0.0.1:0").and_then(|listener| Ok((listener.local_addr()?, listener)));
     let (address, _listener) = receiver.map_err(|error| format!("listen for alarms: {error}"))?;
     let url = format!("http://{address}/");

@@ -13,7 +13,7 @@ const PODS: usize = 250;
 /// Number of scrapes. The kernel counts CPU time in steps of 10 ms, so the average is exact to 0.25 ms.
 const ROUNDS: u32 = 40;
 
-/// The first row has the pages that kube-prometheus reads together, and the second that of metrics-server.
+/// The first row has the endpoints that kube-prometheus reads together, and the second that of metrics-server.
 const SCRAPES: [(&str, &[&str]); 3] = [
     ("scrape", &["metrics", "metrics/cadvisor", "metrics/probes"]),
     ("scrape_resource", &["metrics/resource"]),

@@ -1,6 +1,6 @@
-//! The benchmark `sidecar-release`: all pods of a node get a new helper in one step. Then the same pods are deleted and
-//! created again, which a new version of a plain sidecar needs. `release_s` ends when all new helpers are ready, and
-//! `watch_s` is the time for which the controller watches them after that.
+//! The `sidecar-release` benchmark: updates the injected sidecar of all pods on a node in one step. For comparison it
+//! then recreates the pods, as updating an ordinary sidecar requires. `release_s` is the time until all new sidecars
+//! are ready, and `watch_s` is the observation period that follows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -15,7 +15,7 @@ use minipod_tests::{kernel, wait};
 
 use super::{dense_node, print_measurement, run_concurrently};
 
-/// The fields of the app and of the helper. Both end at SIGTERM, so no figure contains a grace period.
+/// The container fields of the app and the sidecar. Both exit on SIGTERM, so no result includes a grace period.
 const CONTAINER: &str =
     "image: minipod.local/busybox, imagePullPolicy: Never, command: [sh, -c, 'trap exit TERM; sleep infinity & wait']";
 const NEW_VERSION: &str = "version-2";
@@ -126,7 +126,7 @@ fn is_complete(status: &Status) -> bool {
     status.phase == Phase::Complete && status.stable_revision == status.revision
 }
 
-/// Waits until all pods have a ready helper of the newest revision, and the release has come far enough.
+/// Waits until all pods have a ready sidecar of the newest revision, and the rollout has come far enough.
 async fn until_ready(client: &Client, pods: usize, is_far_enough: fn(&Status) -> bool) {
     wait::until("the release", || async {
         let object = client.get_object(Kind::Sidecar, "default", "helper").await.map_err(|error| error.to_string())?;

@@ -1,5 +1,5 @@
-//! The benchmark `sleep`: the time from a connection to the first answer of an nginx that sleeps, and the memory that
-//! stopped apps cost a node.
+//! The `sleep` benchmark: the time to first response of an idle nginx that is frozen or scaled to zero, and the node
+//! memory that stopped apps use.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use minipod_tests::sleeper::{SleepingApp, get};
 
 use super::{one_node, percentile, print_measurement};
 
-/// The apps of each depth whose wake is measured. Each wakes once in a round, while the others rest.
+/// The number of measured apps per sleep mode. Each wakes once per round while the others are idle.
 const MEASURED: u16 = 10;
 /// The first round is a warm-up.
 const ROUNDS: usize = 4;

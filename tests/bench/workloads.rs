@@ -1,4 +1,4 @@
-//! The benchmark `workloads`: a large Deployment beside Kubernetes, and then Services and DNS on real nodes.
+//! The benchmark `workloads`: a large Deployment compared with Kubernetes, and then Services and DNS on real nodes.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -31,7 +31,7 @@ const CHANGES: usize = 200;
 const NEW_NAMES: usize = 50;
 const NODE_PORT: u16 = 30_001;
 const NODES: [(&str, &str); 2] = [("a", "1Gi"), ("b", "1Gi")];
-/// The time in which daemons come to rest, and give back the memory of their start.
+/// How long daemons need to become idle and release their startup memory.
 const SETTLE: Duration = Duration::from_secs(20);
 
 pub async fn run() -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! A receiver of alarms that records requests, and can answer badly. The tests of the API server use this file too.
+//! A mock alert webhook that records requests and can simulate failures. The API server's tests include this file too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use tokio::{
 
 /// The last part of the receiver's URL. A test can search for it where no URL may appear.
 pub const URL_SECRET: &str = "s3cr3t-t0pic";
-/// Only ends a hang.
+/// Only guards against a hung test.
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// How the receiver answers.
@@ -48,10 +48,10 @@ pub struct ReceivedRequest {
     pub is_taken: bool,
 }
 
-/// The beginning or the end of an alarm, from a message in Alertmanager's format.
+/// An alert that fires or resolves, from a notification in Alertmanager's format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlertTransition {
-    /// Whether the alarm has ended.
+    /// Whether the alert has resolved.
     pub is_end: bool,
     /// Such as `NodeLost`.
     pub kind: String,
@@ -68,7 +68,8 @@ pub struct AlarmReceiver {
     task: JoinHandle<()>,
 }
 
-/// The mood and the record. A server with TLS of its own passes its connections to [`ReceiverState::serve`].
+/// The configured behavior and the recorded requests. A server with TLS of its own passes its connections to
+/// [`ReceiverState::serve`].
 pub struct ReceiverState {
     behavior: watch::Sender<ReceiverBehavior>,
     requests: watch::Sender<Vec<ReceivedRequest>>,
@@ -100,7 +101,7 @@ impl AlarmReceiver {
         format!("http://{}/{URL_SECRET}", self.address)
     }
 
-    /// The mood and the record.
+    /// The configured behavior and the recorded requests.
     pub fn state(&self) -> Arc<ReceiverState> {
         Arc::clone(&self.state)
     }
@@ -123,7 +124,7 @@ impl AlarmReceiver {
         self.requests()
     }
 
-    /// Waits for the beginning or the end of an alarm of this kind, and returns all news so far.
+    /// Waits until an alert of this kind fires or resolves, and returns all transitions so far.
     pub async fn until_transition(&self, kind: &str, is_end: bool) -> Vec<AlertTransition> {
         let what = format!("the {} of {kind}", if is_end { "end" } else { "beginning" });
         let is_wanted = |news: &AlertTransition| news.kind == kind && news.is_end == is_end;
@@ -137,8 +138,8 @@ impl Drop for AlarmReceiver {
     }
 }
 
-/// The news in the taken messages of Alertmanager's format, without test messages. Each message has all open alarms
-/// again, so an open alarm counts once. Count the requests to find a repeated message.
+/// The transitions in the accepted Alertmanager notifications, excluding test messages. Each notification repeats all
+/// firing alerts, but an alert counts only once. Count the requests to detect duplicate notifications.
 pub fn transitions_in(requests: &[ReceivedRequest]) -> Vec<AlertTransition> {
     let mut open = BTreeSet::new();
     let mut news = Vec::new();

@@ -1,7 +1,8 @@
-//! A pod that runs this machine's PostgreSQL and SQLite, each on a claim, and writes to both.
+//! A pod that runs this machine's PostgreSQL and SQLite, each on a PersistentVolumeClaim, and writes to both.
 //!
 //! The pod mounts the machine's `/usr`, so it needs no image but busybox. After each commit, a writer appends the
-//! transaction to a file outside the claims. That file says what a move, a restore or a promotion must have kept.
+//! transaction to a file outside the claims. That file says what a volume move, a restore or a standby promotion must
+//! have kept.
 
 use std::collections::HashSet;
 use std::fs::{self, Permissions};

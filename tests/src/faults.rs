@@ -1,4 +1,4 @@
-//! Breaks parts of a cluster on this machine, and waits for the cluster's reaction.
+//! Injects network and disk faults into a local test cluster, and waits for the cluster to react.
 
 use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;

@@ -1,6 +1,6 @@
-//! Simulated ("hollow") nodes for tests of the control plane. A hollow node registers and keeps a session like an
-//! agent, but runs no containers, so thousands of them fit on one machine. When a pod is marked for deletion, a hollow
-//! node reports at once that the pod has finished.
+//! Simulated nodes for control plane tests, called "hollow" nodes as in Kubernetes' kubemark. A hollow node registers
+//! and keeps a session like an agent, but runs no containers, so thousands of them fit on one machine. When a pod is
+//! marked for deletion, a hollow node reports at once that the pod has finished.
 //!
 //! A *session* is the stream on which a node receives its pods from the API server and sends heartbeats and reports.
 

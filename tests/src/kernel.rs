@@ -141,7 +141,8 @@ fn number(path: &str, key: &str) -> Option<u64> {
 }
 
 /// Everything that remains of a pod: processes, cgroups, mounts in this mount namespace, and files below `roots`. The
-/// logs that a node keeps of gone pods do not count: `minictl check` finds those that outlast their time.
+/// logs that a node retains for deleted pods do not count: `minictl check` finds those that outlast their retention
+/// period.
 pub fn remains(uid: &str, roots: &[&Path]) -> Vec<String> {
     remains_of(&|text| text.contains(uid), roots)
 }

@@ -1,23 +1,32 @@
-//! Tests of whole clusters. This library holds what the end-to-end tests and the benchmarks share.
+//! Support library for minipod's end-to-end tests and benchmarks.
 //!
-//! - [`kernel`] reads a pod's processes, namespaces, mounts and cgroups from the kernel, so that tests do not depend on
-//!   minipod's own reports.
-//! - [`wait`] repeats a check until it succeeds, and reports the last failure if it does not succeed in time.
-//! - [`podman`] runs podman, with which the benchmarks compare minipod.
-//! - [`cluster`] starts a cluster of the real programs on this machine and has helper functions for tests.
-//! - [`hollow`] simulates nodes, for tests of the control plane. [`plane`] starts a control plane without nodes.
-//!   [`wire`] calls the API with little CPU time, so that a benchmark measures the servers and not its own client.
-//!   [`target`] makes connections with or without a login. `rest` is a client of Kubernetes' HTTP API.
-//! - [`faults`] cuts the network links of nodes, and waits for pods to move. [`storage`] has a CSI driver.
-//! - [`databases`] runs PostgreSQL and SQLite on claims, and records which transactions they acknowledge.
-//! - [`web`] has a web site, its routes and its clients.
-//! - [`world`] is an encrypted cluster of machines behind NAT and at providers. [`capture`] listens between nodes, and
-//!   [`netns`] runs code in the network of a machine or a pod.
-//! - [`alarm_receiver`] records the messages of alarms.
-//! - [`port`] finds free ports for servers. [`registry`] starts an image registry; the node agent's tests use the same
-//!   code.
-//! - [`e2e`] is the benchmark `schedule-e2e`, [`scale`] the benchmark `apiserver`, and [`access`]
-//!   the benchmark `access`.
+//! Clusters:
+//! - [`cluster`] starts a local cluster of the real binaries, and [`plane`] a control plane without nodes.
+//! - [`hollow`] simulates nodes, like the "hollow" nodes of Kubernetes' kubemark.
+//! - [`world`] runs an encrypted cluster across a simulated internet with NAT.
+//! - [`faults`] cuts node links and waits for failover. `standby_disks` inspects and corrupts volume replicas.
+//!
+//! Clients:
+//! - [`target`] connects to an API server, with or without credentials.
+//! - `rest` is a client for the Kubernetes HTTP API.
+//! - [`wire`] makes cheap gRPC calls, so that a benchmark measures the servers and not its own client.
+//!
+//! Workloads and mocks:
+//! - [`databases`] runs PostgreSQL and SQLite on persistent volumes, and records acknowledged transactions.
+//! - [`web`] has a web site with routes and clients, and `sleeper` an app that sleeps when idle.
+//! - [`storage`] has a CSI driver, and [`alarm_receiver`] an alert webhook.
+//! - [`registry`] starts an image registry, with the same code as the node agent's tests.
+//!
+//! Utilities:
+//! - [`kernel`] reads a pod's processes, namespaces, mounts and cgroups, so that tests need not trust minipod's
+//!   reports.
+//! - [`capture`] captures packets between nodes, and [`netns`] runs code in a network namespace.
+//! - [`wait`] retries a check, and reports the last failure on timeout.
+//! - [`port`] finds free ports, and `manual` adapts documented commands to a checkout.
+//!
+//! Benchmarks:
+//! - [`e2e`] is `schedule-e2e`, [`scale`] is `apiserver`, and [`access`] is `access`.
+//! - [`podman`] runs podman as a baseline.
 #![forbid(unsafe_code)]
 
 pub mod access;

@@ -18,10 +18,10 @@ pub const JSON: &str = "application/json";
 pub struct Rest(Channel);
 
 impl Rest {
-    /// A connection with the login of `target`. It opens with the first request.
+    /// A connection with the credentials of `target`. It opens with the first request.
     ///
     /// # Errors
-    /// When the login cannot be used.
+    /// When the credentials cannot be used.
     pub fn to(target: &Target) -> Result<Rest, String> {
         target.channel(|endpoint| endpoint.tcp_nodelay(true)).map(Rest)
     }

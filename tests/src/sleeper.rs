@@ -1,4 +1,5 @@
-//! An nginx that sleeps, and its clients, for the tests and the benchmark of sleep.
+//! An nginx workload and its clients, for testing and benchmarking sleep, which freezes idle apps or scales them to
+//! zero.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,9 +24,9 @@ pub struct SleepingApp {
     pub kind: Kind,
     /// Also the value of the label `app`.
     pub name: String,
-    /// Its depth.
+    /// The sleep mode: `Freeze` or `Stop`.
     pub depth: Depth,
-    /// Its time without use.
+    /// The idle time after which it sleeps.
     pub after: &'static str,
     /// Its `minipod.dev/wake-timeout`.
     pub wake_timeout: &'static str,

@@ -1,4 +1,5 @@
-//! Observes and disturbs the btrfs disks of standby volumes from outside of the cluster.
+//! Inspects and corrupts, from outside the cluster, the btrfs disk images of volumes that have a standby copy (an
+//! asynchronous replica on a second node).
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -25,7 +26,7 @@ pub struct DeviceWrites {
     pub flushes: u64,
 }
 
-/// The file with a node's disk for the present epoch of a claim.
+/// A node's disk image for a claim's current epoch, the generation number of its data directory.
 pub fn disk_file(node_data_dir: &Path, claim: &PersistentVolumeClaim) -> PathBuf {
     node_data_dir.join(format!("claims/.disks/{}.img", claim.copy_id()))
 }
@@ -63,7 +64,7 @@ pub fn damage(file: &Path, line: &str) {
     assert_ne!(damaged_blocks, 0, "{} has no block of {line}", file.display());
 }
 
-/// Causes a round for a volume that may be idle, by changing only the ctime of its directory.
+/// Triggers a replication round for a volume that may be idle, by changing only the ctime of its directory.
 pub fn provoke_round(claim: &PersistentVolumeClaim) {
     if let Directory::At(dir) = claim.directory() {
         let permissions = fs::metadata(dir).expect("the claim's directory").permissions();

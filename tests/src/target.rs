@@ -1,4 +1,4 @@
-//! The address of an API server together with a login, for tests that open their own connections.
+//! The address of an API server together with credentials, for tests that open their own connections.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use minipod_client::{Client, Credentials, Options};
 use minipod_identity::kubeconfig::Kubeconfig;
 use tonic::transport::{Channel, Endpoint};
 
-/// An API server, and the login that its port needs.
+/// An API server, and the credentials that its port needs.
 #[derive(Debug, Clone, Default)]
 pub struct Target {
     url: String,
@@ -14,12 +14,12 @@ pub struct Target {
 }
 
 impl Target {
-    /// An API server's plain port, which needs neither TLS nor a login.
+    /// An API server's plaintext port, which needs no credentials.
     pub fn plain(url: String) -> Target {
         Target { url, credentials: None }
     }
 
-    /// The server and the login of a kubeconfig file.
+    /// The server and the credentials of a kubeconfig file.
     ///
     /// # Errors
     /// When the file is invalid.
@@ -35,7 +35,7 @@ impl Target {
         &self.url
     }
 
-    /// The login; `None` for a plain port.
+    /// The client credentials; `None` for a plaintext port.
     pub fn credentials(&self) -> Option<Credentials> {
         self.credentials.clone()
     }

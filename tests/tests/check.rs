@@ -207,7 +207,7 @@ async fn a_wrong_ledger_in_an_etcd_is_named() {
         etcdctl("get").arg("--print-value-only").output().expect("etcdctl (apt-get install etcd-client)").stdout;
     assert_eq!(empty.pop(), Some(b'\n'));
 
-    // The node lacks the pod's image. The pod counts in the ledger all the same.
+    // The node lacks the pod's image. The pod counts in the node's resource ledger all the same.
     cluster.create(sleeper("waits", "nodeName: a", "true")).await;
     let report = check::run(cluster.client()).await.expect("a report");
     assert!(report.broken().is_empty() && report.unchecked().is_empty(), "{report}");

@@ -16,7 +16,7 @@ use crate::claim_data::repository::Destination;
 use crate::claim_data::user::User;
 
 const DAY_S: i64 = 86_400;
-/// Longer than the life of any login.
+/// Longer than any client certificate's lifetime.
 const YEARS_S: i64 = 3 * 365 * DAY_S;
 /// Daemons run with a wrong clock for at least this long. Most show no sign for which the test could wait.
 const WRONG_FOR: Duration = Duration::from_secs(3);
@@ -45,7 +45,7 @@ enum While {
 /// A cluster with a CronJob, a schedule of backups, and data that a timer will delete.
 struct Site {
     cluster: Cluster,
-    /// Has the login that the API server writes for root.
+    /// Has the kubeconfig that the API server writes for root.
     root: User,
     /// Uses the local port, which works with any clock.
     local: User,
@@ -182,7 +182,7 @@ impl Site {
     }
 }
 
-/// The directory in which the first API server keeps the logins of root and of the scheduler.
+/// The directory in which the first API server keeps the kubeconfigs of root and of the scheduler.
 fn pki_dir(cluster: &mut Cluster) -> PathBuf {
     let (_, server) = cluster.local.daemons().find(|(name, _)| name.starts_with("apiserver")).expect("a server");
     let dir = server.launch().arguments.iter().find_map(|flag| flag.strip_prefix("--data-dir="));

@@ -101,7 +101,7 @@ async fn a_loaded_image_reaches_later_nodes_and_outlives_its_replica_holders() {
     minictl(&cluster, &["image", "load", &archive]);
     until_kept_by(&cluster, ["node-a", "node-b"]).await;
 
-    // `node-c` has never seen the image, and one of the keepers is gone.
+    // `node-c` has never seen the image, and one of the replica holders is gone.
     cluster.local.power_off("node-a").expect("off");
     cluster.local.restart("node-c").expect("on");
     until_ready_is(&cluster, "node-c", true).await;

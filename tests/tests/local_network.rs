@@ -1,4 +1,4 @@
-//! Clusters on one machine. The tests check that their pods reach each other, also behind Docker's packet rules, and
+//! Clusters on one machine. The tests check that their pods reach each other, also behind Docker's firewall rules, and
 //! that two clusters share no user ids.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Runs `minictl` against a real API server: the commands of docs/guides/access.md, and those of testdata/logins.md.
+//! Tests authentication and authorization. Runs `minictl` against a real API server: the commands of
+//! docs/guides/access.md, and those of testdata/logins.md.
 //!
 //! In these pages' code blocks of the language `console`, a line that starts with `$` is a command that must succeed.
 //! The lines below a command must appear in its output.

@@ -1,4 +1,4 @@
-//! Runs the script of docs/guides/operator-tests.md as a user without any rights.
+//! Runs the script of docs/guides/operator-tests.md as an unprivileged user.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

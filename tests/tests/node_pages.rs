@@ -1,5 +1,5 @@
-//! The pages of a real node, compared with what the kernel shows inside of a container. `vm-test --features` runs this
-//! with cgroups of version 2. `kubectl/kubelet-port.txt` tests logins, roles and refusals.
+//! A real node's kubelet metrics endpoints, compared with what the kernel shows inside of a container. `vm-test
+//! --features` runs this with cgroups of version 2. `kubectl/kubelet-port.txt` tests authentication and authorization.
 
 use minipod_tests::cluster::{Cluster, pod};
 use minipod_tests::rest::Rest;

@@ -124,7 +124,7 @@ async fn until_nodes_are_ready(cluster: &Cluster) {
     .await;
 }
 
-/// Every server finds and reads the logs of all `count` gone pods, and names a node that does not answer.
+/// Every server finds and reads the logs of all `count` deleted pods, and names a node that does not answer.
 async fn kept_logs_are_reached_through_each_server(cluster: &mut Cluster, count: usize) {
     let all = FindGonePodsRequest { namespace: "default".into(), ..FindGonePodsRequest::default() };
     for server in addresses(cluster) {

@@ -1,4 +1,4 @@
-//! API servers on an etcd that demands TLS and a login, with the real programs and the commands of
+//! API servers on an etcd that requires TLS and authentication, with the real programs and the commands of
 //! docs/guides/api-servers.md.
 
 use std::fs::{self, File};
@@ -123,7 +123,7 @@ async fn a_server_logs_in_again_and_follows_new_certificates() {
     assert!(status.contains(" 100"), "the quota comes from etcd's metrics: {status}");
 
     // Setting the password makes etcd revoke the user's tokens, so the API server must log in again. Then etcd restarts
-    // with certificates of another authority, so the API server must reload its certificate files.
+    // with certificates of another CA, so the API server must reload its certificate files.
     let change = format!(
         "echo sesame | etcdctl --endpoints=https://{} --cacert=certs/ca.pem --cert=certs/api.pem \
          --key=certs/api-key.pem --user=root:sesame user passwd root --interactive=false",

@@ -124,7 +124,7 @@ async fn pods_end_in_order_and_move_or_wait_for_their_node() {
     until_says(&cluster, &["why", "mover"], "NodeShutdown: the node shuts down: the pod's containers have 600 s").await;
     let failed = cluster.until_phase("once", "Failed").await;
     assert_eq!(failed.status().reason, "Terminated");
-    // TERM does not interrupt the shutdown. The mover still runs, so it must not have a successor.
+    // TERM does not interrupt the shutdown. The failover pod still runs, so it must not have a successor.
     cluster.local.daemon("a").expect("an agent").terminate();
     let ending = cluster.pod("mover").await.expect("the pod");
     assert_eq!((ending.uid(), ending.condition_true("Ready")), (failover_pod.uid(), false));

@@ -272,7 +272,7 @@ fn a_server_that_starts_lists_the_kinds_only_when_it_has_read_the_store() {
     until("the port", || std::net::TcpStream::connect(("127.0.0.1", server.api)).map_err(|error| error.to_string()));
     let kinds = std::thread::scope(|scope| {
         let asking = scope.spawn(|| server.stdout_of(&["api-resources"]));
-        // The question arrives during this pause. On a slow machine it comes later, and must get the same answer.
+        // The request arrives during this pause. On a slow machine it comes later, and must get the same answer.
         std::thread::sleep(std::time::Duration::from_secs(1));
         etcd.signal("-CONT");
         asking.join().expect("an answer")
@@ -427,7 +427,7 @@ fn the_store_is_served_beyond_this_machine_with_certificates_alone() {
     let with: Vec<&str> = with.iter().map(String::as_str).collect();
     let keys = etcdctl_stdout(&format!("https://{endpoint}"), &with);
     assert!(keys.contains("/minipod/configmaps/default/one"), "{keys}");
-    // Without a certificate of the authority, the store refuses clients, both with and without TLS.
+    // Without a certificate from the CA, the store refuses clients, both with and without TLS.
     for (url, arguments) in [
         (format!("https://{endpoint}"), &["--dial-timeout=2s", "--command-timeout=3s", with[0], "get", "x"][..]),
         (format!("http://{endpoint}"), &["--dial-timeout=2s", "--command-timeout=3s", "get", "x"]),

@@ -1,7 +1,8 @@
-//! Checks the dependencies between crates and between modules, and the places of `unsafe`, against the rules of
+//! Checks the dependencies between crates and between modules, and the uses of `unsafe`, against the rules of
 //! ARCHITECTURE.md ("The crates"). It reads `cargo metadata`, `Cargo.lock` and the sources.
 //!
-//! Each crate is on a floor and may depend only on crates of lower floors. This includes dev- and build-dependencies.
+//! Each crate belongs to a layer and may depend only on crates of lower layers. This includes dev- and
+//! build-dependencies.
 
 mod data_deletion;
 mod docs;
@@ -12,14 +13,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The page whose picture gives each crate its floor.
+/// The page whose diagram assigns each crate to a layer.
 const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
 
-/// Programs that have their parts in their folder. Only the program, its other parts, the tests and the fuzz
-/// targets may use a part.
+/// Binaries with private sub-crates in their directory. Only the binary, its other sub-crates, the tests and the fuzz
+/// targets may use them.
 const WITH_PARTS: &[&str] = &["apiserver", "nodeagent"];
 
-/// Crates that only the crates in the listed top folders may depend on, whatever their floors.
+/// Crates that only the crates in the listed top-level directories may depend on, whatever their layers.
 const RESERVED: &[(&str, &[&str])] = &[
     ("etcd-client", &["apiserver", "store"]),
     ("store", &["apiserver", "minictl", "multicall", "tests"]),
@@ -51,8 +52,7 @@ const KERNEL_CLOCK_ALLOWED: &[&str] = &[
     "nodeagent/src/streams/logs.rs",
 ];
 
-/// Modules whose child modules must not depend on each other in a circle. Each entry is a directory and its module
-/// path.
+/// Modules whose child modules must not depend on each other in a cycle. Each entry is a directory and its module path.
 const WITHOUT_CYCLES: &[(&str, &str)] = &[
     ("apiserver/claim-data/src", "crate"),
     ("client/src", "crate"),
@@ -268,12 +268,12 @@ fn modules_have_no_dependency_cycles() {
 
 #[test]
 fn module_cycles_are_found() {
-    /// A parent module, the paths and texts of its files, and the uses that are part of a circle.
+    /// A parent module, the paths and texts of its files, and the uses that are part of a cycle.
     type Case = (&'static str, &'static [(&'static str, &'static str)], &'static [&'static str]);
     let cases: &[Case] = &[
         ("crate", &[("a.rs", "use crate::b::X;"), ("b.rs", "use crate::c;"), ("c.rs", "use std::fmt;")], &[]),
         ("crate", &[("a.rs", "use crate::b::X;"), ("b.rs", "fn f() { crate::a::g() }")], &["a -> b", "b -> a"]),
-        // Files in a folder belong to the folder's module. `d` uses the circle and `e` is used by it.
+        // Files in a folder belong to the folder's module. `d` uses the cycle and `e` is used by it.
         (
             "crate",
             &[
@@ -306,7 +306,7 @@ fn module_cycles_are_found() {
     }
 }
 
-/// The floor of each crate in the picture, by the crate's folder.
+/// The layer of each crate in the diagram, by the crate's directory.
 fn layers() -> BTreeMap<&'static str, u32> {
     let (_, section) = ARCHITECTURE.split_once("## The crates").expect("the section");
     let picture = section.split("```").nth(1).expect("the picture");
@@ -423,7 +423,7 @@ fn unsafe_lines(text: &str) -> Vec<usize> {
     code.lines().enumerate().filter(|(_, line)| has(line)).map(|(index, _)| index + 1).collect()
 }
 
-/// Finds circles among the child modules of `parent`, and returns their edges as `a -> b` (`a` uses `b`). `files` has
+/// Finds cycles among the child modules of `parent`, and returns their edges as `a -> b` (`a` uses `b`). `files` has
 /// the path below the parent's directory and the text of each source file. Only uses that begin with `crate::` count.
 fn cycles(parent: &str, files: &[(String, String)]) -> Vec<String> {
     let module = |path: &str| path.split('/').next().unwrap_or_default().trim_end_matches(".rs").to_owned();
@@ -444,7 +444,7 @@ fn cycles(parent: &str, files: &[(String, String)]) -> Vec<String> {
         }
     }
 
-    // An edge `a -> b` can be part of a circle only if an edge leads to `a` and an edge leaves `b`. Drop all other
+    // An edge `a -> b` can be part of a cycle only if an edge leads to `a` and an edge leaves `b`. Drop all other
     // edges, and repeat until nothing changes.
     loop {
         let (users, used): (BTreeSet<String>, BTreeSet<String>) = uses.iter().cloned().unzip();

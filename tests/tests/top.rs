@@ -47,7 +47,7 @@ async fn the_use_of_pods_and_nodes_is_measured_and_sorted() {
     assert!(nodes.len() == 2 && nodes.iter().all(|row| number(&row[3]) > 40 && number(&row[2]) <= 100), "{nodes:?}");
     assert!(text(&cluster.minictl(&["version"]).stdout).contains(concat!("apiserver: ", env!("CARGO_PKG_VERSION"))));
 
-    // The other node's figures come although one node is gone.
+    // The other node's metrics are shown although one node is down.
     cluster.local.daemon("b").expect("an agent").kill();
     let output = cluster.minictl(&["top", "nodes", "--no-headers"]);
     let table = text(&output.stdout);

@@ -37,7 +37,7 @@ impl Build {
         Build::Optimised(if arguments.contains(&QUICK_BUILD) { Profile::Quick } else { Profile::Release })
     }
 
-    /// The key that keeps readers from taking the figures for those of a release.
+    /// The key that marks results as not coming from a release build.
     fn marker(self) -> Option<&'static str> {
         match self {
             Build::Optimised(Profile::Release) => None,
@@ -81,7 +81,7 @@ const BENCHES: &[Bench] = &[
     Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], needs: &[] },
     Bench { name: "one-change", binary: "minipod-bench", arguments: &["one-change"], needs: &[] },
     Bench { name: "problems", binary: "minipod-bench", arguments: &["problems"], needs: &[] },
-    // These three compare with a real control plane of Kubernetes, which `judge` installs.
+    // These three compare with a real Kubernetes control plane, which `kubernetes_tools` installs.
     Bench { name: "workloads", binary: "minipod-bench", arguments: &["workloads"], needs: &[] },
     Bench { name: "kubernetes-api", binary: "minipod-bench", arguments: &["kubernetes-api"], needs: &[] },
     Bench { name: "whole-cluster", binary: "minipod-bench", arguments: &["whole-cluster"], needs: &[] },
@@ -126,7 +126,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let done = done.map_err(|e| format!("start {}: {e}", run::shown(&command)))?;
     let mut measurements = measurements(&String::from_utf8_lossy(&done.stdout))?;
 
-    // The figures of a benchmark that has failed in a later part are still valid.
+    // The results of a benchmark that has failed in a later part are still valid.
     if !measurements.is_empty() {
         measurements.extend(build.marker().map(|key| (key.to_owned(), "1".to_owned())));
         report(name, &measurements)?;

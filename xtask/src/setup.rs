@@ -118,7 +118,7 @@ pub const FIRST_HOUR: &[RequiredPackage] = &[
     need("redis-tools", "redis-check-rdb", "the image of the database"),
 ];
 
-/// Packages that the comparison of the alarms' format needs.
+/// Packages for comparing the alert format with Alertmanager's.
 pub const ALERTMANAGER: &[RequiredPackage] =
     &[need("prometheus-alertmanager", "prometheus-alertmanager", "its messages are the model for ours")];
 

@@ -1,5 +1,5 @@
-//! An image store in memory for the fuzz targets. The file `witness` is next to the store's directory. If that file
-//! changes, an image has written outside the store.
+//! An image store in memory for the fuzz targets. The canary file `witness` is next to the store's directory. If that
+//! file changes, an image has written outside the store.
 
 use std::collections::HashSet;
 use std::path::Path;

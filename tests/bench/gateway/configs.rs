@@ -1,5 +1,6 @@
-//! The same routes for each proxy. Each route has a host of its own, and all lead to one endpoint.
-//! Each proxy keeps its connections to that endpoint, and sets the headers `X-Forwarded-*`.
+//! Generates equivalent configurations for the proxies of the `gateway` benchmark. Each route has a host of its own,
+//! and all lead to one endpoint. Each proxy keeps its connections to that endpoint, and sets the headers
+//! `X-Forwarded-*`.
 
 use std::net::SocketAddr;
 

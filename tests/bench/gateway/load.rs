@@ -1,4 +1,5 @@
-//! The clients and the backend. They do as little as HTTP allows, so that the proxy is the slowest part.
+//! The load generator and backend of the `gateway` benchmark. They do as little as HTTP allows, so that the proxy is
+//! the slowest part.
 
 use std::{
     io,

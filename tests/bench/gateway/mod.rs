@@ -1,4 +1,5 @@
-//! Measures the gateway beside nginx, haproxy and traefik: `cargo xtask bench gateway`. It prints lines of `key value`.
+//! Measures the gateway against nginx, haproxy and traefik: `cargo xtask bench gateway`. It prints lines of `key
+//! value`.
 //!
 //! Each proxy gets the first processor. The clients and the backend share the second. Arguments name the proxies to
 //! measure; the default is all four. `docs/reference/benchmarks.md` has the method.
@@ -26,7 +27,7 @@ use self::{
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// The proxies take turns, and each figure is the median of this many rounds.
+/// The proxies alternate, and each result is the median of this many rounds.
 const ROUNDS: usize = 5;
 /// The time of one proxy in one round.
 const TURN: Duration = Duration::from_millis(1_500);

@@ -1,4 +1,4 @@
-//! The processes of one proxy.
+//! Starts, reconfigures and measures one proxy of the `gateway` benchmark.
 
 use std::{
     fs::{self, File, Permissions},

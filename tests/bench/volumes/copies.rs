@@ -1,4 +1,4 @@
-//! The speed of a move and of a backup. minipod and its peer take turns, and each figure is the median of the turns.
+//! Measures volume move and backup throughput. minipod alternates with rsync or restic, and each result is a median.
 
 use std::fs;
 use std::process::Command;

@@ -1,5 +1,6 @@
-//! The benchmark `volumes`: moves and backups beside rsync and restic, and the costs of a standby copy. Each part has a
-//! cluster of its own, with default settings. All data is random, so nothing compresses or deduplicates it.
+//! The benchmark `volumes`: volume moves and backups compared with rsync and restic, and the costs of a standby copy
+//! (an asynchronous replica on a second node). Each part has a cluster of its own, with default settings. All data is
+//! random, so nothing compresses or deduplicates it.
 
 mod copies;
 mod memory;
@@ -27,13 +28,13 @@ pub struct Flags {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// The speed of a move, beside rsync over ssh.
+    /// The speed of a move, compared with rsync over ssh.
     Move,
     /// The pause of a pod that changes five of 200 files.
     Pause,
     /// The pause of a pod that changes one large file.
     LargeFile,
-    /// The speed of a backup, beside restic.
+    /// The speed of a backup, compared with restic.
     Backup,
     /// The same for 100,000 small files.
     SmallFiles,

@@ -1,4 +1,5 @@
-//! Pauses as the pod sees them. That of a move lasts from its last beat on one node to its first beat on the other.
+//! Measures the downtime of volume moves and backups as the pod sees it. The pod writes heartbeats ("beats"), and a
+//! move's downtime lasts from the last one on the old node to the first on the new node.
 
 use minipod_proto::claims;
 

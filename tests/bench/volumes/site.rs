@@ -1,4 +1,5 @@
-//! A cluster of two nodes, and a claim whose pod records when it runs.
+//! The fixture of the `volumes` benchmark: two nodes, and a PersistentVolumeClaim whose pod writes heartbeats
+//! ("beats").
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -119,7 +120,7 @@ impl VolumeCluster {
         wait::until(&format!("the claim {name}"), || self.cluster.client().get("default", name)).await
     }
 
-    /// The place of the claim's data.
+    /// The location of the volume's data.
     pub async fn place(&self) -> DataLocation {
         wait::until("the claim's directory", || async {
             let claim = self.claim(CLAIM).await;
@@ -173,7 +174,7 @@ impl VolumeCluster {
     }
 }
 
-/// The place of a claim's data. The nodes are indexes of [`NODES`].
+/// The location of a claim's data. The nodes are indexes of [`NODES`].
 pub struct DataLocation {
     pub node: usize,
     pub other: usize,

@@ -15,7 +15,7 @@ const TURNS: u32 = 2;
 /// A turn spans three renewals of the copy.
 const TURN_SECONDS: u32 = 15;
 const CLIENTS: u32 = 4;
-/// The time between two looks at the age of the copy.
+/// How often the standby copy's age is sampled.
 const AGE_PERIOD: Duration = Duration::from_millis(100);
 /// The time between two heartbeats of an agent.
 const HEARTBEAT: Duration = Duration::from_secs(5);
@@ -108,7 +108,7 @@ async fn until_new_copy(site: &VolumeCluster, claim: &str) {
 }
 
 /// The time from a cut link until the pod runs on the other node. It depends on the time since the last heartbeat, so
-/// each loss comes at another point between two heartbeats, and the figure is the longest.
+/// each loss comes at another point between two heartbeats, and the result is the longest.
 pub async fn failover() -> Result<(), Failure> {
     let site = VolumeCluster::with_claim(AUTOMATIC).await?;
     let mut longest_ms: f64 = 0.0;

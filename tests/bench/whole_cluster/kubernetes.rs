@@ -1,5 +1,6 @@
-//! Starts the peer in its private machine: Kubernetes' control plane with etcd, and one node with kubelet, kube-proxy
-//! and containerd. The programs keep their default paths, because `/run` and `/var/lib` are private there.
+//! Starts the Kubernetes side of the `whole-cluster` benchmark in its isolated machine: Kubernetes' control plane with
+//! etcd, and one node with kubelet, kube-proxy and containerd. The programs keep their default paths, because `/run`
+//! and `/var/lib` are private there.
 
 use std::fs;
 use std::io;

@@ -1,6 +1,6 @@
-//! The private machine in which one side runs: new namespaces for network, mounts, processes, host name, IPC and
-//! cgroups. `machine.sh` prepares it. Its processes, mounts, links and files end with its first process, so only its
-//! cgroups have to be removed.
+//! The isolated ("private") machine in which the `whole-cluster` benchmark runs minipod or Kubernetes: new namespaces
+//! for network, mounts, processes, host name, IPC and cgroups. `machine.sh` prepares it. Its processes, mounts, links
+//! and files end with its first process, so only its cgroups have to be removed.
 
 use std::fs;
 use std::io;

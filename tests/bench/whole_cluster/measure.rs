@@ -1,4 +1,5 @@
-//! Measures one side from within its private machine. Both sides get the same requests through Kubernetes' HTTP API.
+//! Measures one side of the `whole-cluster` benchmark, minipod or Kubernetes, from within its private machine. Both
+//! sides get the same requests through Kubernetes' HTTP API.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ const KUBELET_PERIOD: Duration = Duration::from_secs(1);
 /// The time after the last start whose CPU time still counts. A side writes events and statuses then.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
-/// Prints the figures of the side that `rest` leads to. Fails unless all `daemons` have run until the end.
+/// Prints the results of the side that `rest` leads to. Fails unless all `daemons` have run until the end.
 pub async fn run(rest: &Rest, load: &Load, daemons: &[&str]) -> Result<(), String> {
     let rest_time = Duration::from_secs(load.rest_s);
     let pods = u32::from(load.pods);

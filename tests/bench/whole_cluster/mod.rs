@@ -1,8 +1,8 @@
-//! The benchmark `whole-cluster`: one machine of minipod beside one machine of Kubernetes, in turns.
+//! The benchmark `whole-cluster`: one machine of minipod compared with one machine of Kubernetes, in turns.
 //! `docs/reference/benchmarks.md` has the method.
 //!
 //! For each turn of a side, this program starts itself in a private [`machine`]. There it starts minipod or
-//! [`kubernetes`], and [`measure`] prints the figures.
+//! [`kubernetes`], and [`measure`] prints the results.
 
 mod kubernetes;
 mod machine;
@@ -24,7 +24,7 @@ const LOG_LINES: usize = 10;
 
 #[derive(Debug, Args)]
 pub struct Flags {
-    /// How often each side runs. The figures are medians.
+    /// How often each side runs. The results are medians.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     turns: u8,
     #[command(flatten)]
@@ -37,7 +37,7 @@ pub struct Load {
     /// How many pods start, one after the other.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..=100))]
     pods: u8,
-    /// The length of each of the three rests, in seconds. Some work of the daemons comes only once a minute.
+    /// The length of each of the three idle periods, in seconds. Some work of the daemons comes only once a minute.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
     rest_s: u64,
 }
@@ -48,7 +48,7 @@ pub enum Side {
     Kubernetes,
 }
 
-/// Measures both sides in turns, and prints the median of each figure.
+/// Measures both sides in turns, and prints the median of each measurement.
 pub async fn run(flags: &Flags) -> Result<(), String> {
     let mut samples: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for turn in 1..=flags.turns {

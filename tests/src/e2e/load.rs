@@ -44,7 +44,7 @@ pub fn node_name(index: usize) -> String {
     format!("hollow-{index}")
 }
 
-/// Registers the workload's nodes and opens their sessions. The boards record the pods that the sessions deliver.
+/// Registers the workload's nodes and opens their sessions. The trackers record the pods that the sessions deliver.
 ///
 /// # Errors
 /// When the API server refuses a node.
@@ -80,7 +80,7 @@ pub async fn join(
     Ok(nodes)
 }
 
-/// Creates the pods of a board as fast as the API server accepts them, with `together` pods in each call.
+/// Creates the pods of a tracker as fast as the API server accepts them, with `together` pods in each call.
 ///
 /// # Errors
 /// When the API server refuses a pod.
@@ -128,7 +128,7 @@ pub async fn create(
     Ok(())
 }
 
-/// Gives `object` the name of the board's pod `index` and moves it out, which avoids a copy. The caller must put the
+/// Gives `object` the name of the tracker's pod `index` and moves it out, which avoids a copy. The caller must put the
 /// object back.
 fn take_with_name(object: &mut Object, tracker: &PodTracker, index: usize) -> Object {
     if let Some(meta) = object.meta_mut() {

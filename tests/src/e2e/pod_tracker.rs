@@ -20,7 +20,7 @@ pub struct PodTracker {
     more: Notify,
 }
 
-/// The record of one pod. Times are in nanoseconds since the board's start. 0 means that the event has not happened
+/// The record of one pod. Times are in nanoseconds since the tracker's start. 0 means that the event has not happened
 /// yet.
 #[derive(Debug, Default)]
 struct Slot {
@@ -31,7 +31,7 @@ struct Slot {
 }
 
 impl PodTracker {
-    /// A board for the pods `PREFIX-0`, `PREFIX-1` and so on.
+    /// A tracker for the pods `PREFIX-0`, `PREFIX-1` and so on.
     pub fn new(prefix: &'static str, pods: usize) -> PodTracker {
         let slots = (0..pods).map(|_| Slot::default()).collect();
         let seen = AtomicUsize::new(0);
@@ -44,7 +44,7 @@ impl PodTracker {
         format!("{}-{index}", self.prefix)
     }
 
-    /// The number of pods on this board.
+    /// The number of tracked pods.
     pub fn pods(&self) -> usize {
         self.slots.len()
     }
@@ -95,7 +95,7 @@ impl PodTracker {
     /// Waits until all pods have appeared.
     ///
     /// # Errors
-    /// When no pod appears for the time `patience`. The error says how many have appeared.
+    /// When no pod appears within `timeout`. The error says how many have appeared.
     pub async fn all_seen(&self, timeout: Duration) -> Result<(), String> {
         while self.count() < self.pods() {
             let before = self.count();

@@ -11,8 +11,8 @@ use minipod_proto::v1::{Node, Pod};
 use super::load::node_name;
 use super::pod_tracker::PodTracker;
 
-/// Checks that every pod of the boards is bound to the node on which it appeared and never appeared on another node.
-/// Also checks that no node is overcommitted.
+/// Checks that every tracked pod is bound to the node on which it appeared and never appeared on another node. Also
+/// checks that no node is overcommitted.
 ///
 /// # Errors
 /// When a check fails, or the pods or nodes cannot be listed.

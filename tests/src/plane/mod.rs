@@ -34,7 +34,7 @@ pub const USER: &str = "developer";
 /// The port of the API server that all clients use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Port {
-    /// The port without TLS and login.
+    /// The plaintext port, without authentication.
     Plain,
     /// The port with TLS, where each client has a certificate.
     Secure,
@@ -124,7 +124,8 @@ impl ControlPlane {
         Ok((flags, self.flag("kubeconfig", &format!("{SCHEDULER}.conf"))))
     }
 
-    /// Issues a certificate for a user, and returns the API server's address with that login. `group` may be empty.
+    /// Issues a certificate for a user, and returns the API server's address with those credentials. `group` may be
+    /// empty.
     ///
     /// # Errors
     /// When the API server has no secure port, or the kubeconfig file cannot be written.
@@ -151,13 +152,13 @@ impl ControlPlane {
         self.spawn("apiserver", &bin_dir().join("minipod-apiserver"), &self.apiserver_arguments.clone())
     }
 
-    /// The API server's address, with an administrator's login.
+    /// The API server's address, with an administrator's credentials.
     pub fn admin(&self) -> &Target {
         &self.admin
     }
 
-    /// The API server's address, with the login of [`USER`]. At the secure port, this user needs a role binding to get
-    /// rights.
+    /// The API server's address, with the credentials of [`USER`]. At the secure port, this user needs a role binding
+    /// to get permissions.
     pub fn user(&self) -> &Target {
         &self.user
     }

@@ -25,7 +25,7 @@ use crate::e2e::pod_tracker::PodTracker;
 use crate::target::Target;
 use crate::wire;
 
-/// After a session of this length, the agent's waits begin anew.
+/// A session of this length resets the reconnect back-off.
 const LONG_SESSION: Duration = Duration::from_secs(10);
 
 /// The part of a `ServerMessage` that the node reads.
@@ -150,7 +150,7 @@ fn send_encoded(sender: &Sender, message: &impl prost::Message) {
 }
 
 impl Agent {
-    /// The node with this number. It notes its pods on the board.
+    /// Creates the node with this index, which records its pods in the tracker.
     pub fn new(index: usize, target: Target, tracker: Arc<PodTracker>, totals: Arc<Totals>) -> Agent {
         let routes_version = String::new();
         Agent { index, target, tracker, totals, pods: Vec::new(), sequence: 0, routes_version, next_restart: 0 }

@@ -1,4 +1,4 @@
-//! Fills a cluster with simulated nodes and running pods. Then it measures the API server at rest, under a stream of
+//! Fills a cluster with simulated nodes and running pods. Then it measures the API server while idle, under a stream of
 //! changes, and after a kill.
 
 use std::path::Path;
@@ -31,9 +31,9 @@ const PODS_PER_NODE: usize = 20;
 const JOINING: Duration = Duration::from_secs(10);
 /// Maximum number of new nodes that register at the same time. After the kill, all nodes come back at once.
 const MAX_JOINING: usize = 32;
-/// The time for the store to finish a snapshot, before the rest is measured.
+/// The time for the store to finish a snapshot, before the idle cost is measured.
 const SETTLE: Duration = Duration::from_secs(10);
-/// The length of the rest. It contains one run of each task that the API server runs once a minute.
+/// The length of the idle period. It contains one run of each task that the API server runs once a minute.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 /// The length of the stream of changes, in seconds. Each node reports one change a second.
 const STREAM_S: usize = 10;
@@ -48,7 +48,7 @@ struct Cluster {
     _agents: JoinSet<()>,
 }
 
-/// Runs the benchmark, and calls `show` with the figures of each step. The store keeps its data below `dir`.
+/// Runs the benchmark, and calls `show` with the results of each step. The store keeps its data below `dir`.
 ///
 /// # Errors
 /// When a process does not start, the API server refuses something, or a step makes no progress.

@@ -15,7 +15,7 @@ use crate::e2e::load::{ALLOCATABLE, node_name};
 
 /// Number of images that a node lists in its status.
 const IMAGES: usize = 5;
-/// The image and the resources of the benchmark's pods, see [`crate::e2e::workload::Shape::Default`].
+/// The image and the resources of the benchmark's pods, see [`crate::e2e::workload::PodShape::Default`].
 const IMAGE: &str = "minipod.local/pause:3.2";
 const RESOURCES: [(&str, &str); 2] = [("cpu", "100m"), ("memory", "500Mi")];
 

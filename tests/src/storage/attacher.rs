@@ -1,4 +1,4 @@
-//! Does for the tests' driver what the external attacher does for a real one, and notes each broken rule.
+//! Plays the CSI external-attacher for the test driver, and records protocol violations.
 
 use std::error::Error;
 use std::fs;

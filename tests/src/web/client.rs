@@ -11,7 +11,7 @@ pub struct Client {
     node: Ipv4Addr,
     /// More lines for the head of each request.
     headers: String,
-    /// The time for a connection, and for each part of an answer.
+    /// The connect and read timeout.
     timeout: Duration,
     stream: Option<BufReader<TcpStream>>,
 }
@@ -29,7 +29,7 @@ impl Client {
         Client { headers: format!("{}{line}\r\n", self.headers), ..self }
     }
 
-    /// Sets the time for a connection, and for each part of an answer.
+    /// Sets the connect and read timeout.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Client {
         Client { timeout, ..self }

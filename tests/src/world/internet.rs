@@ -1,5 +1,5 @@
-//! The lines and routers between the machines of a [`World`](super::World). All of it is in the namespaces of one
-//! cluster, and has no way out.
+//! Simulates the links and routers between the machines of a [`WanCluster`](super::WanCluster). All of it is in the
+//! namespaces of one cluster, and has no route to the outside.
 //!
 //! The site with the number N has the public addresses 198.18.N.10 and 2001:db8:N::10 (RFC 2544, RFC 3849). Behind a
 //! router, its machine has 192.168.N.10.
@@ -10,7 +10,7 @@ use minictl::local::Slot;
 
 use crate::netns::Netns;
 
-/// The place of a machine.
+/// Where a machine is located, which determines its connectivity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Site {
     /// Public, with IPv4 and IPv6. It has the API server.
@@ -212,7 +212,8 @@ impl Internet<'_> {
         self.backbone().run(&format!("nft '{verb} element inet internet cut {{ line{} }}'", site as u8));
     }
 
-    /// Gives a site's router another public address. The router forgets its connections, and the machine gets no sign.
+    /// Gives a site's router another public address. The router forgets its connections, and the machine is not
+    /// notified.
     pub fn change_address(self, site: Site) {
         let number = site as u8;
         self.router(site).run(&format!(

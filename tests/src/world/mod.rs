@@ -1,5 +1,6 @@
-//! An encrypted cluster whose machines stand at different places: at providers, behind NAT, and with IPv6 only.
-//! [`internet`] has the network between them. The nodes join with a token, and nobody tells them their addresses.
+//! An encrypted cluster across a simulated wide-area network (WAN), with machines: at providers, behind NAT, and with
+//! IPv6 only. [`internet`] has the network between them. The nodes join with a token, and nobody tells them their
+//! addresses.
 //!
 //! The test itself runs on the machine of the API server, so the cluster's client and minictl work as usual.
 
@@ -115,7 +116,7 @@ impl WanCluster {
         self.until_paths_work();
     }
 
-    /// Lets the machines of these sites join at the same time, and starts a [server](World::start_server) on each.
+    /// Lets the machines of these sites join at the same time, and starts a [server](WanCluster::start_server) on each.
     ///
     /// # Panics
     /// When a node or its pod does not become ready.
@@ -211,7 +212,7 @@ impl WanCluster {
         self.block_on(self.cluster.create_all(manifest));
     }
 
-    /// Runs minictl, and returns its standard output. Blanks separate the arguments.
+    /// Runs minictl, and returns its standard output. Spaces separate the arguments.
     ///
     /// # Errors
     /// When minictl fails. The error has all that it has printed.
@@ -298,7 +299,7 @@ pub fn pod_of(site: Site) -> String {
     format!("pod-{}", site as u8)
 }
 
-/// As [`wait::blocking`], with the shorter patience of a part.
+/// As [`wait::blocking`], with the shorter timeout of a subtest.
 pub fn until<T>(what: &str, attempt: impl FnMut() -> Result<T, String>) -> T {
     wait::at_most(PART_TIMEOUT, what, attempt)
 }

@@ -1,5 +1,5 @@
-//! The ways to break a cluster, and their repair. A *strike* also says which pods it may disturb. The invariant A holds
-//! for all others.
+//! Injects and heals the basic disruptions from which chaos tests are built. Each disruption records which pods it may
+//! affect. All others must stay untouched (invariant A).
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -35,7 +35,7 @@ pub enum Disruption {
     FailSyncs(String),
     /// The node loses its power.
     PowerOff(String),
-    /// SIGKILL for a process of the node's keeper.
+    /// SIGKILL for a process of the node's pinned pod.
     KillInKeeper(String, PodProcess),
 }
 
@@ -47,7 +47,7 @@ pub enum PodProcess {
     Sidecar,
 }
 
-/// The effects of a round's strikes that the healing must undo.
+/// The effects of a round's disruptions that the healing must undo.
 #[derive(Default)]
 pub struct Damage {
     /// Daemons that have ended or will end, because the test wants it.
@@ -111,7 +111,8 @@ impl Run {
         }
     }
 
-    /// Allows the movers of all nodes to restart or move in this round, because no lease may be renewed for long.
+    /// Allows the failover pods of all nodes to restart or move in this round, because no lease may be renewed for
+    /// long.
     pub fn allow_lost_leases(&mut self) {
         self.baseline.out_of_contact.extend(self.nodes.iter().cloned());
     }
@@ -133,7 +134,7 @@ impl Run {
         self.slot().data().join(format!("{server}.syncs"))
     }
 
-    /// Ends the effect of all strikes, and starts the daemons that are down.
+    /// Undoes all disruptions, and starts the daemons that are down.
     pub fn heal(&mut self) {
         let Damage { down, stopped, drops_packets, slow_links, tracers } = std::mem::take(&mut self.damage);
         self.journal.note("healing");

@@ -1,4 +1,5 @@
-//! Judges the releases of the load's Sidecar: they change no app (A), and the helpers converge (H).
+//! Checks the Sidecar rollouts of the background load: they restart no app (invariant A), and the injected sidecars
+//! converge (invariant H).
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ fn main_processes<'a>(pod: &'a Pod, processes: &'a [Process]) -> impl Iterator<I
     main.filter_map(|process| Some((process.cgroup.rsplit_once('/')?.1, process)))
 }
 
-/// The containers of a pod without its helpers.
+/// The containers of a pod without its injected sidecars.
 #[derive(Debug)]
 pub struct OwnContainers {
     /// The process id and the start time, by `NAME.ATTEMPT`.
@@ -43,8 +44,8 @@ impl OwnContainers {
     }
 }
 
-/// H: the last release has ended, and each selected pod runs one helper, of the right version. A fault may make a
-/// release fail. Then the right version is the stable one.
+/// Invariant H: the last rollout has finished, and each selected pod runs one injected sidecar of the right version. If
+/// a fault made the rollout fail, that is the stable version.
 pub fn converged(sidecar: &Sidecar, pods: &[Pod], processes: &[Process]) -> Result<(), String> {
     let status = &sidecar.status;
     let wanted = match status.phase {

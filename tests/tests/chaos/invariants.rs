@@ -1,6 +1,6 @@
-//! The checks at the end of a round. `minictl check` asks the API, the store and the agents. The checks here add what
-//! only a test can know: the promises of the past, the processes before the round, and this machine's kernel without
-//! an agent in between.
+//! The invariant checks after each chaos round; `docs/development/chaos.md` explains their letters. `minictl check`
+//! queries the API, the datastore and the agents. These checks add what only a test knows: acknowledged writes, the
+//! processes before the round, and the kernel's own state.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use crate::run::Run;
 
 /// How long the nodes of a converged cluster may take to remove the remains of pods.
 const CLEAN_UP_TIME: Duration = Duration::from_secs(40);
-/// Pause between two looks. Each look costs CPU time that the cluster needs.
+/// The polling interval. Each poll costs CPU time that the cluster needs.
 const PAUSE: Duration = Duration::from_millis(300);
 /// Upper bounds for a daemon of a debug build: its highest resident memory so far, and its open files now.
 const MAX_PEAK_KB: u64 = 400 << 10;
@@ -26,14 +26,14 @@ const MAX_OPEN_FILES: usize = 200;
 /// Upper bound for all files of a cluster.
 const MAX_DISK_KB: u64 = 1 << 20;
 
-/// The running pods at the beginning of a round, and the pods that the round's strikes may disturb.
+/// The running pods at the beginning of a round, and the pods that the round's disruptions may affect.
 #[derive(Default)]
 pub struct Baseline {
     /// Each pod with its containers, and the marks of its init containers.
     pods: Vec<(Pod, OwnContainers, Vec<String>)>,
     /// Names of pods, and of nodes with all their pods.
     pub disturbed: BTreeSet<String>,
-    /// Names of nodes that may lose their lease. Their movers may then restart or move.
+    /// Names of nodes that may lose their lease. Their failover pods may then restart or move.
     pub out_of_contact: BTreeSet<String>,
 }
 
@@ -50,7 +50,7 @@ impl Baseline {
         self.pods.iter().map(|(pod, ..)| pod).find(|pod| pod.name() == name).expect("the pod ran").clone()
     }
 
-    /// The mover that was on a node at the beginning of the round.
+    /// The failover pod that was on a node at the beginning of the round.
     pub fn failover_pod_on(&self, node: &str) -> Pod {
         let mut pods = self.pods.iter().map(|(pod, ..)| pod);
         pods.find(|pod| node_loss::is_movable(pod) && pod.node_name() == Some(node)).expect("a mover").clone()
@@ -113,7 +113,7 @@ async fn until_clean(run: &mut Run) -> Vec<Pod> {
     }
 }
 
-/// C and H: waits until all nodes are ready, all pods run with the right helpers or have ended, and the watchers have
+/// C and H: waits until all nodes are ready, all pods run with the right sidecars or have ended, and the watchers have
 /// caught up. Returns the pods.
 pub async fn converged(run: &mut Run) -> Vec<Pod> {
     let deadline = Instant::now() + wait::WAIT_TIMEOUT;
@@ -205,8 +205,8 @@ fn bounded(run: &mut Run) -> Vec<String> {
     broken
 }
 
-/// A: pods that no strike concerned have the same processes as before, and their init containers did not run again.
-/// A release may change only their helpers.
+/// Invariant A: pods that no disruption affected have the same processes as before, and their init containers did not
+/// rerun. A rollout may change only their injected sidecars.
 fn untouched(run: &Run, pods: &[Pod]) -> Vec<String> {
     let processes = processes(run);
     let mut broken = Vec::new();
@@ -215,7 +215,7 @@ fn untouched(run: &Run, pods: &[Pod]) -> Vec<String> {
     {
         let name = before.name();
         let Some(pod) = pods.iter().find(|pod| pod.uid() == before.uid()) else {
-            // The load deletes its own pods, and answers for them with its promises.
+            // The load deletes its own pods, which are checked against its acknowledged writes.
             if name.starts_with("keeper-") || node_loss::is_movable(before) {
                 broken.push(format!("A: the pod {name} is gone or replaced"));
             }
@@ -249,7 +249,7 @@ fn in_order(run: &Run, pods: &[Pod]) -> Vec<String> {
         .collect()
 }
 
-/// S: no mover has run beside its successor.
+/// Invariant S: no failover pod has run at the same time as its replacement.
 fn single(run: &Run) -> Vec<String> {
     let files = std::fs::read_dir(run.beats_dir()).expect("the directory of the beats").flatten();
     let find_overlap = |file: std::fs::DirEntry| {

@@ -6,16 +6,16 @@
 //! |---|---|
 //! | `case.rs` | runs one test with its seed, and reports a failure |
 //! | `run.rs` | the cluster of a test, and its rounds |
-//! | `strikes.rs` | the ways to break a cluster, with `network.rs` and `syncs.rs` |
-//! | `faults/` | the faults: strikes, and what must follow |
+//! | `disruptions.rs` | the ways to break a cluster, with `network.rs` and `syncs.rs` |
+//! | `faults/` | the faults: disruptions, and what must follow |
 //! | `claims/` | the faults of moves, backups and promotions, with their own invariants |
-//! | `mix.rs` | random strikes that overlap |
-//! | `workloads.rs` | the same strikes, during updates of workloads |
-//! | `features/` | the same strikes, with all features at once |
-//! | `alarms/` | the messages that a receiver of alarms gets about each fault |
+//! | `mix.rs` | random disruptions that overlap |
+//! | `workloads.rs` | the same disruptions, during updates of workloads |
+//! | `features/` | the same disruptions, with all features at once |
+//! | `alarms/` | the alerts for each fault |
 //! | `planted.rs` | deliberate bugs that these tests must find |
-//! | `load/` | clients that work all the time, and judge the answers that they get |
-//! | `invariants.rs` | the checks after each round, with `helpers.rs` |
+//! | `load/` | clients that work all the time, and check the responses |
+//! | `invariants.rs` | the checks after each round, with `injected_sidecars.rs` |
 
 mod alarms;
 mod case;

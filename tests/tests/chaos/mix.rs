@@ -1,4 +1,5 @@
-//! The random mix: rounds of strikes that overlap. The seed alone decides the rounds, so a second run repeats them.
+//! The `mix` chaos test: rounds of random, overlapping disruptions. The seed alone decides the rounds, so a second run
+//! repeats them.
 
 use std::time::{Duration, Instant};
 
@@ -9,18 +10,18 @@ use crate::disruptions::{Disruption, PodProcess};
 use crate::network::Direction;
 use crate::run::{Run, Setup};
 
-/// No node loses its lease if the strikes of a round last less than this. A lease lasts 22 s from a heartbeat, which
-/// may be 5 s old, and connections need some seconds to come back.
+/// No node loses its lease if the disruptions of a round last less than this. A lease lasts 22 s from a heartbeat,
+/// which may be 5 s old, and connections need some seconds to come back.
 const SHORT: Duration = Duration::from_secs(4);
-/// If the strikes last this long, the movers of a silent node are replaced meanwhile.
+/// Disruptions of this length cause an unreachable node's failover pods to be replaced.
 const LONG_MS: u64 = 30_000;
 
-/// The strikes of a round, each with the pause after it.
+/// A round's disruptions, each with the delay after it.
 fn plan(rng: &mut Rng, nodes: &[String], servers: &[String], schedulers: &[String]) -> Vec<(Disruption, Duration)> {
     let mut daemons: Vec<&String> = nodes.iter().chain(servers).chain(schedulers.first()).collect();
     rng.shuffle(&mut daemons);
 
-    // Each daemon gets one strike at most.
+    // Each daemon is disrupted at most once.
     let count = rng.usize(1..=3);
     let mut disruptions: Vec<Disruption> =
         daemons.iter().take(count).map(|&name| random_disruption(rng, name)).collect();
@@ -87,7 +88,7 @@ impl Rounds {
         round.inspect(|round| run.journal.note(format_args!("round {round}")))
     }
 
-    /// Performs the strikes of a round.
+    /// Injects a round's disruptions.
     pub async fn inject(&mut self, run: &mut Run) {
         let struck = Instant::now();
         for (disruption, pause) in plan(&mut self.rng, &run.nodes, &run.servers, &run.schedulers) {

@@ -7,7 +7,7 @@ use minictl::local::Slot;
 use minipod_tests::cluster::text;
 use minipod_tests::wait;
 
-/// The packets of a machine.
+/// The direction of a machine's packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     Sent,
@@ -40,7 +40,7 @@ pub fn output(command: &mut Command) -> String {
     text(&done.stdout)
 }
 
-/// A command in a network namespace. `line` has the program and its arguments, separated by blanks.
+/// A command in a network namespace. `line` has the program and its arguments, separated by spaces.
 fn inside(netns: &str, line: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/run/netns/{netns}")).args(line.split(' '));

@@ -1,5 +1,5 @@
-//! Plants bugs in the programs. The test of a fault must then fail, with the right invariant. This shows that the chaos
-//! tests can fail.
+//! Enables deliberate bugs in the daemons through failpoints. The test of a fault must then fail, with the right
+//! invariant. This shows that the chaos tests can fail.
 
 use crate::case;
 use crate::claims::{self, moves, promotions};

@@ -1,10 +1,11 @@
-//! The pods of the chaos tests. They leave their own evidence in files, so the tests need not trust minipod's reports.
+//! The pods of the chaos tests. They record what they do in files, so the tests need not trust minipod's reports.
 //!
-//! - Each pod's init containers `first` and `second` and its container `app` write their names into the pod's *marks*.
-//! - A *keeper* stays on its node, and has a sidecar.
-//! - A *mover* asks to be moved when its node is lost. It writes its uid into its *beats* five times a second. All
-//!   nodes share this file, because they share a machine.
-//! - Keepers and movers are the *residents*. They get a helper from the load's Sidecar.
+//! - The init containers `first` and `second` and the container `app` append their names to the pod's start markers
+//!   (*marks*).
+//! - A *pinned pod* (named `keeper-…`) stays on its node, and has a sidecar.
+//! - A *failover pod* is replaced when its node is lost. It writes its uid to a heartbeat file (*beats*) five times a
+//!   second. All nodes share this file, because they share a machine.
+//! - Both kinds are *long-lived*, and the load's Sidecar injects a container into them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,7 +18,7 @@ use minipod_tests::cluster::pod;
 pub const GANG: &str = "minipod.dev/pod-group";
 /// The number of pods in a gang.
 pub const GANG_SIZE: usize = 3;
-/// The label that says whether a pod is a resident.
+/// The label that says whether a pod is long-lived.
 pub const LONG_LIVED_LABEL: &str = "resident";
 /// The name of the load's Sidecar, and of its container.
 pub const INJECTED_SIDECAR: &str = "helper";
@@ -127,7 +128,7 @@ pub fn pinned_pod(node: &str) -> Template {
     Template { has_sidecar: true, is_long_lived: true, ..Template::new(&pinned_pod_of(node)) }.on(node)
 }
 
-/// A mover that begins on `node`. Its program ignores SIGTERM, so it runs until its deadline.
+/// A failover pod that begins on `node`. Its program ignores SIGTERM, so it runs until its deadline.
 pub fn failover_pod(name: &str, node: &str, beats: &Path) -> Template {
     Template {
         annotations: format!("{}: {}", node_loss::ANNOTATION, node_loss::MOVE),
@@ -165,7 +166,7 @@ pub fn is_in_order(marks: &[String]) -> bool {
     })
 }
 
-/// The uid of a mover that wrote a beat after its successor had begun.
+/// The uid of a failover pod that wrote a heartbeat after its replacement had started.
 pub fn overlapping(beats: &str) -> Option<&str> {
     let mut turns: Vec<&str> = beats.lines().collect();
     turns.dedup();

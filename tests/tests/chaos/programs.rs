@@ -1,4 +1,4 @@
-//! Special programs: the daemons with failpoints, and an old supervisor.
+//! Special binaries for chaos tests: daemons with failpoints, and an old pod supervisor (shim).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -74,7 +74,7 @@ pub struct Run {
     pub rng: Rng,
     pub journal: Arc<Journal>,
     pub load: Arc<Load>,
-    /// The effects of the strikes. This field comes before the cluster, so that its processes end first.
+    /// The effects of the disruptions. This field comes before the cluster, so that its processes end first.
     pub damage: Damage,
     pub cluster: Cluster,
     pub nodes: Vec<String>,
@@ -175,8 +175,8 @@ impl Run {
         invariants::check(self).await;
     }
 
-    /// Gives each node its keeper, and a mover if it has none: at the start, and after evictions and moves. Returns
-    /// whether a pod was missing.
+    /// Gives each node its pinned pod, and a failover pod if it has none: at the start, and after evictions and moves.
+    /// Returns whether a pod was missing.
     async fn add_long_lived_pods(&mut self, pods: &[Pod]) -> bool {
         let mut missing = Vec::new();
         let (failover_pods, others): (Vec<&Pod>, Vec<&Pod>) =

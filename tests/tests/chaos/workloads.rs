@@ -1,6 +1,6 @@
-//! The random mix with workloads. Before the strikes of each round, a Deployment and a StatefulSet begin an update, and
-//! a new Job starts. The test checks the invariant W. The pods of the StatefulSet and each index of the Job write beats,
-//! so the invariant S covers them too.
+//! Random disruptions during workload updates. Before each round, a Deployment and a StatefulSet start an update and a
+//! new Job starts. All must converge (invariant W). The StatefulSet's pods and the Job's indexes write heartbeats,
+//! which show that none runs twice (invariant S).
 
 use std::collections::BTreeSet;
 
@@ -112,7 +112,7 @@ async fn delete(run: &Run, kind: &str, name: &str) {
 #[test]
 fn mix_with_workloads() {
     case::passes("mix_with_workloads", &Setup::USUAL, async |run: &mut Run| {
-        // This gives the test other strikes than the mix has with the same seed.
+        // This gives the test other disruptions than the mix has with the same seed.
         run.rng = run.rng.fork();
         let mut rounds = Rounds::of(run);
         let file = run.slot().data().join("workloads.yaml");

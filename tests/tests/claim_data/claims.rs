@@ -1,4 +1,4 @@
-//! Clusters, classes, and small pods that keep a file on a claim.
+//! Fixtures for volume tests: clusters, StorageClasses, and small pods that keep a file on a PersistentVolumeClaim.
 
 use minictl::local::{NodeOptions, Options};
 use minipod_client::Query;

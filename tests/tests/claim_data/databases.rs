@@ -1,4 +1,5 @@
-//! PostgreSQL and SQLite write all the time, while their claims move, are restored, and are promoted.
+//! Tests PostgreSQL and SQLite under continuous writes while their volumes are moved, restored, and failed over to a
+//! standby copy.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Sleep and backups freeze the same pod. The test is small, so that it also runs in a virtual machine.
+//! Tests a pod that is frozen both for being idle (sleep) and for a backup. The test is small, so that it also runs in
+//! a virtual machine.
 
 use std::time::Duration;
 

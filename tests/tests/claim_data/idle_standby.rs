@@ -1,4 +1,5 @@
-//! Standby volumes that nobody writes to: they cost no writes, and their copies can still be trusted.
+//! Tests idle volumes with a standby copy (an asynchronous replica): they cause no disk writes, and the copy stays
+//! trustworthy.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! The data of claims outlives its machine: moves, standby copies and backups, through the real minictl.
+//! Tests that PersistentVolumeClaim data outlives its node, through volume moves, standby copies (asynchronous
+//! replicas) and backups. They use the real minictl.
 
 // Helpers.
 pub mod claims;

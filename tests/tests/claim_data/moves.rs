@@ -1,4 +1,4 @@
-//! Claims follow their pods to another node.
+//! Tests volume moves, in which a PersistentVolumeClaim's data follows its pods to another node.
 
 use std::path::Path;
 use std::time::Duration;

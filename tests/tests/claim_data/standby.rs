@@ -1,4 +1,5 @@
-//! Claims of a class with a standby copy: their size, their reports, and the automatic failover.
+//! Tests volumes with a standby copy (an asynchronous replica on a second node): size limits, status and automatic
+//! failover.
 
 use std::path::Path;
 

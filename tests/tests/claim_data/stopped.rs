@@ -1,4 +1,4 @@
-//! A stopped workload has no pod, and still counts as the user of its claims and its image.
+//! Tests that a workload that is scaled to zero while idle still counts as a user of its volumes and its image.
 
 use minipod_proto::Kind;
 use minipod_proto::sleep::{Depth, State};

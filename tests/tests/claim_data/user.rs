@@ -1,4 +1,4 @@
-//! Runs minictl as a user does: with a login, a namespace, and a command line for the shell.
+//! Runs minictl as a user does: with a kubeconfig, a namespace, and a command line for the shell.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! One project from its first `up` to `down --volumes`, run by a team that has the role `edit` in its namespace.
+//! Tests one Compose project from its first `up` to `down --volumes`, run by a team that has the role `edit` in its
+//! namespace.
 
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;

@@ -1,5 +1,5 @@
-//! Tests one cluster of rented servers and homes. The cluster takes long to start, so all parts of the test share it.
-//! The test continues after a failed part, and reports all failures at its end.
+//! Tests an encrypted cluster of public servers and home machines behind NAT. The cluster takes long to start, so all
+//! parts of the test share it. The test continues after a failed part, and reports all failures at its end.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -167,7 +167,7 @@ fn pods_call_the_api(world: &mut WanCluster) {
     for_all_members(world, |site| vec![world.pod(&pod_of(site)).1.try_run(&call).map(drop)]);
 }
 
-/// A relay must keep the sender's address. Its own pods get no rights from the packets that it passes on.
+/// A relay must keep the sender's address. Its own pods get no permissions from the packets that it forwards.
 fn a_policy_knows_relayed_senders(world: &mut WanCluster) {
     world.create(&format!(
         "{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: guard}}, spec: {{

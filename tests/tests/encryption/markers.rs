@@ -1,5 +1,6 @@
-//! Pods and a visitor send the marker all the time, on each way between the nodes. Most of it is UDP, because a TCP
-//! connection that went the wrong way would never get as far as its text.
+//! Detects plaintext leaks. Pods ("talkers") and an external client ("visitor") keep sending a marker string over every
+//! path between the nodes, and no packet capture may contain it. Most traffic is UDP, because a misrouted TCP
+//! connection would never send its payload.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -14,7 +15,7 @@ use minipod_tests::world::{WanCluster, pod_of, until};
 
 use super::{MARKER, plain_packets};
 
-/// The ways on which each node's talker sends.
+/// The paths on which each node's talker sends.
 const OF_PODS: [&str; 5] = ["pod", "machine", "service", "machine-service", "dns"];
 /// The Services of the test: their names, which are also their hosts at the gateway, and their node ports. The first
 /// leads to a pod of `Rented`, and the second to a pod with the host's network on `Cloud`.
@@ -100,7 +101,7 @@ pub fn host(service: &str) -> String {
     format!("{service}.test")
 }
 
-/// Waits until a new marker has arrived from each sender on each way.
+/// Waits until a new marker has arrived from each sender on each path.
 pub fn until_all_arrive(world: &WanCluster) {
     let file = world.shared_dir().join("heard");
     let start = fs::read(&file).expect("the file").len();
@@ -128,8 +129,8 @@ pub fn stay_hidden(world: &mut WanCluster, name: &str, event: impl FnOnce(&mut W
     });
 }
 
-/// The capture must see a marker that a machine sends plain, with both versions of IP, and also one that the internet
-/// drops.
+/// The capture must see a marker that a machine sends unencrypted, with both versions of IP, and also one that the
+/// internet drops.
 pub fn the_capture_sees_plain_text(world: &mut WanCluster) {
     let internet = world.internet();
     let controls = [(Site::Mobile, "192.168.0.1", "control-of-ipv4"), (Site::Six, "2001:db8:5::1", "control-of-ipv6")];

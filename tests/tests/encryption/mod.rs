@@ -9,8 +9,8 @@ mod switch;
 /// The text that nobody between the nodes may read. It is also a valid name of a Service and of a file.
 const MARKER: &str = "open-secret";
 
-/// A filter for the packets that an encrypted cluster never sends plain: those of its pods, those between the helper
-/// addresses of its nodes, and those of the tunnel.
+/// A filter for the packets that an encrypted cluster never sends in plaintext: those of its pods, those between the
+/// auxiliary addresses of its nodes, and those of the tunnel.
 fn plain_packets(cluster: &minipod_tests::cluster::Cluster) -> String {
     format!("net {} or net 240.0.0.0/4 or udp port 7659", cluster.local.names().cluster_cidr())
 }

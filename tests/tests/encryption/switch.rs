@@ -75,7 +75,7 @@ async fn encryption_goes_on_and_off_under_requests() {
     wait::until_true("wireguard-go to end with its cluster", is_gone).await;
 }
 
-/// Starts echo servers in a pod of `node-b` and on that machine. Returns all ways to them through `node-a`.
+/// Starts echo servers in a pod of `node-b` and on that machine. Returns all paths to them through `node-a`.
 async fn start_servers(cluster: &Cluster, node_b: &Netns) -> Vec<TrafficPath> {
     cluster.create_all(SERVICE).await;
     let (_, client) = start_pod(cluster, "client", "node-a").await;
@@ -115,7 +115,8 @@ fn serve_echoes(netns: &Netns) {
     });
 }
 
-/// The packets between the two nodes during some requests. Those between this machine and a node port are always plain.
+/// The packets between the two nodes during some requests. Those between this machine and a node port are always
+/// unencrypted.
 fn listen(cluster: &Cluster, load: &Load) -> Capture {
     let names = cluster.local.names();
     Capture::during(&Netns::named(&names.switch_netns()), &format!("not host {}", names.gateway()), || load.goes_on())
@@ -160,7 +161,7 @@ impl Connection {
     }
 }
 
-/// A client that opens one connection after the other, on all ways in turn. It ends at its first failure.
+/// A client that opens one connection after the other, on all paths in turn. It ends at its first failure.
 struct Load {
     /// The client ends when it alone has this counter.
     rounds: Arc<AtomicUsize>,
@@ -184,7 +185,7 @@ impl Load {
         Load { rounds, client }
     }
 
-    /// Waits for some more requests on each way.
+    /// Waits for some more requests on each path.
     fn goes_on(&self) {
         let wanted = self.rounds.load(Ordering::Relaxed) + 3;
         wait::blocking("more requests", || {

@@ -1,4 +1,4 @@
-//! Releases the proxy of `release-proxy.yaml` again and again, under as many requests as the machine can send.
+//! Rolls out the proxy sidecar of `release-proxy.yaml` again and again, under as many requests as the machine can send.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -192,7 +192,7 @@ async fn three_api_servers_make_one_order_although_all_are_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_for_a_home_bring_one_wildcard_for_two_namespaces() {
-    // The API server reads the authorities of its machine at the first route.
+    // The API server reads its machine's trusted CAs at the first route.
     let authorities = tempfile::NamedTempFile::new().expect("a file");
     let environment = vec![("SSL_CERT_FILE".to_owned(), authorities.path().display().to_string())];
     let nodes = vec![NodeOptions::with_memory("node-a", "1Gi")];

@@ -1,4 +1,4 @@
-//! The ways into the gateway: public and internal addresses, shared addresses, and its Service.
+//! Tests the gateway's entry points: public and internal addresses, shared addresses, and its Service.
 
 use std::net::TcpStream;
 
@@ -71,7 +71,7 @@ async fn each_address_leads_only_to_its_own_sites_and_services() {
     }
     assert!(Client::new(of_pool).get(PUBLIC, "/").is_err());
 
-    // A spared node gives its addresses away, but not that of the gateway to a node that lacks a port.
+    // An excluded node gives its addresses away, but not that of the gateway to a node that lacks a port.
     shell.output_of(&format!("minictl label node node-1 {EXCLUDED}="));
     until_holder(&cluster, of_pool, &[1]);
     shell.output_of(&format!("minictl label node node-1 {EXCLUDED}- && minictl cordon node-0"));

@@ -1,4 +1,5 @@
-//! The gateway on real clusters. `nodeagent/gateway/tests` has the tests of HTTP itself.
+//! Tests the gateway, minipod's ingress proxy, on real clusters. `nodeagent/gateway/tests` has the tests of HTTP
+//! itself.
 
 // Helpers.
 pub use minipod_tests::web::client;

@@ -1,4 +1,4 @@
-//! The gateway's place on a node: its process, its ports, and its address for NetworkPolicies.
+//! Tests how the gateway runs on a node: its process, its ports, and its address for NetworkPolicies.
 
 use std::fs;
 use std::net::TcpStream;
@@ -94,7 +94,7 @@ async fn policies_see_the_gateway_as_a_pod_on_each_node() {
     // So one gateway is on the node of the pods, and the other is not.
     shell.output_of("minictl cordon node-b");
     start_web(&shell);
-    // A policy judges only new connections, so it comes before the gateways.
+    // A policy applies only to new connections, so it comes before the gateways.
     cluster.create_all(ISOLATE).await;
     let pod = shell.output_of("minictl get pods -o jsonpath='{.items[0].metadata.name}'");
     let other = shell.output_of("minictl get pods -o jsonpath='{.items[1].status.podIP}'");

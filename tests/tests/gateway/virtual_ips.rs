@@ -1,4 +1,4 @@
-//! Addresses that move between the nodes, for LoadBalancers, the gateway and the API.
+//! Tests virtual IPs that fail over between nodes, for LoadBalancers, the gateway and the API.
 
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Weak};

@@ -12,8 +12,8 @@ use tempfile::TempDir;
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/install");
 
-/// Lists everything of minipod on a machine: files, cgroups, links, namespaces, routes, packet rules, mounts, processes
-/// and units.
+/// Lists everything of minipod on a machine: files, cgroups, links, namespaces, routes, firewall rules, mounts,
+/// processes and units.
 const REMAINS: &str = "\
     find / \\( -path /proc -o -path /root -o -path /sys/kernel \\) -prune -o \\
         \\( -name '*minipod*' -o -name '*minictl*' -o -name mp -o -name 'mp[0-9]' -o -name 'mp[0-9][ns]*' \\) -print
@@ -67,7 +67,7 @@ impl Network {
         assert!(output.status.success(), "on the router: {}", text(&output.stderr));
     }
 
-    /// The certificate of the authority behind the registry `images.test`.
+    /// The certificate of the CA behind the registry `images.test`.
     pub fn authority(&self) -> String {
         fs::read_to_string(self.dir.path().join("certs/ca.pem")).expect("outside.sh has made it")
     }

@@ -27,7 +27,7 @@ fn a_machine_waits_for_its_disk() {
     assert!(said.contains("runs at https://10.0.0.1:6443"), "{said}");
     assert!(said.contains("is not encrypted; to change that"), "a second run leaves the network as it is: {said}");
     one.run("minictl create namespace kept; minictl get node one -o wide | grep 10.0.0.1");
-    // An earlier release has no marks, and its upgrade restarts the services.
+    // An earlier release has no marker files, and its upgrade restarts the services.
     one.run("rm /etc/minipod/*.data; systemctl restart minipod-apiserver minipod-nodeagent");
     one.until("test -s /etc/minipod/apiserver.data -a -s /etc/minipod/nodeagent.data");
 

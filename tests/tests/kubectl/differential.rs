@@ -22,7 +22,7 @@ use super::repository;
 /// Fields that differ between any two servers.
 const VARYING: &str = "continue creationTimestamp deletionTimestamp lastTransitionTime resourceVersion time uid";
 
-/// The facts of the judge's Kubernetes 1.33 that are different in the version from which `facts.txt` is made.
+/// The schema facts of the reference Kubernetes 1.33 that are different in the version from which `facts.txt` is made.
 const CHANGED_SINCE_1_33: &[&str] = &[
     r#"admissionregistration.v1.NamedRuleWithOperations scope zero default="*""#,
     r#"admissionregistration.v1.RuleWithOperations scope zero default="*""#,

@@ -1,4 +1,4 @@
-# Functions for the commands of the stories.
+# Functions for the commands of the scenarios.
 
 # Repeats a command until it succeeds, and prints only its last output.
 eventually() {
@@ -95,13 +95,13 @@ codes_at_kubelet() {
     at_kubelet "$1" /metrics /metrics/{cadvisor,resource,probes,slis} /stats/summary /pods /healthz | cut -c-3 | xargs
 }
 
-# reader_may SUBRESOURCE NODE: gives the role `reader` this one right.
+# reader_may SUBRESOURCE NODE: gives the role `reader` this one permission.
 reader_may() {
     object rbac.authorization.k8s.io/v1 ClusterRole reader \
         "rules: [{apiGroups: [''], resources: [nodes/$1], resourceNames: [$2], verbs: [get]}]"
 }
 
-# Prints the helpers of the pod `web`, and the ids of its containers.
+# Prints the injected sidecars of the pod `web`, and the ids of its containers.
 helpers_of_web() {
     minictl get pod web -o 'jsonpath={.spec.initContainers} {.spec.volumes} {..containerID}
         {.metadata.annotations.minipod\.dev/sidecars}'

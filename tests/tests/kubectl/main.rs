@@ -22,7 +22,7 @@ const PAGES: [&str; 4] = [
     include_str!("../../../docs/guides/workloads.md"),
 ];
 
-/// A shell with kubectl and the administrator's login.
+/// A shell with kubectl and the administrator's kubeconfig.
 struct Shell {
     cluster: Cluster,
     home: tempfile::TempDir,
@@ -67,7 +67,7 @@ impl Shell {
         Shell { cluster, home, ports: [free_port(), free_port()] }
     }
 
-    /// Runs a script, and returns whether it has succeeded, and its output with single blanks between the words.
+    /// Runs a script, and returns whether it has succeeded, and its output with single spaces between the words.
     fn run(&self, script: &str) -> (bool, String) {
         let path = std::env::var("PATH").expect("a path");
         let mut shell = Command::new("timeout");
@@ -84,8 +84,8 @@ impl Shell {
         (output.status.success(), text(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" "))
     }
 
-    /// Runs the commands of a story. `$` begins a command that must succeed, and `!` one that must fail. The lines that
-    /// follow must be in its output, in their order. A line that begins with `#` is a comment.
+    /// Runs the commands of a scenario. `$` begins a command that must succeed, and `!` one that must fail. The lines
+    /// that follow must be in its output, in their order. A line that begins with `#` is a comment.
     ///
     /// The commands can use the functions of `functions.sh`.
     fn play(self, scenario: &str) {
@@ -102,7 +102,7 @@ impl Shell {
             }
         }
 
-        // A story leaves the process id of each program that it starts in the background.
+        // A scenario leaves the process id of each program that it starts in the background.
         self.run("cat *.pid | xargs kill");
         assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
         self.cluster.local.stop().expect("taken down");

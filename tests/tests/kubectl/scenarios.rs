@@ -1,5 +1,5 @@
 //! Gives the same objects and changes to minipod's controllers and to kube-controller-manager, and compares the states
-//! in which they come to rest. No pod runs: this test sets the status of each pod by the name of its image.
+//! to which they converge. No pod runs: this test sets the status of each pod by the name of its image.
 //!
 //! `scenarios.txt` has the steps. `scenario-states.txt` has the state after each step, as Kubernetes 1.33.4 has reached
 //! it. So only the test that checks this file needs Kubernetes.
@@ -19,7 +19,7 @@ use serde_json::{Value as Json, json};
 const STEPS: &str = include_str!("scenarios.txt");
 const STATES: &str = include_str!("scenario-states.txt");
 const MERGE: &str = "application/merge-patch+json";
-/// Kubernetes has come to rest when nothing has changed for this long. Its Jobs collect changes for a second.
+/// Kubernetes has converged when nothing has changed for this long. Its Jobs collect changes for a second.
 const IDLE_PERIOD: Duration = Duration::from_secs(5);
 /// The fields of an object that are compared, beside its status.
 const FIELDS: &str = "/spec/replicas /revision /spec/template/spec/containers/0/image /spec/containers/0/image \

@@ -1,4 +1,4 @@
-# Two replicas that must be apart, and would both like to be on the node a. The story plays the provisioner.
+# Two replicas that must be apart, and would both like to be on the node a. The test plays the provisioner.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:

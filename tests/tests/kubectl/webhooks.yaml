@@ -1,4 +1,4 @@
-# The story puts the certificate in the place of AUTHORITY.
+# The test puts the certificate in the place of AUTHORITY.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata: {name: labeller}

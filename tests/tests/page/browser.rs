@@ -1,6 +1,6 @@
 //! Drives Debian's Chromium through the DevTools protocol. Each message is JSON with a zero byte behind it.
 //!
-//! The browser has a network of its own, with nothing but loopback. A tunnel leads to the page, as `ssh -L` would.
+//! The browser has a network of its own, with nothing but loopback. A tunnel leads to the dashboard, as `ssh -L` would.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;

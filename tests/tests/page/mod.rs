@@ -1,4 +1,5 @@
-//! `minictl ui` in Chromium, against real clusters. The tests leave screenshots in `target/test/page`.
+//! Tests the dashboard (`minictl ui`) in Chromium, against real clusters. The tests leave screenshots in
+//! `target/test/page`.
 
 mod browser;
 mod picture;
@@ -27,7 +28,7 @@ const IS_ALL_WELL: &str = "!!document.querySelector('.all-well')?.checkVisibilit
 const ARE_BOTH_ASLEEP: &str = "document.querySelectorAll('#apps .asleep').length === 2 \
     && document.querySelector('.tile.asleep') && !document.querySelector('.tile[data-key^=wiki], .changing')";
 
-/// A running `minictl ui`, and the browser's way to it.
+/// A running `minictl ui`, and the browser's tunnel to it.
 struct ServedPage {
     process: Child,
     addresses: Lines<BufReader<ChildStdout>>,
@@ -37,7 +38,7 @@ struct ServedPage {
 }
 
 impl ServedPage {
-    /// The variable names the server or the login.
+    /// The environment variable selects the server or the kubeconfig.
     async fn start(browser: &Browser, (variable, value): (&str, &str)) -> ServedPage {
         let mut command = Command::new(bin_dir().join("minictl"));
         command.arg("ui").env(variable, value).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
@@ -121,7 +122,7 @@ async fn chromium_shows_a_cluster_from_empty_to_broken_and_lets_no_stranger_in()
     assert_eq!(tab.run("location.hash + document.cookie").await, "");
     save_all_looks(&tab, "empty").await;
 
-    // The page follows without a reload.
+    // The dashboard updates without a reload.
     tab.go(&page.url("/?namespace=shop")).await;
     tab.until_text("main", &["The cluster has no namespace shop"]).await;
     run(&cluster, "create namespace shop");
@@ -209,7 +210,7 @@ async fn a_refresh_keeps_the_users_place(cluster: &Cluster, tab: &BrowserTab<'_>
 }
 
 async fn looking_wakes_no_app(cluster: &Cluster, page: &ServedPage, tab: &BrowserTab<'_>) {
-    // The app falls asleep while the page shows its pod.
+    // The app falls asleep while the dashboard shows its pod.
     run(cluster, "wake deployment/notes --for=5s");
     let pods = cluster.client().list::<Pod>(&Query::namespace("default").with_labels("app=notes")).await;
     tab.go(&page.url(&format!("/pod?namespace=default&name={}", pods.expect("listed").items[0].name()))).await;
@@ -324,7 +325,7 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn chromium_sums_up_5000_pods() {
-    // The pods of hollow nodes start only when the test says so, and must not become problems before that.
+    // The pods of simulated nodes start only when the test says so, and must not become problems before that.
     let cluster = Cluster::start(&[]).await;
     let channel = Endpoint::from_shared(cluster.local.server().to_owned()).expect("an address").connect_lazy();
     let mut nodes = Vec::new();

@@ -23,7 +23,7 @@ async fn the_examples_with_one_problem_make_a_picture() {
     let browser = Browser::start().await;
     let page = ServedPage::start(&browser, (SERVER_VARIABLE, cluster.local.server())).await;
     let tab = browser.open(&page.url_with_key()).await;
-    tab.resize((1_280, 600)).await;
+    tab.resize(super::WindowSize { width: 1_280, height: 600 }).await;
     tab.until_text("#apps", &["3 of 3 ready", "2 of 2 ready", "asleep"]).await;
     tab.until_text("#problems", &["deployment/mailer"]).await;
     tab.until("document.querySelectorAll('.problem').length === 1 && document.querySelector('.node.good rect.used')")

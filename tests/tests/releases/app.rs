@@ -1,4 +1,5 @@
-//! A guarded Deployment of three web servers, with its ConfigMap, its Secret and its Service.
+//! The fixture for guarded rollouts, which roll back automatically: a Deployment of three web servers, with its
+//! ConfigMap, its Secret and its Service.
 
 use minipod_client::{Client, Query};
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};

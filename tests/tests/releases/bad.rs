@@ -1,4 +1,4 @@
-//! Ten kinds of bad release. Each has its own app, and all are released at the same time.
+//! Ten kinds of bad rollout that must roll back automatically. Each has its own app, and all run concurrently.
 
 use minipod_proto::Kind;
 use minipod_proto::releases::ReleasePhase;
@@ -86,7 +86,7 @@ impl BadRelease {
         self.app.patch(Kind::Deployment, &json!({"spec": spec})).await;
     }
 
-    /// Checks that the release has failed for its cause, and that the first pods have served all the time.
+    /// Checks that the rollout has failed for its cause, and that the first pods have served all the time.
     pub async fn assert_goes_back(self, cluster: &Cluster) -> App {
         let BadRelease { app, cause, first_pods, visitor } = self;
         let status = cluster.minictl(&["rollout", "status", &app.argument(), "--timeout=170s"]);

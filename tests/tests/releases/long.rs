@@ -1,4 +1,5 @@
-//! All kinds of bad release, also with an API server that is killed. These tests wait for deadlines.
+//! Tests the automatic rollback of all kinds of bad rollout, also with an API server that is killed. These tests wait
+//! for deadlines.
 
 use minipod_proto::Kind;
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
@@ -29,7 +30,7 @@ async fn ten_kinds_of_bad_release_go_back() {
 async fn releases_end_alike_if_the_api_server_is_killed_at_each_step() {
     let mut cluster = Cluster::start(&NODES).await;
     let good = App::create(&cluster, "good", BUSYBOX).await;
-    // One release at a time, so that no step of it passes while the server is killed for another one.
+    // One rollout at a time, so that no step of it passes while the server is killed for another one.
     for release in BadRelease::prepare(&cluster, &KINDS).await {
         release.begin().await;
         kill_at_each_step(&mut cluster, &release.app, |verdict| verdict.phase == ReleasePhase::RolledBack).await;

@@ -1,5 +1,5 @@
-//! Guarded releases of Deployments in whole clusters. The apps of a test share one cluster, and are released side by
-//! side.
+//! End-to-end tests of guarded rollouts: Deployment updates that observe each new pod and roll back on failure. The
+//! apps of a test share one cluster and roll out concurrently.
 
 mod app;
 mod bad;

@@ -1,4 +1,4 @@
-//! A broken release stops at its first step, goes back, and says why.
+//! Tests that a broken Sidecar rollout stops at its first step, rolls back, and reports the cause.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ struct Fault {
 }
 
 static FAULTS: [Fault; 5] = [
-    // Without a probe, the helper is ready until it crashes. The pause lets the controller see the crash.
+    // Without a probe, the sidecar is ready until it crashes. The pause lets the controller see the crash.
     Fault {
         name: "crash",
         change: "container: {args: [v2], command: [sh, -c, 'exit 73']}, rollout: {pauseSeconds: 3600}",

@@ -1,4 +1,5 @@
-//! Releases a helper to 200 pods of Deployments, a StatefulSet and a Job, with and without crashes of the daemons.
+//! Rolls out an injected sidecar to 200 pods of Deployments, a StatefulSet and a Job, with and without crashes of the
+//! daemons.
 
 use minictl::local::{NodeOptions, Options};
 use minipod_client::Query;
@@ -13,7 +14,7 @@ use super::team::{APP, SidecarRef, TestNamespace};
 const PODS: usize = 200;
 const NODES: [&str; 2] = ["a", "b"];
 const STEPS: &str = "rollout: {steps: [1, 10%, 100%], maxUnavailable: 100%}";
-/// The number of new helpers before the first step and after each step.
+/// The number of new sidecars before the first step and after each step.
 const UPDATED: [usize; 4] = [0, 1, 20, PODS];
 
 async fn add_workloads(team: &TestNamespace) {
@@ -58,10 +59,10 @@ fn freeze_agents(cluster: &mut Cluster, is_frozen: bool) {
     }
 }
 
-/// Kills the agents and the API server, which runs the controller, when the first new helper of each step runs.
+/// Kills the agents and the API server, which runs the controller, when the first new sidecar of each step runs.
 async fn release_with_crashes(cluster: &mut Cluster, team: &TestNamespace, sidecar: &SidecarRef, version: &str) {
     let pods = team.pods().await;
-    // The hand-over is no part of the revision, so one release can have both kinds.
+    // The hand-over is no part of the revision, so one rollout can have both kinds.
     for (step, handover) in [(1, "Overlap"), (2, "Restart"), (3, "Overlap")] {
         // A step cannot end while the agents are frozen. So exactly one step begins, however slow this test is.
         freeze_agents(cluster, true);
@@ -85,7 +86,7 @@ async fn release_with_crashes(cluster: &mut Cluster, team: &TestNamespace, sidec
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollout_changes_every_sidecar_and_no_app() {
     let nodes = NODES.map(|name| NodeOptions::with_memory(name, "4Gi")).into();
-    // A release waits for silent nodes, and the frozen agents must not count as such.
+    // A rollout waits for unreachable nodes, and the frozen agents must not count as such.
     let apiserver_flags = vec!["--node-grace=1h".to_owned()];
     let mut cluster = Cluster::start_with(Options { apiserver_flags, ..Options::new(bin_dir(), nodes) }).await;
     let team = TestNamespace::new(&cluster, "fleet").await;

@@ -1,4 +1,5 @@
-//! A helper that harms its app goes back by itself, with the default rollout and the default times of probes.
+//! Tests that an injected sidecar that harms its app is rolled back automatically, with default rollout and probe
+//! settings.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A helper's image comes from a registry that wants a login.
+//! Tests injected sidecars whose image comes from a registry that requires credentials.
 
 use minipod_proto::Kind;
 use minipod_proto::v1::Pod;
@@ -51,7 +51,7 @@ async fn all_pods_get_one_image_with_the_pull_secret_of_another_namespace() {
     assert_eq!(moved, [moved[0].as_str(); 3]);
     assert_ne!(moved, pinned, "a new revision looks the tag up again");
 
-    // The login serves only the helper.
+    // The pull secret applies only to the injected sidecar.
     let blog = TestNamespace::new(&cluster, "blog").await;
     blog.add(Kind::Pod, "a", &format!("spec: {{containers: [{{name: app, {pulled}}}]}}")).await;
     assert_eq!(blog.until_pods("without their app's image", app_lacks_credentials).await.versions(), ["v2"]);

@@ -1,4 +1,5 @@
-//! A release changes the helper's logs, files, volumes, ports and limits in a running pod.
+//! Tests that a Sidecar rollout updates the injected container's logs, files, volumes, ports and limits in a running
+//! pod.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -83,7 +84,7 @@ async fn a_volume_lives_as_long_as_the_sidecar(cluster: &Cluster) {
     team.assert_runs(&before, &[]).await;
 }
 
-/// httpd does not share its port, so this release works only because it falls back to `Restart`.
+/// httpd does not share its port, so this rollout works only because it falls back to `Restart`.
 async fn a_host_port_moves(cluster: &Cluster) {
     const SERVE: &str = "command: [sh, -c, 'trap exit TERM; echo $0 >/tmp/index.html; httpd -f -h /tmp & wait']";
     let team = TestNamespace::new(cluster, "port").await;
@@ -100,7 +101,7 @@ async fn a_host_port_moves(cluster: &Cluster) {
     wait::until("the first port to close", async || get(8001).await.err().ok_or("it answers")).await;
     team.assert_runs(&before, &["v2"]).await;
 
-    // The scheduler and the ledger give the old port to another pod.
+    // The scheduler and the node's resource ledger give the old port to another pod.
     let other = TestNamespace::new(cluster, "old-port").await;
     other.add_pod("a", "", &port(8001)).await;
     other.until_ready().await;

@@ -1,4 +1,5 @@
-//! Sidecars in whole clusters. The kernel's list of processes shows which helpers and apps a release has changed.
+//! End-to-end tests of Sidecar objects, which inject a container into running pods. The kernel's list of processes
+//! shows which sidecars and apps a rollout has changed.
 //!
 //! To save time, the cases of a file share one cluster. They run side by side, each in its own namespace.
 

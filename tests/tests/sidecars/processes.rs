@@ -1,4 +1,4 @@
-//! Finds the main processes of apps and helpers in the kernel.
+//! Finds the main processes of apps and injected sidecars ("helpers" in the API) in the kernel.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,8 @@ impl Processes {
         self.identities("helper")
     }
 
-    /// The version of each helper that runs, in the order of the pods' names. The version is the last argument.
+    /// The version of each injected sidecar that runs, in the order of the pods' names. The version is the last
+    /// argument.
     pub fn versions(&self) -> Vec<&str> {
         self.named("helper").filter_map(|(_, process)| process.command.rsplit(' ').next()).collect()
     }

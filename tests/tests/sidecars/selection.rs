@@ -1,4 +1,4 @@
-//! Running pods get and lose a helper, wait for it, or are skipped.
+//! Tests a Sidecar's pod selection: running pods gain or lose the injected container, wait for it, or are skipped.
 
 use minipod_client::DeleteOptions;
 use minipod_proto::Kind;

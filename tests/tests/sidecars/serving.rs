@@ -1,4 +1,4 @@
-//! Helpers together with Services, NetworkPolicies and sleep.
+//! Tests injected sidecars together with Services, NetworkPolicies and apps that sleep when idle.
 
 use minipod_proto::Kind;
 use minipod_proto::sleep::POD_CONDITION;
@@ -9,7 +9,7 @@ use super::team::{PROXY, SERVER, TestNamespace, script};
 
 const SERVICE: &str = "spec: {selector: {app: web}, ports: [{port: 80, targetPort: proxy}]}";
 
-/// A namespace with the pod `client`, which has no helper.
+/// A namespace with the pod `client`, which has no injected sidecar.
 pub async fn visitor(cluster: &Cluster) -> TestNamespace {
     let team = TestNamespace::new(cluster, "visitor").await;
     team.add_pod("client", "", "").await;

@@ -23,7 +23,7 @@ pub fn script(text: &str) -> String {
     format!("command: [sh, -c, 'trap exit TERM; {text} & wait']")
 }
 
-/// The spec that the tests change with merge patches. The argument is the helper's version.
+/// The spec that the tests change with merge patches. The argument is the sidecar's version.
 const SPEC: &str = "
 selector: {}
 container:
@@ -164,7 +164,7 @@ impl TestNamespace {
     }
 
     /// Checks that the pods are ready, that their apps are the processes of `before`, and that exactly these versions
-    /// of the helper run.
+    /// of the sidecar run.
     pub async fn assert_runs(&self, before: &Processes, versions: &[&str]) -> Processes {
         let now = self.until_ready().await;
         assert_eq!(now.apps(), before.apps(), "{}: an app has changed", self.namespace);
@@ -204,7 +204,7 @@ impl SidecarRef {
         self.client.patch_object(self.kind, &self.namespace, &self.name, &patch).await.expect(fields);
     }
 
-    /// Changes the spec, and waits until the release is complete.
+    /// Changes the spec, and waits until the rollout is complete.
     pub async fn release(&self, fields: &str) -> Status {
         self.change(fields).await;
         self.until_ended(Phase::Complete).await
@@ -229,7 +229,7 @@ impl SidecarRef {
         .await
     }
 
-    /// Waits until the release has ended, which it must do in this phase.
+    /// Waits until the rollout has finished, and asserts its final phase.
     pub async fn until_ended(&self, phase: Phase) -> Status {
         let has_ended = |status: &Status| matches!(status.phase, Phase::Complete | Phase::RolledBack | Phase::Failed);
         let status = self.until("the end of the release", has_ended).await.status;

@@ -1,4 +1,5 @@
-//! The depth `Freeze`. A loop in the pod writes into a file of this machine, which shows whether its processes run.
+//! Tests the sleep mode `Freeze`, which pauses idle pods. A loop in the pod writes into a file of this machine, which
+//! shows whether its processes run.
 
 use std::path::Path;
 use std::time::Duration;
@@ -60,7 +61,7 @@ async fn a_frozen_pod_wakes_for_all_who_may_use_it() {
     cluster.create_all(&web.manifest()).await;
     cluster.create_all(&ingress("web", "web.localhost")).await;
 
-    // This app has no probe, and starts for longer than its time without use.
+    // This app has no probe, and its startup takes longer than its idle timeout.
     let command = format!("for step in 1 2 3 4; do sleep 1; done; {NGINX}");
     let slow = SleepingApp { command, ..SleepingApp::new("slow", Depth::Freeze, 30_081) };
     cluster.create_all(&slow.manifest()).await;
@@ -68,7 +69,7 @@ async fn a_frozen_pod_wakes_for_all_who_may_use_it() {
     assert!(get(slow.address(&cluster, 0)).await.expect("an answer").starts_with("slow-"));
     shell.output_of("minictl delete deployment slow");
 
-    // The probes are no use, and none fails while the pod is frozen.
+    // Probes do not count as activity, and none fails while the pod is frozen.
     web.until_asleep(&cluster).await;
     let before = ticks(dir.path());
     assert_stays(&cluster, &web, State::Frozen).await;

@@ -1,4 +1,5 @@
-//! Traffic that is no use. The apps run on the node `a`, and the gateway and the client pods on `b`.
+//! Tests traffic that must not keep an idle app awake, such as health checks. The apps run on the node `a`, and the
+//! gateway and the client pods on `b`.
 
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Workloads that sleep, on clusters of real processes. No client repeats a request.
+//! End-to-end tests of sleep, which freezes idle workloads or scales them to zero until a connection arrives. No client
+//! retries a request.
 
 mod example;
 mod freeze;

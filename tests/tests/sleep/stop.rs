@@ -1,4 +1,4 @@
-//! The depth `Stop`.
+//! Tests the sleep mode `Stop`, which scales an idle workload to zero until a connection arrives.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -115,7 +115,7 @@ async fn a_workload_that_cannot_wake(cluster: &Cluster, shell: &Shell) {
     }
 }
 
-/// Its Service leads to a port that only its helper declares.
+/// Its Service leads to a port that only its injected sidecar declares.
 async fn a_workload_whose_pod_is_refused(cluster: &Cluster, shell: &Shell) {
     let sidecar = "{apiVersion: minipod.dev/v1, kind: Sidecar, metadata: {name: front}, spec: {attach: Running,
         selector: {matchLabels: {app: shy}}, container: {name: front, image: minipod.local/busybox,

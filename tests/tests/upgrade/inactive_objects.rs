@@ -1,4 +1,5 @@
-//! Objects that version 0.1.1 has stored without effect get none from the upgrade, but from the next write.
+//! Tests inactive legacy objects, which version 0.1.1 stored but ignored. They take effect on their next write, not on
+//! upgrade.
 
 use minipod_proto::v1::{PatchRequest, objects_client::ObjectsClient};
 use minipod_tests::cluster::bin_dir;

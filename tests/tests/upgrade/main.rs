@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `daemons.rs` | replaces the daemons of a running cluster one by one |
 //! | `disagreeing.rs` | from version 0.1.1: API servers with different ranges of pod addresses |
-//! | `dormant.rs` | from version 0.1.1: a volume, a token Secret, a request and an autoscaler without effect |
+//! | `inactive_objects.rs` | from version 0.1.1: a volume, a token Secret, a request and an autoscaler without effect |
 //! | `evidence.rs` | reads the records of pods, and compares objects |
-//! | `first_release.rs` | from version 0.1.0: stored data, pods, logins and the encryption of Secrets |
+//! | `first_release.rs` | from version 0.1.0: stored data, pods, credentials and the encryption of Secrets |
 //! | `formats/` | opens a stored sample of each format version, without old binaries |
 //! | `fourth_release/` | from version 0.1.2 (05f262cb): compose, guarded rollouts, loaded images, alerts, encryption |
 //! | `old_user.rs` | starts an old cluster, and runs the old minictl |

@@ -20,7 +20,7 @@ impl OldUser {
         OldUser { bin: old_programs(variable), home: temporary() }
     }
 
-    /// Runs the old minictl once. Blanks separate the arguments.
+    /// Runs the old minictl once. Spaces separate the arguments.
     #[track_caller]
     pub fn old(&self, line: &str) -> String {
         self.once(&self.bin, line)

@@ -1,4 +1,4 @@
-//! `cargo xtask code-order`: finds the functions that run in a quiet cluster, and writes the linker script that puts
+//! `cargo xtask code-order`: finds the functions that run in an idle cluster, and writes the linker script that puts
 //! them side by side. docs/design/code-order.md has the reasons.
 
 mod script;
@@ -78,7 +78,7 @@ fn prepare(built: &Path, work: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Starts one node with the example shop and an alarm target, and lets them rest.
+/// Starts one node with the example shop and an alert target, and lets them idle.
 fn use_cluster(work: &Path) -> Result<(), String> {
     let mut up = minictl(work);
     up.args(["up", "--isolated", "--node=a", "--name", CLUSTER, "--bin-dir"]).arg(work);

@@ -1,4 +1,4 @@
-//! The certificates, join tokens and administrator's login of the cluster that `cargo xtask compose` runs in
+//! The certificates, join tokens and administrator's kubeconfig of the cluster that `cargo xtask compose` runs in
 //! containers.
 //!
 //! A node or scheduler presents a *join token* to an API server to get its own certificate. Compose reads the tokens

@@ -1,4 +1,4 @@
-//! A cluster with two nodes for one part of the suite, made with `minictl up`.
+//! A cluster with two nodes for one part of the Kubernetes conformance suite, made with `minictl up`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,7 +21,7 @@ impl Cluster {
     pub fn start(part: &str, bin_dir: &Path, agent_options: &[String], reports: &Path) -> Result<Cluster, String> {
         let name = format!("conformance-{part}");
         let minictl = bin_dir.join("minictl");
-        // Pods must not ask this machine's nameserver: nothing answers there, and each question would take seconds.
+        // Pods must not ask this machine's nameserver: nothing answers there, and each query would take seconds.
         let resolv_conf = reports.join("resolv.conf");
         images::write(&resolv_conf, "")?;
 
@@ -36,7 +36,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The file with an administrator's login.
+    /// The administrator's kubeconfig.
     pub fn kubeconfig(&self) -> &Path {
         &self.kubeconfig
     }

@@ -1,5 +1,5 @@
-//! Keeps the suite away from this machine. It gets its own network without a route, its own `/tmp`, and its own
-//! processes: storage specs enter the mounts of process 1.
+//! Isolates the conformance suite from this machine. It gets its own network without a route, its own `/tmp`, and its
+//! own processes: storage specs enter the mounts of process 1.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

@@ -69,7 +69,7 @@ pub fn run(part: Part, options: &Options, kubeconfig: &Path, reports: &Path) -> 
         Part::Serial => ("Serial", 1),
     };
     let mut ginkgo = Command::new(options.programs.join("ginkgo"));
-    // Without the user's variables, the suite finds no proxy, no other cluster and no login of a cloud.
+    // Without the user's variables, the suite finds no proxy, no other cluster and no cloud credentials.
     ginkgo.env_clear().env("HOME", reports).env("PATH", format!("{}:/usr/bin:/bin", options.programs.display()));
     ginkgo.args(["--no-color", "--silence-skips", "--timeout=4h"]);
     ginkgo.arg(format!("--procs={procs}")).args(options.choice(labels));

@@ -1,12 +1,12 @@
-//! `cargo xtask test --changed`: decides which crates and tests a change concerns.
+//! `cargo xtask test --changed`: decides which crates and tests a change affects.
 
 use crate::run;
 use crate::workspace::{Crate, Target, group_of};
 use std::collections::BTreeSet;
 
-/// The tests of whole clusters that concern a file. Each row has the beginning of a path, and modules or programs of
-/// the crate `tests`. The longest beginning that fits counts. A page of the docs needs no row, because `readers` finds
-/// the tests that run its commands.
+/// The end-to-end tests that a changed file affects. Each row has a path prefix, and modules or test binaries of the
+/// `tests` crate. The longest matching prefix wins. Docs need no row, because `readers` finds the tests that run their
+/// commands.
 const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("apiserver/", "recovery replicas shutdown workloads"),
     ("apiserver/auth/", "logins secrets"),
@@ -79,13 +79,13 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("tests/tests/support/", "secrets store upgrade"),
 ];
 
-/// The module that checks the layout of the sources, and the links of the docs. Any change concerns it.
+/// The module that checks the layout of the sources, and the links of the docs. It runs for every change.
 const STRUCTURE: &str = "structure";
-/// Files that concern every crate.
+/// Files that affect every crate.
 const SETTINGS: &[&str] =
     &["Cargo.toml", "Cargo.lock", ".cargo/", "clippy.toml", "rustfmt.toml", "libs/test-features/"];
 
-/// The checks of a change.
+/// The lints and tests to run for a change.
 #[derive(Debug)]
 pub struct AffectedChecks<'a> {
     /// The crates with a changed file, which get the lints.
@@ -136,7 +136,7 @@ fn cluster_tests(file: &str) -> Vec<&str> {
     below.and_then(|path| path.split(['/', '.']).next()).into_iter().collect()
 }
 
-/// The files that differ from the commit `since`, or else from the landed main. New and uncommitted files count too.
+/// The files that differ from the commit `since`, or else from upstream main. New and uncommitted files count too.
 ///
 /// # Errors
 /// When git does not know the commit.

@@ -24,8 +24,9 @@ const ALSO_ON_ETCD: &[&str] = &[
     "secrets::a_server_without_the_key",
 ];
 
-/// The chaos tests of every run, by the beginning of their names. They kill each daemon, cut a node off, get alarms,
-/// and show that the checks can fail. The other chaos tests are the step `more-chaos`, unless [`LONG`] has them.
+/// The chaos tests of every run, by the beginning of their names. They kill each daemon, cut a node off, receive
+/// alerts, and show that the checks can fail. The other chaos tests are the step `more-chaos`, unless [`LONG`] has
+/// them.
 const CHAOS_OF_EVERY_RUN: &[&str] = &[
     "alarms::a_crash_loop",
     "alarms::table::",
@@ -80,7 +81,7 @@ const RUN_BY_COMMANDS: &[(&str, &str, &str)] = &[
 ];
 
 /// The only tests that run a second time after a failure, each as its crate's folder and its module or program. They
-/// check no invariant, and they depend on the timing of a terminal, of a foreign program or of a measurement.
+/// check no invariant, and they depend on the timing of a terminal, of a third-party program or of a measurement.
 const MAY_REPEAT: &[(&str, &str)] = &[
     ("minictl", "terminal"),
     ("store", "etcdctl"),
@@ -193,7 +194,7 @@ impl Job {
         if self.work == Work::Command { COMMAND_TIME_LIMIT } else { TEST_TIME_LIMIT }
     }
 
-    /// The name of the job's log. The hash tells apart names that differ only in signs, or after the cut.
+    /// The name of the job's log. The hash tells apart names that differ only in punctuation, or in the truncated part.
     pub fn file_name(&self) -> String {
         let words = self.name.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
         let mut name = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");

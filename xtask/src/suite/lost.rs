@@ -36,7 +36,7 @@ fn add_sources(dir: &Path, files: &mut BTreeSet<PathBuf>) -> Result<(), String> 
     Ok(())
 }
 
-/// The cure, if the source has a test that would not run.
+/// The suggested fix, if the source has a test that would not run.
 fn advice_for(source: &str, is_in_test_program: bool) -> Option<&'static str> {
     if !is_in_test_program && source.lines().any(sources::marks_test) {
         return Some("add its line `mod NAME;`, or move them out of a target with `test = false`");

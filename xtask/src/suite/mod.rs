@@ -7,7 +7,7 @@
 //! | `plan.rs` | builds and lists the tests, with `sources.rs` for a name and `changed.rs` for a change |
 //! | `readers.rs` | finds the sources that read or include a changed file |
 //! | `lost.rs` | finds tests that no job would run |
-//! | `jobs.rs`, `turns.rs` | the jobs, and the third of the slowest ones that a plain run takes |
+//! | `jobs.rs`, `shards.rs` | the jobs, and the shard of the slowest ones that a default run includes |
 //! | `queue.rs`, `process.rs` | run and measure the jobs, with the weights of `costs.rs` |
 //! | `sweeper.rs` | ends what the jobs have left behind |
 //! | `report.rs` | the times and the failures |
@@ -121,7 +121,7 @@ fn plan(scope: &Scope<'_>, costs: &Costs) -> Result<Vec<Job>, String> {
     }
 }
 
-/// The planned jobs that run. A plain run also gets a text that says which third it has.
+/// Selects the jobs to run. For a default run, also returns a description of its shard.
 fn choose<'a>(scope: &Scope<'_>, planned: &'a [Job]) -> (Vec<&'a Job>, String) {
     match scope {
         Scope::Plain { third } => {
@@ -236,7 +236,7 @@ mod tests {
     const PASSES: &str = "echo 'test result: ok. 1 passed; 0 failed;'";
 
     /// Runs tests, each given by its first run, its second run, and whether it may be repeated. Returns the numbers of
-    /// failed and of unsteady tests.
+    /// failed and of flaky tests.
     fn failed_and_flaky(name: &str, tests: &[(&str, &str, bool)]) -> (usize, usize) {
         let logs = test_logs(name);
         let job = |(number, &(first, second, may_repeat))| {

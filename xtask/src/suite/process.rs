@@ -27,7 +27,7 @@ pub struct Process {
     is_stopped: bool,
 }
 
-/// The claim of a process to CPU time.
+/// The CPU scheduling priority of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Priority {
     /// It gets only the time that no other process wants.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-/// The number of jobs that the summary names as the dearest.
+/// How many of the costliest jobs the summary lists.
 const COSTLIEST: usize = 10;
 /// The most lines that the summary repeats from one place in a failed job's output. The log has all.
 const FAILURE_LINES: usize = 40;
@@ -42,7 +42,7 @@ impl Outcome<'_> {
         if self.problem.is_some() { "FAILED" } else { "ok" }
     }
 
-    /// The problem with the most telling lines of the output.
+    /// The problem with the most relevant lines of the output.
     fn failure(&self) -> Option<String> {
         let problem = self.problem.as_ref()?;
         let output = self.output();
@@ -77,7 +77,7 @@ impl Report<'_> {
         self.outcomes.iter().filter(|end| end.problem.is_some()).map(|end| end.job.name.as_str()).collect()
     }
 
-    /// All jobs, the dearest first, as values that tabs separate.
+    /// All jobs as tab-separated values, costliest first.
     pub fn table(&self) -> String {
         let mut table = "cpu_seconds\twall_seconds\tresult\tstep\tname\n".to_owned();
         for end in self.costliest_first() {
@@ -87,7 +87,7 @@ impl Report<'_> {
         table
     }
 
-    /// The failures, the sums of the steps, the dearest jobs, and the counts.
+    /// The failures, the sums of the steps, the costliest jobs, and the counts.
     pub fn summary(&self) -> String {
         let mut lines: Vec<String> = self.outcomes.iter().filter_map(Outcome::failure).collect();
         let mut steps: BTreeMap<_, (Cost, usize)> = BTreeMap::new();

@@ -31,7 +31,7 @@ pub enum Scope<'a> {
         names: Vec<&'a str>,
         flags: Vec<&'a str>,
     },
-    /// The checks of what differs from this commit, or from the landed main.
+    /// The checks affected by changes since this commit, or since upstream main.
     Changed {
         since: Option<&'a str>,
     },

@@ -1,4 +1,4 @@
-//! Divides the slowest jobs into thirds, of which a plain run takes one.
+//! Splits the slowest test jobs into three shards ("thirds"). `cargo xtask test` without arguments runs one of them.
 
 use super::jobs::Job;
 use super::steps::Frequency;

@@ -1,8 +1,8 @@
-//! Ends what the jobs of a run have left behind, also after Ctrl-C, a hang or a crash of xtask.
+//! Cleans up the processes and clusters that test jobs have left behind, also after Ctrl-C, a hang or a crash of xtask.
 //!
 //! A test that a signal ends removes nothing, and its daemons have process groups of their own. So each run starts a
-//! second xtask, which waits for the end of a pipe from the first. It knows the run's processes by a variable that they
-//! have inherited.
+//! second xtask, which waits for EOF on a pipe from the first. It knows the run's processes by an environment variable
+//! that they have inherited.
 
 use crate::run;
 use std::os::unix::process::CommandExt as _;

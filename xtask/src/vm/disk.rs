@@ -14,7 +14,7 @@ const DISK: &str = "3G";
 /// Kernel modules that the machine needs to read its disk. The cloud kernel has the last two built in.
 const BOOT_MODULES: [&str; 4] = ["virtio_pci", "virtio_blk", "crc32c_generic", "ext4"];
 /// Directories of kernel modules. The kernel loads a module from them when a program first uses its file system, link
-/// type or packet rule.
+/// type or firewall rule.
 const MODULES: [&str; 6] = ["arch", "crypto", "fs", "lib", "net", "drivers/net"];
 /// Programs that the tests and the agent run.
 const PROGRAMS: [&str; 9] =
@@ -57,7 +57,7 @@ impl Kernel {
         if platform == Platform::Native {
             setup::unpack(&[&setup::kernel_package()?], &into, &root)?;
         } else {
-            // Boards run this kernel, and not the cloud kernel.
+            // Single-board computers run this kernel, and not the cloud kernel.
             let foreign = packages::Foreign::open(platform.arch())?;
             let name = setup::dependency(foreign.apt("apt-cache"), "linux-image-arm64", ("linux-image-", "-arm64"))?;
             foreign.unpack(&[&name], &into, &root)?;

@@ -78,7 +78,8 @@ const ALL: &[Suite] = &[
     suite(NODEAGENT, "users", &[]),
 ];
 
-/// The suites of `--features`: small tests of freezing, backups, devices, helpers, metrics and a machine's shutdown.
+/// The suites of `--features`: small tests of freezing, backups, devices, injected sidecars, metrics and a machine's
+/// shutdown.
 const FEATURES: &[Suite] = &[
     suite(PODSHIM, "devices", &[]),
     suite(NODEAGENT, LIBRARY, &["freezer::"]),

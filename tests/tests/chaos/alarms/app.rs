@@ -1,4 +1,4 @@
-//! Small workloads.
+//! Small workloads for the alerting chaos tests.
 
 use crate::run::Run;
 

@@ -1,4 +1,4 @@
-//! Faults of nodes, and of the network between them.
+//! Tests that node and network faults raise the expected alerts.
 
 use std::path::Path;
 use std::time::Duration;
@@ -53,7 +53,8 @@ pub async fn break_each_node(run: &mut Run) {
     for node in &run.nodes {
         run.cluster.until_reachable(node).await;
     }
-    // Messages about one kind wait ever longer. The end of another kind brings the last ends of nodes with it.
+    // Notifications about one kind back off. When an alert of another kind resolves, its notification also carries the
+    // last resolved node alerts.
     shift_clock(&shifts, 0);
     round.until_ended(run).await;
 }

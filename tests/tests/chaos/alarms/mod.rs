@@ -1,13 +1,13 @@
-//! No fault is silent. A *round* adds a target of alarms, breaks the cluster, and heals it. The target must get one
-//! beginning and one end for each fault, and nothing else. These clusters have no load.
+//! Tests that every lasting fault raises an alert. A *round* adds an alert target, breaks the cluster, and heals it.
+//! The target must see each alert fire once and resolve once, and nothing else. These clusters have no load.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `faults.txt` | lists the alarms of each fault; `table.rs` reads it |
-//! | `round.rs` | adds the target, and judges its messages |
-//! | `servers.rs` | breaks API servers, the store and the schedulers |
+//! | `faults.txt` | lists the alerts of each fault; `table.rs` parses it |
+//! | `round.rs` | adds the target, and checks its notifications |
+//! | `servers.rs` | breaks API servers, the datastore and the schedulers |
 //! | `machines.rs` | breaks nodes and their network |
-//! | `work.rs` | breaks apps and their data, or only uses them; `app.rs` has their manifests |
+//! | `work.rs` | breaks apps and their data, or uses them normally; `app.rs` has their manifests |
 
 mod app;
 mod machines;
@@ -34,7 +34,7 @@ const ONE_SERVER: Setup = Setup {
     ..Setup::USUAL
 };
 
-/// A problem that has wrongly left the list gets the message of its end within this time.
+/// An alert that wrongly resolves is notified within this time.
 const UNTIL_END: Duration = Duration::from_secs(15);
 
 #[test]

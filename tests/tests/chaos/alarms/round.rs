@@ -1,4 +1,4 @@
-//! A target of alarms for one round, and the judge of its messages.
+//! One round of an alerting chaos test: adds an alert target and checks the notifications that it receives.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use tokio::net::TcpListener;
 use super::table::{self, WantedAlarm};
 use crate::run::Run;
 
-/// Each round has a new target, because a target holds back the end of a problem that has come back.
+/// Each round has a new target, because a target delays resolving an alert that has fired again.
 pub struct Round {
     name: &'static str,
     receiver: AlarmReceiver,
     wanted: Vec<WantedAlarm>,
 }
 
-/// The news that a round has had of one alarm.
+/// The state of one alert as the receiver has seen it: not fired, firing or resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum AlertState {
     Nothing,
@@ -66,14 +66,15 @@ impl Round {
         self.check_notifications(AlertState::Nothing);
     }
 
-    /// Waits for all beginnings. Then the faults stay for `span`, in which no further message may come.
+    /// Waits until all expected alerts fire. The faults then last for `span`, during which no other notification may
+    /// arrive.
     pub async fn until_firing(&self, run: &Run, span: Duration) {
         self.until_all(run, AlertState::Beginning).await;
         tokio::time::sleep(span).await;
         self.check_notifications(AlertState::Beginning);
     }
 
-    /// Waits for all ends, and until no further message can be on its way. Removes the target.
+    /// Waits until all alerts have resolved and no notification can be in flight. Removes the target.
     pub async fn until_ended(self, run: &Run) {
         self.until_all(run, AlertState::End).await;
         wait::until("the cluster and the target to rest", || async {
@@ -102,7 +103,8 @@ impl Round {
         .await;
     }
 
-    /// Fails at news that is unrelated, repeated, or beyond `furthest`. Returns the state of each wanted alarm.
+    /// Fails on a transition that is unrelated, repeated, or beyond `furthest`. Returns the state of each expected
+    /// alert.
     fn check_notifications(&self, furthest: AlertState) -> Vec<AlertState> {
         let requests = self.receiver.requests();
         let all = transitions_in(&requests);
@@ -141,7 +143,7 @@ async fn has_no_problem(run: &Run) -> Result<(), String> {
     for server in &run.load.servers {
         let list = server.problems("").await.map_err(|error| error.to_string())?;
         if !list.problems.is_empty() || !list.doubts.is_empty() {
-            // Each question costs a debug build some milliseconds.
+            // Each query costs a debug build some milliseconds.
             tokio::time::sleep(Duration::from_millis(500)).await;
             return Err(format!("{list:?}"));
         }

@@ -1,4 +1,4 @@
-//! Faults of API servers, of their store, and of the schedulers.
+//! Tests that API server, datastore and scheduler faults raise the expected alerts.
 
 use super::UNTIL_END;
 use super::round::Round;
@@ -36,7 +36,7 @@ pub async fn end_servers(run: &mut Run) {
     play(run, round, &server, &[Disruption::FailSyncs(server.clone())]).await;
 }
 
-/// The server without a majority is the sender in the first round, and another one in the second.
+/// The server without quorum is the sender in the first round, and another one in the second.
 pub async fn lose_majority(run: &mut Run) {
     let round = Round::begin(run, "minority").await;
     let sender = round.sender(run).await;

@@ -1,8 +1,8 @@
-//! Reads `faults.txt`.
+//! Parses `faults.txt`, the table of the alerts that each chaos fault must raise.
 
 use std::collections::BTreeSet;
 
-/// An alarm that a round must get.
+/// An alert that a round expects.
 #[derive(Debug)]
 pub struct WantedAlarm {
     pub kind: String,

@@ -1,4 +1,4 @@
-//! Faults of apps and of their data, and the daily work that is no fault.
+//! Tests that failures of apps and their data raise alerts, and that routine operations do not.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ const STANDBY_CLAIM: &str = "{apiVersion: storage.k8s.io/v1, kind: StorageClass,
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: files},
   spec: {storageClassName: standby, accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}}";
 
-/// All faults of apps at once. Their owner mends each in the usual way.
+/// All faults of apps at once. Their owner repairs each in the usual way.
 pub async fn break_apps(run: &mut Run) {
     let registry = BadRegistry::start(run, &[LIES]).await;
     let driver = TestDriver::install(&run.cluster).await;

@@ -133,7 +133,8 @@ impl Plan {
     }
 }
 
-/// L: restic restores each claim of a listed backup from the directory alone, with every write up to the listed time.
+/// Invariant L: restic restores each claim of a listed backup from the directory alone, with every write up to the
+/// listed time.
 fn check_with_restic(run: &Run, writers: &Writers, step: &str, password: &str, backup: &BackupSummary) {
     for claim in claims_of(writers, step).filter(|claim| !backup.missing.contains(&claim.name)) {
         let what = format!("L: the claim {} in the backup {}", claim.name, backup.name);
@@ -155,7 +156,7 @@ fn check_with_restic(run: &Run, writers: &Writers, step: &str, password: &str, b
     run.journal.note(format_args!("restic has restored {}", backup.name));
 }
 
-/// Overwrites the claims with a backup. Their pods judge what they find.
+/// Overwrites the claims with a backup. Their pods verify what they find.
 async fn restore(run: &Run, writers: &Writers, step: &str, backup: &BackupSummary) {
     for claim in claims_of(writers, step) {
         let name = &claim.name;

@@ -1,4 +1,4 @@
-//! Looks for the copies of a claim on the nodes' disks, without an agent in between.
+//! Finds the copies of a volume by reading the nodes' disks directly, for the volume chaos tests.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -1,14 +1,15 @@
-//! Faults in the middle of moves, backups and promotions. In each round, a claim waits at every step of the operation.
-//! One strike then hits all of them.
+//! Chaos tests of volume moves, backups and standby promotions (failovers to a volume's replica). In each round, one
+//! PersistentVolumeClaim is paused at each step of the operation, and a single disruption hits all of them. The letters
+//! are invariants of `docs/development/chaos.md`.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `moves.rs`, `backups.rs`, `promotions.rs` | the rounds; `backups.rs` checks the invariant L |
-//! | `victims.rs` | the strikes, with `disk.rs` |
-//! | `operations.rs`, `steps.rs` | begin operations, and stop them at a step |
+//! | `moves.rs`, `backups.rs`, `promotions.rs` | the rounds; `backups.rs` checks that backups restore (L) |
+//! | `victims.rs` | the disruptions, with `disk.rs` |
+//! | `operations.rs`, `steps.rs` | start operations, and pause them at a step |
 //! | `writers.rs` | the claims and their pods, which run `writer.sh` |
-//! | `witness.rs` | judges the pods' own record: N and F |
-//! | `copies.rs` | looks for copies on the nodes' disks: K |
+//! | `write_history.rs` | checks for a single writer (N) and for unannounced data loss (F) |
+//! | `copies.rs` | checks that a complete copy remains on some disk (K) |
 
 pub mod backups;
 mod copies;
@@ -26,7 +27,7 @@ use self::victims::Victim;
 use crate::disruptions::Disruption;
 use crate::run::{Run, Setup};
 
-/// For the tests that strike no API server.
+/// For the tests that disrupt no API server.
 pub const ONE_SERVER: Setup = Setup { servers: 1, ..TWO_NODES };
 /// With two nodes, the standby copy is always on the other one.
 pub const TWO_NODES: Setup = Setup { nodes: 2, ..THREE_NODES };

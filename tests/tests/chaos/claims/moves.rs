@@ -1,4 +1,4 @@
-//! Faults in the middle of moves.
+//! Injects faults at each step of moving a volume to another node.
 
 use minipod_proto::data_kinds::{MoveSpec, Phase};
 
@@ -13,7 +13,7 @@ pub async fn disrupt_each_step(run: &mut Run) {
     rounds(run, &victims).await;
 }
 
-/// One short round that no strike disturbs.
+/// One short round without a disruption.
 pub async fn without_disruption(run: &mut Run) {
     let claims = Claim::for_each(&["committed"], &[Class::Plain, Class::Standby]);
     rounds_with(run, claims, &[Victim::Nobody]).await;

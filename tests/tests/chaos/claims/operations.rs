@@ -1,4 +1,4 @@
-//! Creates VolumeMoves, VolumeRestores and BackupPlans, and waits for their end.
+//! Creates VolumeMoves, VolumeRestores and BackupPlans, and waits until they finish.
 
 use std::time::Duration;
 

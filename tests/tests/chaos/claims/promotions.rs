@@ -1,4 +1,5 @@
-//! Faults in the middle of promotions. The sender is the node that is lost.
+//! Injects faults at each step of a promotion, which makes a volume's standby copy (its replica) the primary. The
+//! *sender* is the lost node that had the primary.
 
 use minipod_client::Query;
 use minipod_proto::data_kinds::{MoveSpec, Phase};

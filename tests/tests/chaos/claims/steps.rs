@@ -1,5 +1,5 @@
-//! Stops operations at their steps. With the failpoint `data-steps`, the API server waits at a step while the file
-//! `STEP.NAME` exists, and writes its process id into `STEP.NAME.reached` before that.
+//! Breakpoints in volume moves, promotions and backups. With the failpoint `data-steps`, the API server waits at a step
+//! while the file `STEP.NAME` exists, and writes its process id into `STEP.NAME.reached` before that.
 
 use minipod_tests::wait;
 

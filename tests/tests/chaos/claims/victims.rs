@@ -1,4 +1,5 @@
-//! The strikes against operations that wait at their steps.
+//! Chooses and disrupts a component while volume operations are paused at their breakpoints. The *sender* is the node
+//! with the data, and the *receiver* is the node that gets a copy.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const FAULT_TIME: Duration = Duration::from_secs(3);
 /// Another API server takes the lead 10 s after the last sign of the leader.
 const TAKEOVER_TIME: Duration = Duration::from_secs(10);
 
-/// The part of the cluster that a strike hits. The *leader* is the API server that performs the operations.
+/// The part of the cluster that a disruption hits. The *leader* is the API server that performs the operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Victim {
     Nobody,
@@ -47,7 +48,7 @@ impl Victim {
         Victim::LeaderLink,
     ];
 
-    /// Whether an operation may end as Failed. After all other strikes it must go on by itself.
+    /// Whether an operation may end as Failed. After all other disruptions it must resume by itself.
     pub fn is_disk(self) -> bool {
         matches!(self, Victim::SenderDisk | Victim::ReceiverDisk)
     }
@@ -81,7 +82,7 @@ impl Route {
         Route { sender, receiver, receiver_dir: run.slot().node_data_dir(to) }
     }
 
-    /// Strikes the victim, lets the operations run into the fault, and heals the cluster. The receiver's disk stays
+    /// Disrupts the victim, lets the operations run into the fault, and heals the cluster. The receiver's disk stays
     /// full until `failure` has seen the first operation fail.
     pub async fn inject(&self, run: &mut Run, victim: Victim, mut stops: Breakpoints, failure: impl AsyncFnOnce(&Run)) {
         let disk = match victim {

@@ -1,5 +1,6 @@
-//! Judges the record that the pods of one claim keep outside of it: only one of them writes (N), and each starts on a
-//! copy that has all it should have (F). A *run* is one start of `writer.sh`, named `NODE@UPTIME`.
+//! Checks the write log that a volume's pods keep outside the volume: only one pod writes at a time (invariant N), and
+//! each starts on a copy with all expected writes (invariant F). A *run* is one start of `writer.sh`, named
+//! `NODE@UPTIME`.
 
 /// The pods' clock counts in steps of 10 ms, and so does the test's estimate of the boot time.
 const CLOCK_GRAIN_MS: i64 = 30;
@@ -30,7 +31,7 @@ pub struct Loss {
 pub struct WriteHistory {
     /// When the machine has booted, since 1970.
     boot_ms: i64,
-    /// The number of lines that are judged.
+    /// The number of lines checked so far.
     lines: usize,
     runs: Vec<String>,
     /// The writes that the claim must have.
@@ -54,7 +55,7 @@ impl WriteHistory {
         self.writes.iter().rfind(|write| write.time_ms < time_ms)
     }
 
-    /// Judges the new lines of the record. An error begins with the invariant's letter.
+    /// Checks the new lines of the record. An error begins with the invariant's letter.
     pub fn read(&mut self, record: &str) -> Result<(), String> {
         for line in record.split_inclusive('\n').filter(|line| line.ends_with('\n')).skip(self.lines) {
             self.lines += 1;

@@ -1,5 +1,6 @@
-//! Claims with a pod that writes all the time, and the task that judges them. A claim's pod is either a bare one, which
-//! the API server must make again, or that of a StatefulSet.
+//! PersistentVolumeClaims with pods that write continuously, and the task that checks their invariants (see
+//! `docs/development/chaos.md` for the letters). Each pod is either a bare pod, which the API server must recreate, or
+//! part of a StatefulSet.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +19,7 @@ use super::write_history::{Write, WriteHistory};
 use crate::journal::{Journal, lock};
 use crate::run::Run;
 
-/// The pause between two looks at the records and the disks.
+/// How often the write logs and disks are checked.
 const PAUSE: Duration = Duration::from_millis(300);
 /// A search can miss a directory that an agent renames meanwhile, so a copy is gone only if this many searches fail.
 const SEARCHES: usize = 5;

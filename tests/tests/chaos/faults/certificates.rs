@@ -1,4 +1,4 @@
-//! A node's certificate comes to its end.
+//! The chaos fault in which a node's client certificate expires.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -20,7 +20,8 @@ fn file_of_flag(run: &mut Run, daemon: &str, flag: &str) -> PathBuf {
         .into()
 }
 
-/// Restarts an agent with a certificate that was issued at the given time. Returns the path and the text of its login.
+/// Restarts an agent with a certificate that was issued at the given time. Returns the path and the text of its
+/// kubeconfig.
 fn restart_with_certificate(run: &mut Run, node: &str, issued: SystemTime) -> (PathBuf, String) {
     let server = run.servers[0].clone();
     let [certificate, key] = ["--ca-cert=", "--ca-key="]
@@ -50,8 +51,8 @@ pub async fn join_again(run: &mut Run, node: &str) {
     run.restart(node);
 }
 
-/// A running agent renews its certificate in time. An agent with an expired login and an unknown key says what to do,
-/// and a join token brings it back with its pods.
+/// A running agent renews its certificate in time. An agent with an expired certificate and an unknown key says what to
+/// do, and a join token brings it back with its pods.
 pub async fn expired_certificate(run: &mut Run) {
     let node = run.any_node();
     run.journal.note(format_args!("STRIKE the certificate of {node} expires soon"));

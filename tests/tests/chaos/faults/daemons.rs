@@ -32,7 +32,8 @@ pub async fn stop_api_server(run: &mut Run) {
     }
 }
 
-/// New pods wait, and nothing else happens. Releases need no scheduler, so this fault is no reason for a rollback.
+/// New pods wait, and nothing else happens. Sidecar rollouts need no scheduler, so this fault is no reason for a
+/// rollback.
 pub async fn kill_scheduler(run: &mut Run) {
     run.schedulers.clone().into_iter().for_each(|scheduler| run.inject(&Disruption::Kill(scheduler)));
     run.create(&Template::new("waiting")).await;
@@ -109,7 +110,7 @@ pub async fn kill_agent_between_steps(run: &mut Run) {
     );
 }
 
-/// The supervisor ends the mover without its agent, before the replacement exists. All other pods run on.
+/// The supervisor terminates the failover pod without its agent, before the replacement exists. All other pods run on.
 pub async fn stop_agent(run: &mut Run) {
     let node = run.any_node();
     super::network::lose_node(run, &node, &Disruption::Stop(node.clone())).await;
@@ -157,8 +158,8 @@ pub async fn restart_everything(run: &mut Run) {
     }
 }
 
-/// All schedulers compete for too little room, and then two of them. Users bind pods by name at the same time, through
-/// all API servers.
+/// All schedulers compete for too little capacity, and then two of them. Users bind pods by name at the same time,
+/// through all API servers.
 pub async fn many_schedulers(run: &mut Run) {
     for wave in 0..2 {
         if wave == 1 {

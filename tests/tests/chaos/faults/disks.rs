@@ -151,9 +151,10 @@ pub async fn node_is_full(run: &mut Run) {
     run.until_served(&node).await;
 }
 
-/// The leader's disk is slow, or with some seeds every disk. Writes are slow, but no node counts as silent.
+/// The leader's disk is slow, or with some seeds every disk. Writes are slow, but no node counts as unreachable.
 pub async fn slow_syncs(run: &mut Run) {
-    // Each lease is a write, and waits for several syncs. So a mover may end, and start again on its node.
+    // Each lease is a write, and waits for several syncs. So a failover pod may be terminated, and start again on its
+    // node.
     run.allow_lost_leases();
     let servers = if run.rng.bool() { vec![run.leader().await] } else { run.servers.clone() };
     servers.iter().for_each(|server| run.inject(&Disruption::SlowSyncs(server.clone())));

@@ -1,4 +1,4 @@
-//! Faults behind the gateway, while clients call each node. An Ingress and a Gateway have moving addresses too.
+//! Faults behind the gateway, while clients call each node. An Ingress and a Gateway have virtual IPs too.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,7 @@ pub async fn disrupt_under_load(run: &mut Run) {
     apply(run, &web::gateway("main", of_gateway)).await;
     run.minictl(&["rollout", "status", "deployment/web"]).await;
     all_answer("200 version 1");
-    // These clients call the nodes, because each election for a moving address may end connections.
+    // These clients call the nodes, because each election for a virtual IP may close connections.
     let nodes: Vec<_> = (0..run.nodes.len()).map(|index| web::node_ip(&run.cluster, index)).collect();
     for node in &nodes {
         block_in_place(|| until_answer(*node, HOST, "/", "200"));

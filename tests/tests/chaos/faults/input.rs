@@ -1,4 +1,4 @@
-//! Clients that send too much, or read too little.
+//! Chaos faults in which API clients send too much or read too little.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;

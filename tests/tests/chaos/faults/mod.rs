@@ -96,7 +96,7 @@ fn f44_new_address_of_a_home() {
     WanCluster::run(&[Site::Cloud, Site::Home, Site::Mobile, Site::Cabin], paths::change_addresses);
 }
 
-/// All API servers are away for a long time. Only the movers end.
+/// All API servers are down for a long time. Only failover pods are terminated.
 async fn long_outage(run: &mut Run) {
     run.allow_lost_leases();
     run.servers.clone().into_iter().for_each(|server| run.inject(&Disruption::Kill(server)));

@@ -18,7 +18,7 @@ fn any_direction(run: &mut Run) -> Direction {
     if run.rng.bool() { Direction::Sent } else { Direction::Received }
 }
 
-/// Makes a node silent with `strike`. Its mover must be replaced, and its keeper must wait.
+/// Makes a node unreachable with `disruption`. Its failover pod must be replaced, and its pinned pod must wait.
 pub async fn lose_node(run: &mut Run, node: &str, disruption: &Disruption) {
     let failover_pod = run.baseline.failover_pod_on(node);
     run.baseline.out_of_contact.insert(node.to_owned());
@@ -55,7 +55,7 @@ pub async fn cut_one_way(run: &mut Run) {
     lose_node(run, &node, &Disruption::CutOneWay(node.clone(), direction)).await;
 }
 
-/// Lets the cluster work with a bad link of `node`. No node may count as silent.
+/// Lets the cluster work with a bad link of `node`. No node may count as unreachable.
 pub async fn endure(run: &mut Run, node: &str) {
     let end = tokio::time::sleep(LONGER_THAN_TIMERS);
     run.until_served(node).await;

@@ -11,7 +11,7 @@ use crate::pods::{self, Template};
 use crate::programs;
 use crate::run::Run;
 
-/// Waits until a pod is ready with these marks, and with these restart counts of its sidecar and its app.
+/// Waits until a pod is ready with these start markers, and with these restart counts of its sidecar and its app.
 async fn until_restarted(run: &Run, name: &str, marks: &str, restarts: [i32; 2]) -> Pod {
     wait::until(&format!("{name} to have the marks {marks:?} and the restart counts {restarts:?}"), || async {
         let pod = run.cluster.pod(name).await?;

@@ -54,7 +54,7 @@ pub async fn cut_minority(run: &mut Run) {
     }
 }
 
-/// Two of three servers are gone. The movers end, and all other pods run on.
+/// Two of three servers are gone. Failover pods are terminated, and all other pods run on.
 pub async fn lose_majority(run: &mut Run) {
     let survivor = run.any_server();
     run.allow_lost_leases();

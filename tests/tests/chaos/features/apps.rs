@@ -1,4 +1,4 @@
-//! The apps of the shop, and their manifests.
+//! The apps and manifests of `shop`, the namespace of the all-features chaos test.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Backups of the shop. A hook in each app writes the plan's name as a note. L: each complete backup restores.
+//! Backups in the all-features chaos test. A hook in each app writes the BackupPlan's name to its volume as a *note*.
+//! Checks invariant L: each complete backup restores.
 
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupPlan, Phase, PlanStatus};

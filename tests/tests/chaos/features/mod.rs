@@ -1,13 +1,13 @@
-//! The random mix with all features at once. The *shop* is a namespace with apps that freeze and stop. They have a
-//! helper, claims, a standby copy, policies and routes. In each round a release, a backup, and a drain or a move run
-//! into the strikes.
+//! The all-features chaos test. The *shop* is a namespace whose apps freeze or scale to zero when idle. They have an
+//! injected sidecar, volumes, a standby copy, NetworkPolicies and routes. In each round, random disruptions hit a
+//! rollout, a backup, and a drain or volume move.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `apps.rs` | the apps, with `app.yaml` and `shop.yaml` |
 //! | `user.rs`, `visitors.rs` | run minictl, and call the apps |
-//! | `shop.rs` | checks the invariants G and T |
-//! | `releases.rs`, `backups.rs`, `chores.rs` | begin the work of a round, and judge its end |
+//! | `shop.rs` | checks invariants G and T of `docs/development/chaos.md` |
+//! | `rollouts.rs`, `backups.rs`, `admin_commands.rs` | start a round's operations, and check their outcome |
 
 mod admin_commands;
 mod apps;
@@ -33,7 +33,7 @@ use crate::case;
 use crate::mix::Rounds;
 use crate::run::{Run, Setup};
 
-/// The strikes begin at most this long after the work of their round.
+/// The disruptions begin at most this long after the work of their round.
 const MAX_HEAD_START_MS: u64 = 5_000;
 
 #[test]
@@ -89,7 +89,7 @@ async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, sta
     if is_wiki_broken {
         shop.repair_wiki(run).await;
     }
-    // After a drain that has failed, a pod may wait for the cordoned node, and its helper cannot get ready.
+    // After a drain that has failed, a pod may wait for the cordoned node, and its injected sidecar cannot get ready.
     for drain in drains {
         drain.finish(run, user).await;
     }

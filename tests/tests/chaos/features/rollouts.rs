@@ -1,4 +1,5 @@
-//! Releases of the shop's proxy. H: a good one completes, and a harmful one goes back.
+//! Rollouts of the proxy sidecar in the all-features chaos test. Checks invariant H: a good rollout completes, and a
+//! harmful one is rolled back.
 
 use minipod_proto::Kind;
 use minipod_proto::sidecars::{Handover, Phase, Sidecar, Status};
@@ -23,7 +24,7 @@ pub struct Rollout {
 impl Rollout {
     pub async fn begin(run: &mut Run, user: &User, round: u32) -> Rollout {
         let sort = if run.rng.bool() { GOOD } else { run.rng.choice(HARMS).expect("a harm") };
-        // CI has time for only one round, and the load has good releases too.
+        // CI has time for only one round, and the load has good rollouts too.
         let sort = if round == 1 { HARMS[0] } else { sort };
         let handover = if run.rng.bool() { Handover::Restart } else { Handover::Overlap };
         let image = if sort == NO_IMAGE { "minipod.local/missing" } else { "minipod.local/nginx" };
@@ -34,7 +35,7 @@ impl Rollout {
         Rollout { version }
     }
 
-    /// Returns the version that all pods must have now. `stable` is the one from before the release.
+    /// Returns the version that all pods must have now. `stable` is the one from before the rollout.
     pub async fn finish(self, run: &Run, user: &User, stable: String) -> String {
         let is_good = self.version.starts_with(GOOD);
         let mut status = end(run).await;
@@ -52,7 +53,7 @@ impl Rollout {
     }
 }
 
-/// Waits until pods have proved the newest revision, or have gone back from it.
+/// Waits until the newest revision has proved healthy or has been rolled back.
 pub async fn end(run: &Run) -> Status {
     let status = wait::until("H: the end of the proxy's release", || async {
         let object = run.client().get_object(Kind::Sidecar, NAMESPACE, "proxy").await.map_err(|it| it.to_string())?;

@@ -1,4 +1,5 @@
-//! Creates and removes the shop, and checks what its clients see (G) and what minictl says about that (T).
+//! Creates and removes `shop`, the namespace of the all-features chaos test. Checks that its apps serve clients
+//! (invariant G), and that minictl's output agrees with what clients see (invariant T).
 
 use std::sync::Arc;
 
@@ -72,7 +73,7 @@ impl Shop {
         let call = |app: App| format!("timeout 1 wget -qO- http://{}.{NAMESPACE}/ & ", app.name);
         let fetch = async |calls: String| run.cluster.exec(&pinned_pod, "app", &["sh", "-c", &(calls + "wait")]).await;
 
-        // A late packet from the time of the faults may wake an app, so a look may have to be repeated.
+        // A late packet from the time of the faults may wake an app, so the check may have to be repeated.
         wait::until("T: sleeping apps that are shown so", || async {
             let before = asleep(run).await?;
             assert_eq!(fetch(WITH_DATA.map(call).concat()).await?, "", "G: {pinned_pod} has passed the policy");
@@ -134,7 +135,7 @@ pub async fn until_asleep(run: &Run) {
     wait::until("C: all apps to sleep", || asleep(run)).await;
 }
 
-/// The conditions of the apps, if all sleep and have the pods that belong to their depth.
+/// The conditions of the apps, if all sleep and have the pods that belong to their sleep mode.
 async fn asleep(run: &Run) -> Result<Vec<Sleeping>, String> {
     let mut conditions = Vec::new();
     for App { name, kind, depth, replicas, .. } in APPS {

@@ -1,4 +1,4 @@
-//! The owner of the shop, who uses the real minictl.
+//! Runs the real minictl in the namespace of the all-features chaos test.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -32,7 +32,7 @@ impl User {
         }
     }
 
-    /// Runs minictl once, and returns all its output. Blanks separate the arguments. Panics if the command hangs.
+    /// Runs minictl once, and returns all its output. Spaces separate the arguments. Panics if the command hangs.
     pub async fn once(&self, line: &str) -> Result<String, String> {
         let mut command = Command::new(bin_dir().join("minictl"));
         command.env("MINIPOD_SERVER", &self.server).env(KUBECONFIG_VARIABLE, &self.kubeconfig);

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use super::apps::{APPS, App};
 use crate::journal::lock;
 
-/// The patience of a client that tries again.
+/// The timeout of a client that retries.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest pause of a visitor. An app stops within a third of it, so visits meet each state of sleep.
 const MAX_PAUSE_MS: u64 = 18_000;

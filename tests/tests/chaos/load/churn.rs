@@ -27,7 +27,7 @@ pub struct AcknowledgedWrites {
 }
 
 impl AcknowledgedWrites {
-    /// The promises that these pods, which are all pods of the cluster, do not keep.
+    /// The acknowledged writes that contradict `pods`, the list of all pods in the cluster.
     pub fn broken_by(&self, pods: &[Pod]) -> Vec<String> {
         let find = |name: &str| pods.iter().find(|pod| pod.name() == name && !pod.is_terminating());
         let memory = |pod: &Pod| pod.spec().containers[0].resources.as_ref()?.requests.get("memory").cloned();

@@ -1,5 +1,5 @@
-//! Checks the invariant D with one ConfigMap, the *counter*. Each write gives it a new number. Writer, reader and
-//! watchers must all agree on which number it had at which revision.
+//! Checks invariant D (acknowledged writes survive, and watches have no gaps) with one ConfigMap, the *counter*. Each
+//! write gives it a new number. Writer, reader and watchers must all agree on which number it had at which revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ pub(super) async fn read(load: Arc<Load>, mut rng: Rng) {
     }
 }
 
-/// Reads the counter at one server, and judges the answer.
+/// Reads the counter at one server, and checks the response.
 ///
 /// # Errors
 /// When the server does not answer.

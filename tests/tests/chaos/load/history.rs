@@ -1,4 +1,5 @@
-//! Follows every change of the pods and the nodes. It checks the invariant R at each binding, and S at each move.
+//! Watches pods and nodes during a chaos test. Checks that each binding is valid (invariant R), and that a failover pod
+//! never runs twice (invariant S).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub struct PodHistory {
     millicores: BTreeMap<String, i64>,
     /// The revision of each gang's binding; `None` if a list has hidden it.
     gangs: BTreeMap<String, Option<i64>>,
-    /// The uid of each mover, by name.
+    /// The uid of each failover pod, by name.
     failover_pods: BTreeMap<String, String>,
 }
 
@@ -69,7 +70,7 @@ impl PodHistory {
         Ok(())
     }
 
-    /// If this pod replaces a mover, returns the uid of that mover.
+    /// If this pod replaces a failover pod, returns the old pod's uid.
     fn replaced_by(&mut self, pod: &Pod) -> Option<String> {
         node_loss::wish(pod)?;
         self.failover_pods.insert(pod.name().to_owned(), pod.uid().to_owned()).filter(|old| old != pod.uid())

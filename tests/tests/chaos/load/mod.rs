@@ -1,11 +1,11 @@
-//! The load: clients that work during the whole test, and judge what the cluster tells them.
+//! The background load of a chaos test: clients that work during the whole test, and check the cluster's responses.
 //!
 //! | file | clients | what they find |
 //! |---|---|---|
 //! | `counter.rs` | a writer, a reader and watchers of one ConfigMap | lost or doubled writes, stale reads, gaps |
 //! | `churn.rs` | creates, resizes and deletes pods and gangs | nothing itself: it records what was acknowledged |
 //! | `history.rs` | watchers of pods and nodes | wrong bindings, pods that are replaced while they run |
-//! | `releases.rs` | changes a Sidecar | nothing itself: the checks after each round judge the pods |
+//! | `rollouts.rs` | changes a Sidecar | nothing itself: the checks after each round cover the pods |
 
 pub mod churn;
 pub mod counter;
@@ -87,7 +87,7 @@ impl Load {
         load.spawn(history::watch_pods(Arc::clone(&load), rng.fork()));
         load.spawn(history::watch_nodes(Arc::clone(&load), rng.fork()));
         if has_pods {
-            // This client takes no number from `rng`, so the strikes of a seed do not depend on it.
+            // This client takes no number from `rng`, so the disruptions of a seed do not depend on it.
             load.spawn(rollouts::run(Arc::clone(&load), Rng::with_seed(!rng.get_seed())));
         }
 

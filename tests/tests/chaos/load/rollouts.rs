@@ -1,4 +1,5 @@
-//! Releases new versions of a Sidecar to the keepers and the movers, with both kinds of hand-over in turns.
+//! Background load that keeps rolling out Sidecar versions to the long-lived test pods, alternating between the
+//! `Restart` and `Overlap` handovers.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use serde_json::json;
 use super::Load;
 use crate::pods::{INJECTED_SIDECAR, LONG_LIVED_LABEL};
 
-/// Creates the Sidecar. The helper's last argument names its version, so the kernel shows which version runs.
+/// Creates the Sidecar. The container's last argument names its version, so the kernel shows which version runs.
 pub(super) async fn create(client: &Client) {
     let sidecar = format!(
         "apiVersion: minipod.dev/v1
@@ -51,7 +52,7 @@ pub(super) async fn run(load: Arc<Load>, mut rng: Rng) {
         }
 
         drop(working);
-        // Without this wait, each release on a slow machine would replace the one before it, and none would complete.
+        // Without this wait, each rollout on a slow machine would replace the one before it, and none would complete.
         while read(&load.client).await.is_ok_and(|sidecar| sidecar.status.phase == Phase::Progressing) {
             load.pause(1_000, &mut rng).await;
         }

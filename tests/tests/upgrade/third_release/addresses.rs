@@ -1,4 +1,4 @@
-//! Two LoadBalancers that wish to share an address, which the old release stores without effect.
+//! Upgrades two LoadBalancers that request a shared address, a setting that the old release stores but ignores.
 
 use crate::old_user::OldUser;
 
@@ -17,7 +17,7 @@ pub fn create(user: &OldUser) {
     }
 }
 
-/// The upgrade has opened no port and closed no address. The next writes give the wish its effect.
+/// The upgrade has opened no port and closed no address. The next writes activate the setting.
 pub fn share_and_remove(user: &OldUser) {
     let pool = user.await_output(POOL, |pool| pool.contains("older-services"));
     assert!(!pool.contains("default/udp") && !pool.contains("gateway-at-pool"), "{pool}");

@@ -1,4 +1,5 @@
-//! A site with a Sidecar behind an Ingress and an HTTPRoute, two sleeping apps, and Sidecars that some pods lack.
+//! Apps that run during the upgrade test: a site with a Sidecar behind an Ingress and an HTTPRoute, two sleeping apps,
+//! and Sidecars that some pods lack.
 
 use std::fs;
 
@@ -13,7 +14,7 @@ use crate::support::temporary;
 
 /// The apps of the example, each with the state in which it sleeps.
 const SLEEPERS: [(&str, &str); 2] = [("notes", "Frozen"), ("wiki", "Stopped")];
-/// The spec has the steps. The other fields show each release that begins or goes on.
+/// The spec has the steps. The other fields show each rollout that begins or goes on.
 const SIDECAR_FIELDS: &str = "{.metadata.generation} {.spec} {.status.phase} {.status.step} {.status.updatedPods} \
     {.status.revision} {.status.revisions[*].number}";
 /// A wake would change the time of a condition, even if the app had stopped again since.
@@ -75,8 +76,8 @@ impl Apps<'_> {
         }
     }
 
-    /// The stored release goes on, a request wakes each sleeping app, and the pod of an old supervisor gets a new
-    /// helper without a restart.
+    /// The stored rollout resumes, a request wakes each sleeping app, and the pod of an old supervisor gets a new
+    /// sidecar without a restart.
     pub fn wake_and_release(self) {
         let user = self.user;
         user.old(r#"patch sidecar halfway -p {"spec":{"rollout":{"pauseSeconds":1}}}"#);

@@ -1,4 +1,4 @@
-# A site with a helper, two routes to it, and their visitor. EVIDENCE stands for a directory of the test.
+# A site with a Sidecar, two routes to it, and their visitor. EVIDENCE stands for a directory of the test.
 apiVersion: minipod.dev/v1
 kind: Sidecar
 metadata: {name: helper}

@@ -1,4 +1,5 @@
-//! A destination, plans and backups of the old release, to which each mix of old and new programs adds.
+//! Tests a backup destination, plans and backups of the old release. Each mix of old and new daemons during the upgrade
+//! adds a backup.
 
 use std::path::Path;
 use std::process::Command;

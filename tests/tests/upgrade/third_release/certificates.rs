@@ -1,4 +1,5 @@
-//! The earlier release has recorded no keys of nodes. The upgraded cluster learns them from the nodes' logins.
+//! Tests certificate renewal after an upgrade. The earlier release recorded no node keys, so the upgraded cluster
+//! learns them when nodes authenticate.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! A plain claim and one with a standby copy in the namespace `data`, and a claim that moves in the namespace `moves`.
+//! Volumes of the upgrade test: an ordinary PersistentVolumeClaim and one with a standby copy in the namespace `data`,
+//! and a claim that moves in the namespace `moves`.
 
 use minipod_proto::claim_data::{ANNOTATION, DataRecord};
 use minipod_tests::databases::now_ms;
@@ -64,7 +65,7 @@ pub fn record(user: &OldUser, claim: &str) -> DataRecord {
 pub fn state(user: &OldUser) -> Vec<String> {
     let mut lines = user.state("data", &UNCHANGED);
     for mut spare in record(user, "plain").spares {
-        // The new release adds this count, and keeps the copy's end.
+        // The new release adds this count, and keeps the copy's expiry.
         spare.remaining_seconds = None;
         let exists = std::path::Path::new(&spare.path).exists();
         lines.push(format!("{spare:?} exists: {exists}"));

@@ -1,4 +1,4 @@
-//! The network of an upgraded cluster stays plain, and cannot be encrypted while an agent is old.
+//! The network of an upgraded cluster stays unencrypted, and cannot be encrypted while an agent is old.
 
 use minipod_tests::cluster::bin_dir;
 

@@ -27,7 +27,7 @@ pub fn store(user: &OldUser) {
     user.await_output("why ingress/beside", |steps| steps.contains("leads to"));
 }
 
-/// The upgrade closes the path beside a guard of the whole host. All else waits for a write.
+/// The upgrade closes the path beside an access rule for the whole host. All else waits for a write.
 pub fn write_again(user: &OldUser) {
     user.await_output("why ingress/beside", |steps| steps.contains("cannot hold a guard of Ingress default/clients"));
     assert!(!user.old("get ingressclass minipod -o json").contains("hsts"));

@@ -20,7 +20,7 @@ pub enum Expectation {
     Nothing,
 }
 
-/// The promise for each object. A key looks like `pod/move-3`.
+/// The expected state for each object. A key looks like `pod/move-3`.
 pub type Expectations = BTreeMap<String, Expectation>;
 
 /// An object in a list of the API.
@@ -31,7 +31,7 @@ pub struct Listed {
     pub is_ready: bool,
 }
 
-/// The promises that are the same in `before` and `after`, and so held during the whole time between the two.
+/// The expectations that are the same in `before` and `after`, and so held during the whole time between the two.
 pub fn steady(before: &Expectations, after: &Expectations) -> Expectations {
     let kept = before.iter().filter(|(name, expectation)| after.get(*name) == Some(expectation));
     kept.map(|(name, expectation)| (name.clone(), *expectation)).collect()
@@ -76,7 +76,7 @@ pub fn restarted(fault: &Fault, expectations: &Expectations, before: &[App], aft
     ended.map(|app| format!("A: process {} of pod {} on {} has ended", app.pid, app.pod, app.node)).collect()
 }
 
-/// The pairs of apps that belong to the same movable pod. Such *twins* mean that the pod runs twice.
+/// The pairs of apps that belong to the same movable pod. Such duplicates mean that the pod runs twice.
 pub fn duplicates(apps: &[App]) -> Vec<(&App, &App)> {
     let mut first: BTreeMap<&str, &App> = BTreeMap::new();
     let movable = apps.iter().filter(|app| app.pod.starts_with(MOVABLE));

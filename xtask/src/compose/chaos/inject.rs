@@ -1,11 +1,11 @@
-//! Begins and heals the faults, with docker and with packet rules inside a container's network namespace.
+//! Injects and heals the faults, with docker and with firewall rules inside a container's network namespace.
 
 use super::super::container;
 use super::plan::{Action, Fault};
 use crate::run;
 use std::process::Command;
 
-/// The nftables table of the packet rules. The rules match only `eth0`, so the container's loopback keeps working.
+/// The nftables table of the firewall rules. The rules match only `eth0`, so the container's loopback keeps working.
 const TABLE: &str = "ip chaos";
 const DROP_IN: &str = "chain in { type filter hook prerouting priority -400; iifname \"eth0\" drop; };";
 const DROP_OUT: &str = "chain out { type filter hook postrouting priority 400; oifname \"eth0\" drop; };";

@@ -1,5 +1,5 @@
-//! Generates the load of a chaos run: it keeps creating and deleting pods and ConfigMaps. It records each answer as a
-//! *promise*, the state that the object must have from then on.
+//! Generates the load of a chaos run: it keeps creating and deleting pods and ConfigMaps. It records each response as
+//! an *expectation*, the state that the object must have from then on.
 
 use super::super::Cluster;
 use super::history::{Expectation, Expectations, Listed, MOVABLE};
@@ -43,7 +43,7 @@ pub fn run(cluster: &Cluster, shared: &Shared, seed: u64) {
     }
 }
 
-/// The objects with this promise.
+/// The objects with this expected state.
 pub fn names(expectations: &Expectations, wanted: Expectation) -> Vec<String> {
     expectations.iter().filter(|(_, expectation)| **expectation == wanted).map(|(name, _)| name.clone()).collect()
 }

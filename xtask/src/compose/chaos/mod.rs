@@ -34,7 +34,7 @@ struct Options {
     seed: u64,
 }
 
-/// The state that the rounds, the load and the search for twins (movable pods that run twice) share.
+/// The state that the rounds, the load and the search for duplicates (movable pods that run twice) share.
 struct Shared {
     begun: Instant,
     is_over: AtomicBool,
@@ -159,8 +159,8 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
         inject_and_heal(shared, &fault)?;
         let settled = settle(cluster, shared);
 
-        // The apps are read first. If the promises were read first, the load could delete a pod in between, and its end
-        // would look like a violation.
+        // The apps are read first. If the expectations were read first, the load could delete a pod in between, and its
+        // end would look like a violation.
         let after = processes::apps();
         let mut problems = history::restarted(&fault, &lock(&shared.expectations), &before, &after);
         problems.extend(lock(&shared.twice).take());
@@ -217,7 +217,7 @@ fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
 
     cluster.check_invariants()?;
     // Deletes the objects for which a call got no answer. The load never deletes them, so they would pile up. Their
-    // promise stays `Nothing`, because their creation may still arrive.
+    // expectation stays `Nothing`, because their creation may still arrive.
     let listed = load::list(cluster)?;
     for name in load::names(&before, Expectation::Nothing).iter().filter(|name| listed.contains_key(*name)) {
         cluster.minictl(&["delete", name, "--wait=false", "--ignore-not-found"])?;

@@ -1,4 +1,4 @@
-# A board as it comes: nobody has set its clock, and its kernel has the memory cgroup turned off.
+# A new single-board computer: nobody has set its clock, and its kernel has the memory cgroup turned off.
 date --set=2020-01-01
 refuses "timedatectl set-ntp true" minictl init
 date --set="@$now"
