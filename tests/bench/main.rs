@@ -545,7 +545,7 @@ async fn densities(pods: usize, volumes: &str) -> Result<(), String> {
 async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
     let prefix = if has_volumes { "volumes_" } else { "" };
     let make_pod = if has_volumes { pod_with_volumes } else { dense_pod };
-    let measurement = |key: &str, value: f64| print_prefixed(&format!("{prefix}{key}"), value);
+    let print_prefixed = |key: &str, value: f64| print_measurement(&format!("{prefix}{key}"), value);
     let mut cluster = dense_node().await;
     if has_volumes {
         for index in 0..pods {

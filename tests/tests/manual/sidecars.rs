@@ -37,7 +37,7 @@ async fn the_commands_of_the_page_on_sidecars_work() {
                 assert_eq!(row, ["shop", "2/2", "Running", "0"], "{printed}");
             }
             "version 1" | "version 2" => {
-                // A helper without a probe is ready before its script has written anything.
+                // A sidecar without a probe is ready before its script has written anything.
                 wait::until_true("the helper's output", || !shell.output_of(line).is_empty()).await;
                 assert_eq!(shell.output_of(line).lines().next(), Some(promise), "{line}");
             }

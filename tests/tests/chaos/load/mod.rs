@@ -134,7 +134,8 @@ impl Load {
 
                 let mut watch = server.watch::<K>(&query, *revision).await?;
                 for _ in 0..rng.u32(1..=events * 2) {
-                    // A server that is cut off from the store has no news, so the watcher leaves a silent one.
+                    // A server that is cut off from the datastore sends no events, so the watcher leaves a silent
+                    // server.
                     let Ok(next) = tokio::time::timeout(Duration::from_secs(2), watch.next()).await else { break };
                     let Some(Change { kind, revision: next }) = next? else { break };
                     if next < *revision {
