@@ -49,25 +49,25 @@ pub fn each(parts: &[StoreTransaction]) -> Txn<'_> {
 }
 
 /// Translates the datastore's response. `revision` is the revision of the transaction.
-pub fn outcome(answer: TxnResult, revision: i64) -> CommitOutcome {
-    if answer.succeeded {
+pub fn outcome(response: TxnResult, revision: i64) -> CommitOutcome {
+    if response.succeeded {
         return CommitOutcome::Done { revision };
     }
-    CommitOutcome::Conflict { present: items(answer).collect() }
+    CommitOutcome::Conflict { present: items(response).collect() }
 }
 
 /// The item that each read of a transaction has found.
-pub fn items(answer: TxnResult) -> impl Iterator<Item = Option<Item>> {
-    answer.op_results.into_iter().map(|result| match result {
+pub fn items(response: TxnResult) -> impl Iterator<Item = Option<Item>> {
+    response.op_results.into_iter().map(|result| match result {
         OpResult::Range(found) => found.into_iter().next().map(item),
         OpResult::Changed | OpResult::Txn(_) => None,
     })
 }
 
 /// Translates the response to a transaction that [`each`] made.
-pub fn outcomes(answer: TxnResult, revision: i64) -> impl Iterator<Item = CommitOutcome> {
-    answer.op_results.into_iter().filter_map(move |result| match result {
-        OpResult::Txn(answer) => Some(outcome(answer, revision)),
+pub fn outcomes(response: TxnResult, revision: i64) -> impl Iterator<Item = CommitOutcome> {
+    response.op_results.into_iter().filter_map(move |result| match result {
+        OpResult::Txn(response) => Some(outcome(response, revision)),
         OpResult::Range(_) | OpResult::Changed => None,
     })
 }

@@ -124,7 +124,7 @@ impl Endpoints {
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        self.call(operation, request, |clients| call(clients.kv.clone())).await.map(|(answer, _)| answer)
+        self.call(operation, request, |clients| call(clients.kv.clone())).await.map(|(response, _)| response)
     }
 
     /// Opens a watch. Also returns the index of its endpoint, for [`Endpoints::switch_from`].
@@ -164,7 +164,7 @@ impl Endpoints {
             let error = match self.0.endpoints[index].clients(deadline).await {
                 Err(error) => error,
                 Ok(clients) => match timeout_at(deadline, call(clients)).await {
-                    Ok(Ok(answer)) => return Ok((answer, index)),
+                    Ok(Ok(response)) => return Ok((response, index)),
                     Ok(Err(error)) if request == Request::Write => write_error(operation, &error),
                     Ok(Err(error)) => read_error(operation, &error),
                     Err(_) => timeout_error(operation, request),

@@ -72,12 +72,12 @@ impl Storage {
     pub async fn txn(&self, guards: Vec<Guard>, writes: Vec<KeyWrite>) -> Result<CommitOutcome, StoreError> {
         let part = StoreTransaction { guards, writes };
         if let Some(embedded) = &self.embedded {
-            let (revision, answer) = transact_embedded(embedded, &embedded::txn(&part)).await?;
-            return Ok(self.decrypted_outcome(embedded::outcome(answer, revision)));
+            let (revision, response) = transact_embedded(embedded, &embedded::txn(&part)).await?;
+            return Ok(self.decrypted_outcome(embedded::outcome(response, revision)));
         }
-        let answer = self.send("write", Request::Write, transaction(part)).await?;
-        let revision = answer.header().map_or(0, |header| header.revision());
-        Ok(self.decrypted_outcome(outcome(&answer, revision)))
+        let response = self.send("write", Request::Write, transaction(part)).await?;
+        let revision = response.header().map_or(0, |header| header.revision());
+        Ok(self.decrypted_outcome(outcome(&response, revision)))
     }
 
     /// Writes without conditions. Returns the revision of the writes.
@@ -127,10 +127,12 @@ impl Storage {
 
 async fn transact_embedded(embedded: &Transactor, txn: &wire::Txn<'_>) -> Result<(i64, TxnResult), StoreError> {
     match tokio::time::timeout(REQUEST_TIMEOUT, embedded.txn(txn)).await {
-        Ok(answer) => answer.map_err(|status| match write_error("write", &etcd_client::Error::GRpcStatus(status)) {
-            StoreError::Full { operation, .. } => StoreError::Full { operation, advice: ADVICE },
-            other => other,
-        }),
+        Ok(response) => {
+            response.map_err(|status| match write_error("write", &etcd_client::Error::GRpcStatus(status)) {
+                StoreError::Full { operation, .. } => StoreError::Full { operation, advice: ADVICE },
+                other => other,
+            })
+        }
         Err(_) => Err(timeout_error("write", Request::Write)),
     }
 }
@@ -151,9 +153,9 @@ fn transaction(part: StoreTransaction) -> Txn {
 }
 
 /// Translates the datastore's response. `revision` is the revision of the transaction.
-fn outcome(answer: &TxnResponse, revision: i64) -> CommitOutcome {
-    if answer.succeeded() {
+fn outcome(response: &TxnResponse, revision: i64) -> CommitOutcome {
+    if response.succeeded() {
         return CommitOutcome::Done { revision };
     }
-    CommitOutcome::Conflict { present: answer.op_responses().into_iter().map(read_item).collect() }
+    CommitOutcome::Conflict { present: response.op_responses().into_iter().map(read_item).collect() }
 }

@@ -83,26 +83,26 @@ impl StoreWatch {
 
     async fn batch(&mut self) -> Result<EventBatch, StoreError> {
         loop {
-            let answer = self.stream.message().await.map_err(|error| read_error("watch", &error))?;
-            let Some(answer) = answer else {
+            let response = self.stream.message().await.map_err(|error| read_error("watch", &error))?;
+            let Some(response) = response else {
                 return Err(StoreError::Unavailable { operation: "watch", detail: "the stream has ended".into() });
             };
 
-            if answer.compact_revision() > 0 {
+            if response.compact_revision() > 0 {
                 return Err(StoreError::Compacted { operation: "watch" });
             }
-            if answer.canceled() {
-                let detail = format!("the watch was cancelled: {}", answer.cancel_reason());
+            if response.canceled() {
+                let detail = format!("the watch was cancelled: {}", response.cancel_reason());
                 return Err(StoreError::Unavailable { operation: "watch", detail });
             }
-            if answer.created() {
+            if response.created() {
                 continue;
             }
 
-            let revision = answer.header().map_or(0, |header| header.revision());
-            let events = answer.events().iter().filter_map(|event| raw_event(event, &self.keys));
+            let revision = response.header().map_or(0, |header| header.revision());
+            let events = response.events().iter().filter_map(|event| raw_event(event, &self.keys));
             let events: Vec<RawEvent> = events.filter(|event| event.revision >= self.from).collect();
-            if events.is_empty() && !answer.events().is_empty() {
+            if events.is_empty() && !response.events().is_empty() {
                 continue;
             }
 
